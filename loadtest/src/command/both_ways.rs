@@ -77,7 +77,8 @@ fn both() -> Result<Exit, Exit> {
     } else {
         program::name()
     };
-    comparison.advice = Some(format!(
+    let is_kept = ours as f64 <= usual as f64 * LOST_MAX;
+    comparison.advice = is_kept.then(|| format!(
         "Add servers at any time of the day. With Hearth, your database does not notice. To forecast a change of your own servers, run \
          `{command} forecast --servers A,B,C --add D`."
     ));
@@ -91,7 +92,6 @@ fn both() -> Result<Exit, Exit> {
         comparison.sentence,
         folder.report_html().display()
     ));
-    let is_kept = ours as f64 <= usual as f64 * LOST_MAX;
     Ok(match (printed, is_kept) {
         (Exit::Pass, false) => Exit::ThresholdFailed,
         (printed, _) => printed,

@@ -7,6 +7,7 @@ use super::RunError;
 use crate::clock;
 use crate::drive::lookaside::Pace;
 use crate::drive::source::{Lone, Source};
+use crate::measure::outcome::Outcome;
 use crate::number;
 use crate::scenario::{Length, Loop, Popularity as Wanted, Scenario};
 use crate::workload::arrival::{Nanos, Schedule};
@@ -188,12 +189,18 @@ impl Prepared {
         Some(trace_rate(rows)? / replay_rate(scenario, rows))
     }
 
-    /// Says how a replay of `issued` requests differed from its trace.
-    pub(super) fn caveats(&self, scenario: &Scenario, issued: u64, ttl_factor: f64) -> Vec<String> {
+    /// Notes in `outcome` how a replay of `issued` requests differed from its trace.
+    pub(super) fn add_caveats(
+        &self,
+        outcome: &mut Outcome,
+        scenario: &Scenario,
+        issued: u64,
+        ttl_factor: f64,
+    ) {
         let Some(rows) = &self.rows else {
-            return Vec::new();
+            return;
         };
-        let mut caveats = Vec::new();
+        let caveats = &mut outcome.caveats;
         let rounds = (issued as f64 / self.round as f64).ceil();
         if rounds > 1.0 {
             caveats.push(format!(
@@ -203,6 +210,7 @@ impl Prepared {
             ));
         }
         if issued > rows.len() as u64 {
+            outcome.hits_too_often = true;
             let rows = number::count(rows.len() as u64);
             caveats.push(format!(
                 "After {rows} requests, all keys came again. From there on, the hit rate is too high."
@@ -223,7 +231,9 @@ impl Prepared {
         let shortest = of_scenario.chain(of_rows.min().map(f64::from)).reduce(f64::min);
         if let Some(shortest) = shortest.filter(|_| !(0.9..1.1).contains(&ttl_factor)) {
             let pace = number::three_digits(1.0 / ttl_factor);
-            let floor = match shortest * ttl_factor < 1.0 {
+            let is_too_fast = shortest * ttl_factor < 1.0;
+            outcome.hits_too_often |= is_too_fast;
+            let floor = match is_too_fast {
                 true => " None can be shorter than a second, so some items lived too long.",
                 false => "",
             };
@@ -231,7 +241,6 @@ impl Prepared {
                 "The trace ran at {pace} times its own speed, and so did all times to live.{floor}"
             ));
         }
-        caveats
     }
 
     fn at_speed(mut self, speed: Option<f64>, seed: u64) -> Result<Self, RunError> {

@@ -61,7 +61,7 @@ pub struct Progress {
     /// The recent hit rate. `predicted` is the simulation's value for the same time.
     pub hit_rate: Option<f64>,
     pub predicted: Option<f64>,
-    /// The hit rate before the last event.
+    /// The hit rate before the first event.
     pub baseline: Option<f64>,
     pub backend_rate: f64,
     pub failed: u64,

@@ -31,6 +31,8 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(10);
 const EXEC_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of trailing characters of a command's output that are logged.
 const SAID_CHARS: usize = 300;
+/// The machine counts as too busy if a timer is this late, or by half of the request timeout.
+const STALL_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Real<'a> {
     stage: &'a Stage,
@@ -42,6 +44,9 @@ pub(super) struct Real<'a> {
     tasks: JoinSet<()>,
     epoch: Instant,
     cpu_before: Option<u64>,
+    /// How late a timer may be, and whether one was later.
+    stall_max: Duration,
+    has_stalled: bool,
 }
 
 impl<'a> Real<'a> {
@@ -71,6 +76,8 @@ impl<'a> Real<'a> {
             tasks: JoinSet::new(),
             epoch,
             cpu_before: procfs::cpu_nanos(std::process::id()),
+            stall_max: STALL_MAX.min(scenario.load.timeout.0 / 2),
+            has_stalled: false,
         };
         world.watch.borrow_mut().follow(&world.cluster);
         world
@@ -134,12 +141,13 @@ impl World for Real<'_> {
 
     async fn wait(&mut self, until: Nanos) {
         let patience = Duration::from_nanos(until.saturating_sub(self.now())).min(TICK);
-        let mut interrupt = self.stage.interrupt.clone();
+        let (mut interrupt, began) = (self.stage.interrupt.clone(), clock::now());
         tokio::select! {
             () = self.shell.attention() => {}
             () = tokio::time::sleep(patience) => {}
             _ = interrupt.wait_for(|interrupted| *interrupted) => {}
         }
+        self.has_stalled |= began.elapsed() > patience + self.stall_max;
     }
 
     async fn owners(&self, fleet: &Fleet) -> Result<Arc<[u16]>, RunError> {
@@ -283,5 +291,6 @@ impl World for Real<'_> {
             .zip(self.cpu_before)
             .map_or(0, |(now, before)| now.saturating_sub(before));
         outcome.generator.cpu_seconds = cpu as f64 / 1e9;
+        outcome.generator.was_starved |= self.has_stalled;
     }
 }

@@ -12,8 +12,8 @@ use super::world::{TICK, World};
 use super::{Prepared, Progress, facts};
 use crate::drive::shell::nanos;
 use crate::fleet::Fleet;
-use crate::measure::outcome::{Figures, Outcome, Probe, Row, Span};
-use crate::measure::recorder::Curves;
+use crate::measure::outcome::{EventSummary, Figures, Outcome, Probe, Recovery, Row, Span};
+use crate::measure::recorder::{Curves, Recorder};
 use crate::measure::recovery::{Point, is_steady};
 use crate::scenario::{Event, Length, Offset, PhaseKind, Scenario, Search};
 use crate::workload::arrival::Nanos;
@@ -217,7 +217,7 @@ impl<'a, W: World> Run<'a, W> {
                 }),
                 hit_rate,
                 predicted: last.and_then(|row| row.predicted),
-                baseline: self.fired.last().and_then(|fired| fired.summary.baseline),
+                baseline: self.fired.iter().find_map(|fired| fired.summary.baseline),
                 backend_rate: last.map_or(0.0, |row| row.backend_reads as f64 / row.seconds),
                 failed: totals.failed(),
                 mismatches: totals.mismatches,
@@ -281,9 +281,8 @@ impl<'a, W: World> Run<'a, W> {
         let (run, phases) = core.recorder.spans();
         outcome.series = core.recorder.series().to_vec();
         outcome.windows = core.recorder.windows();
-        outcome.caveats = self
-            .prepared
-            .caveats(self.scenario, core.issued(), core.ttl_factor());
+        self.prepared
+            .add_caveats(&mut outcome, self.scenario, core.issued(), core.ttl_factor());
         outcome.interrupted = self.interrupted;
         outcome.started_unix_seconds = self.started_unix_seconds;
         outcome.elapsed_seconds = self.world.now() as f64 / 1e9;
@@ -299,20 +298,9 @@ impl<'a, W: World> Run<'a, W> {
             outcome.generator.was_starved =
                 run.lag.p99_us > LAG_P99_MAX_US || 2 * u128::from(run.lag.max_us) > timeout_us;
         }
-        let event = |fired: &Fired| {
-            let mut summary = fired.summary.clone();
-            if let Some(epoch) = fired.epoch {
-                summary.after = core
-                    .recorder
-                    .after(epoch, summary.baseline, fired.felt_after_seconds);
-                summary.first_1k = core.recorder.first(epoch, 1_000);
-                summary.first_5k = core.recorder.first(epoch, 5_000);
-                summary.first_20k = core.recorder.first(epoch, 20_000);
-            }
-            summary
-        };
+        outcome.unpaced = !core.is_open_loop();
         outcome.measured = Figures {
-            events: self.fired.iter().map(event).collect(),
+            events: summaries(&self.fired, &core.recorder),
             metastable: is_metastable(
                 &outcome.series,
                 &phases,
@@ -327,6 +315,31 @@ impl<'a, W: World> Run<'a, W> {
         self.world.complete(&mut outcome);
         outcome
     }
+}
+
+/// Adds to each event what the hit rate did after it.
+fn summaries(fired: &[Fired], recorder: &Recorder) -> Vec<EventSummary> {
+    // The hit rate from before an earlier change, for as long as it has not come back.
+    let mut awaited: Option<f64> = None;
+    let summary = |fired: &Fired| {
+        let mut summary = fired.summary.clone();
+        let Some(epoch) = fired.epoch else {
+            return summary;
+        };
+        let earlier = awaited.filter(|earlier| Some(*earlier) > summary.baseline);
+        let baseline = earlier.or(summary.baseline);
+        summary.after = recorder.after(epoch, baseline, fired.felt_after_seconds);
+        summary.after.earlier_baseline = summary.after.minimum.and(earlier);
+        summary.first_1k = recorder.first(epoch, 1_000);
+        summary.first_5k = recorder.first(epoch, 5_000);
+        summary.first_20k = recorder.first(epoch, 20_000);
+        // Fewer servers may hit less for good.
+        let is_over =
+            summary.action == "remove_node" || matches!(summary.after.recovery, Recovery::After { .. });
+        awaited = baseline.filter(|_| !is_over);
+        summary
+    };
+    fired.iter().map(summary).collect()
 }
 
 fn point(row: &Row) -> Point {

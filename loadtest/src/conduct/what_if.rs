@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Prepared, simulated};
 use crate::measure::effect::{Pair, Stretch};
-use crate::measure::outcome::{EventSummary, Figures, Outcome, Remedy, Totals, ratio};
+use crate::measure::outcome::{EventSummary, Figures, Outcome, Remedy, Totals, is_change, ratio};
 use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
 
 /// More memory or longer TTLs are simulated as a remedy if evictions or expiry make more than this fraction
@@ -34,7 +34,12 @@ pub(super) fn examine(
     if outcome.interrupted || has_failed || outcome.unpredictable.is_some() || scenario.search.is_some() {
         return;
     }
-    if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
+    if is_counted(&outcome.measured) {
+        judge_by_reasons(&mut outcome.measured, stretches);
+        if let Some(figures) = &mut outcome.predicted {
+            judge_by_reasons(figures, predicted);
+        }
+    } else if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
         judge(&mut outcome.measured, stretches, &without);
         if let Some(figures) = &mut outcome.predicted {
             judge(figures, predicted, &without);
@@ -45,21 +50,23 @@ pub(super) fn examine(
     }
 }
 
-fn is_change(action: &str) -> bool {
-    !matches!(action, "load" | "backend" | "mark")
+/// Whether the reasons of the misses give the exact cost of the changes: servers only joined or left, and no item
+/// was evicted or expired.
+fn is_counted(run: &Figures) -> bool {
+    let mut changes = run.events.iter().filter(|event| event.is_change());
+    let reasons = run.run.totals.misses_by_reason;
+    reasons.evicted + reasons.expired == 0
+        && changes.all(|event| matches!(event.action.as_str(), "add_node" | "remove_node"))
 }
 
-/// Simulates the same requests without the cluster changes, as a baseline.
-///
-/// Returns `None` if no baseline is needed: nodes were only added or removed and nothing was evicted, so the
-/// counted miss reasons already give the cost.
+fn judge_by_reasons(run: &mut Figures, with: &[Stretch]) {
+    let without: Vec<Stretch> = with.iter().map(Stretch::without_changes).collect();
+    judge(run, with, &without);
+}
+
+/// Simulates the same requests without the cluster changes. Returns `None` if there are no changes.
 fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> Option<Vec<Stretch>> {
-    let mut changes = run.events.iter().filter(|event| is_change(&event.action));
-    let only_moves = |event: &EventSummary| matches!(event.action.as_str(), "add_node" | "remove_node");
-    changes.clone().next()?;
-    if run.run.totals.misses_by_reason.evicted == 0 && changes.all(only_moves) {
-        return None;
-    }
+    run.events.iter().find(|event| event.is_change())?;
     let mut unchanged = scenario.clone();
     unchanged.events.retain(|event| !is_change(event.action.name()));
     for (phase, span) in unchanged.phases.iter_mut().zip(&run.phases) {
@@ -77,18 +84,20 @@ fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> O
 /// Compares the runs with and without cluster changes. Each change is charged the hits lost from its start
 /// until the next change.
 fn judge(run: &mut Figures, with: &[Stretch], without: &[Stretch]) {
+    let Some(first) = run.events.iter().find(|event| event.is_change()) else {
+        return;
+    };
+    let first = first.at_get;
     let changes = run
         .events
         .iter_mut()
-        .filter(|event| is_change(&event.action) && event.after.minimum.is_some());
+        .filter(|event| event.is_change() && event.after.minimum.is_some());
     let mut changes: Vec<&mut EventSummary> = changes.collect();
     changes.sort_by_key(|event| event.at_get);
-    let starts: Vec<u64> = changes
-        .iter()
-        .map(|event| event.at_get)
-        .chain([u64::MAX])
-        .collect();
-    let pair = Pair::new(with, without, starts[0].min(run.run.totals.gets));
+    // A change that too few gets follow has no figures. Its cost counts for a neighbour, so the sum is complete.
+    let later = changes.iter().skip(1).map(|event| event.at_get);
+    let starts: Vec<u64> = [first].into_iter().chain(later).chain([u64::MAX]).collect();
+    let pair = Pair::new(with, without, first);
     for (event, ends) in changes.into_iter().zip(starts.windows(2)) {
         pair.judge(ends[0]..ends[1], event.at_seconds, &mut event.after);
     }
@@ -325,5 +334,108 @@ mod tests {
             );
             assert!(card.contains("twice the memory"), "{card}");
         }
+    }
+
+    /// The report as one line.
+    fn flowing(outcome: &Outcome) -> String {
+        end_card(outcome).split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Simulates `events` on four servers that have room for all items.
+    fn roomy(workload: &str, events: &[&str]) -> Outcome {
+        let events: Vec<String> = events.iter().map(|event| format!("{{ {event} }}")).collect();
+        let text = format!(
+            r#"
+            name = "roomy"
+            cluster = {{ nodes = 4, router = {{ warm = false }} }}
+            workload = {{ keys = 2_000, popularity = {{ dist = "uniform" }}, {workload} }}
+            load = {{ rate = 1000 }}
+            phase = [
+                {{ name = "fill", kind = "warmup", duration = "12s" }},
+                {{ name = "steady", kind = "baseline", duration = "3s" }},
+                {{ name = "after", kind = "measure", duration = "9s" }},
+            ]
+            event = [{}]
+            "#,
+            events.join(", ")
+        );
+        let scenario = from_text("roomy.toml", &text, &Overrides::default()).unwrap();
+        simulate(&scenario, &prepare(&scenario).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn the_table_of_several_changes_adds_up_to_the_total() {
+        let events = r#"{ at = "after+0s", do = "add_node" }, { at = "after+12000 requests", do = "flush" }"#;
+        let outcome = full(2, true, events);
+        let card = end_card(&outcome);
+        let row = card
+            .lines()
+            .find_map(|line| line.strip_prefix("Extra database reads"));
+        let cells = row.unwrap().replace(',', "").replace('−', "-");
+        let cells: Vec<f64> = cells
+            .split_whitespace()
+            .map(|cell| cell.parse().unwrap())
+            .collect();
+        let total = crate::number::whole((cells[0] + cells[1]).abs());
+        assert!(
+            cells[0] < 0.0 && card.contains(&format!("The database got {total} ")),
+            "{card}"
+        );
+    }
+
+    #[test]
+    fn changes_in_quick_succession_are_measured_against_the_time_before_the_first() {
+        let outcome = roomy(
+            "lone_get = 0.1",
+            &[
+                r#"at = "after+0s", do = "replace_node", node = "node1""#,
+                r#"at = "after+2s", do = "replace_node", node = "node2""#,
+                r#"at = "after+4s", do = "replace_node", node = "node3""#,
+                r#"at = "after+6s", do = "replace_node", node = "node4""#,
+            ],
+        );
+        let (events, card) = (&outcome.measured.events, flowing(&outcome));
+        let lowest = events
+            .iter()
+            .filter_map(|event| event.after.minimum)
+            .fold(1.0, f64::min);
+        let times = (1.0 - lowest) / (1.0 - events[0].baseline.unwrap());
+        let told = card.split("can answer ").last().unwrap().split(' ').next();
+        assert!(
+            (told.unwrap().parse::<f64>().unwrap() - times).abs() < 0.1,
+            "{times}: {card}"
+        );
+        assert!(
+            card.contains("not yet back when the run ended") && !card.contains("never"),
+            "{card}"
+        );
+    }
+
+    #[test]
+    fn a_moved_key_that_would_have_expired_is_not_a_lost_hit() {
+        let workload = r#"ttl = { base = "4s" }"#;
+        let with = roomy(
+            workload,
+            &[r#"at = "after+0s", do = "set_hash", hash = "modulo""#],
+        );
+        let added = roomy(workload, &[r#"at = "after+0s", do = "add_node", count = 4"#]);
+        let without = roomy(workload, &[]).measured.run.totals.misses as f64;
+        for run in [with, added] {
+            let difference = run.measured.run.totals.misses as f64 - without;
+            let told = run.measured.events[0].after.extra_reads.unwrap();
+            assert!((told - difference).abs() < 100.0, "{told}, not {difference}");
+        }
+    }
+
+    #[test]
+    fn misses_that_read_no_database_are_not_extra_requests() {
+        let card = flowing(&roomy(
+            r#"fill = "none", mix = { get = 0.5, set = 0.5 }"#,
+            &[r#"at = "after+0s", do = "flush""#],
+        ));
+        assert!(
+            card.contains("The database got no extra requests.") && !card.contains("No hits"),
+            "{card}"
+        );
     }
 }

@@ -19,6 +19,9 @@ const BEFORE_GETS: u64 = 20_000;
 /// third.
 const LASTING_MIN: f64 = 0.005;
 const LASTING_KEPT: f64 = 0.7;
+/// A burst of misses counts even if later gains make up for it, as when items that were lost would soon have
+/// expired. It must exceed the other run's misses by this fraction, and by this many standard deviations.
+const BURST: (f64, f64) = (0.2, 4.0);
 /// The extra database reads after a change count as over once this fraction of them has occurred.
 const MOST: f64 = 0.9;
 
@@ -28,10 +31,27 @@ pub struct Stretch {
     pub first_get: u64,
     pub gets: u64,
     pub hits: u64,
+    pub failed: u64,
+    pub backend_reads: u64,
+    /// Misses of keys that had moved, or whose server was empty or away.
+    pub of_changes: u64,
     /// Misses of evicted and expired items. They differ between two runs of the same requests.
     pub by_chance: u64,
     /// When the last of these gets ended, in seconds since the start of the run.
     pub end_seconds: f64,
+}
+
+impl Stretch {
+    /// These gets in a run without changes. This is exact only if no item was evicted or expired.
+    #[must_use]
+    pub fn without_changes(&self) -> Self {
+        Self {
+            hits: self.hits + self.of_changes,
+            backend_reads: self.backend_reads.saturating_sub(self.of_changes),
+            of_changes: 0,
+            ..*self
+        }
+    }
 }
 
 /// Sums the counter `of` over a range of get numbers. A group of gets that is partly in the range counts in
@@ -100,6 +120,42 @@ impl<'a> Pair<'a> {
             .unwrap_or(0.0)
     }
 
+    /// How many of the hits lost in this range of gets did not read the database.
+    fn spared(&self, gets: &Range<u64>) -> f64 {
+        let spared =
+            |run| sum(run, gets, |one| one.gets - one.hits) - sum(run, gets, |one| one.backend_reads);
+        spared(self.with) - spared(self.without)
+    }
+
+    /// The hits lost in the largest burst of misses within this range of gets, or 0 if there is none.
+    fn burst(&self, gets: &Range<u64>) -> f64 {
+        let misses = |gets: &Range<u64>| sum(self.without, gets, |one| one.gets - one.hits);
+        // Kadane's algorithm finds the consecutive stretches with the largest excess.
+        let (mut largest, mut start, mut excess) = ((0.0, 0..0), gets.start, 0.0);
+        for stretch in self.with.iter().filter(|one| gets.contains(&one.first_get)) {
+            let own = stretch.first_get..gets.end.min(stretch.first_get + stretch.gets);
+            excess += self.lost(&own) - BURST.0 * misses(&own);
+            if excess <= 0.0 {
+                (start, excess) = (own.end, 0.0);
+            } else if excess > largest.0 {
+                largest = (excess, start..own.end);
+            }
+        }
+        let (excess, burst) = largest;
+        let lost = self.lost(&burst);
+        match excess > BURST.1 * (misses(&burst) + lost).sqrt() {
+            true => lost,
+            false => 0.0,
+        }
+    }
+
+    /// The hit rates of both runs in this range of gets, if they differ. Failed gets do not count.
+    fn hit_rates(&self, gets: &Range<u64>) -> Option<[f64; 2]> {
+        let rate = |run| sum(run, gets, |one| one.hits) / sum(run, gets, |one| one.gets - one.failed);
+        let (with, without) = (rate(self.with), rate(self.without) - self.bias);
+        ((with - without).abs() >= LASTING_MIN / 2.0).then_some([with, without.clamp(0.0, 1.0)])
+    }
+
     /// Sets an event's extra reads and lost hits in `after` by comparing the two runs over `gets`, which
     /// begin at `at_seconds`.
     pub fn judge(&self, gets: Range<u64>, at_seconds: f64, after: &mut After) {
@@ -114,8 +170,9 @@ impl<'a> Pair<'a> {
         }
         let (middle, last) = (end - 2 * third..end - third, end - third..end);
         let rate = self.clearly_lost(&last) / third as f64;
+        let earlier_rate = self.lost(&middle) / third as f64;
         let is_lasting = rate <= -LASTING_MIN
-            || (rate >= LASTING_MIN && rate >= LASTING_KEPT * self.lost(&middle) / third as f64);
+            || (rate >= LASTING_MIN && earlier_rate > 0.0 && rate >= LASTING_KEPT * earlier_rate);
         let lasting_loss = if is_lasting { rate.max(0.0) } else { 0.0 };
         // After each group of gets, compute the hits lost so far, not counting a permanent drop in hit rate.
         let inside = self
@@ -136,13 +193,18 @@ impl<'a> Pair<'a> {
             Some(&(peak, until, _)) if is_lasting && self.clearly_lost(&(start..until)) > 0.0 => {
                 peak.max(0.0)
             }
+            _ if lasting_loss == 0.0 => self.burst(&(start..end)),
             _ => 0.0,
         };
         let most = so_far
             .iter()
             .find(|point| passing > 0.0 && point.0 >= MOST * passing);
-        let hit_rate = sum(self.with, &last, |stretch| stretch.hits) / third as f64;
-        after.extra_reads = Some(lost.max(0.0));
+        let spared = if lost == 0.0 {
+            0.0
+        } else {
+            self.spared(&(start..end))
+        };
+        after.extra_reads = Some((lost - spared).max(0.0));
         after.extra_reads_within = match most {
             _ if lasting_loss > 0.0 => Recovery::Never,
             Some(&(_, until, seconds)) => Recovery::After {
@@ -153,8 +215,9 @@ impl<'a> Pair<'a> {
         };
         after.effect = Some(Effect {
             lost,
+            spared,
             passing,
-            lasting: is_lasting.then_some([hit_rate, hit_rate + rate]),
+            lasting: self.hit_rates(&last).filter(|_| is_lasting),
         });
     }
 }
@@ -170,7 +233,9 @@ mod tests {
             gets: 1_000,
             hits: 1_000 - misses,
             by_chance: misses,
+            backend_reads: misses,
             end_seconds: (number + 1) as f64,
+            ..Stretch::default()
         };
         (0..).zip(misses).map(stretch).collect()
     }
@@ -204,6 +269,16 @@ mod tests {
                 [200, 200, 200, 700, 300, 300, 300, 300, 300, 300, 300, 300],
                 (1_300, 400, Some(70)),
             ),
+            (
+                "a dip that a gain makes up for",
+                [200, 200, 200, 800, 0, 0, 0, 200, 200, 200, 200, 200],
+                (0, 600, None),
+            ),
+            (
+                "misses that come later",
+                [200, 200, 200, 200, 200, 200, 0, 0, 0, 800, 200, 200],
+                (0, 600, None),
+            ),
             ("a simulation that is off", [250; 12], (0, 0, None)),
         ] {
             let (with, mut after) = (run(misses), After::default());
@@ -220,5 +295,19 @@ mod tests {
             );
             assert_eq!(after.extra_reads, Some(effect.lost.max(0.0)), "{what}");
         }
+    }
+
+    #[test]
+    fn refused_gets_are_lost_hits_but_neither_misses_nor_database_reads() {
+        let (without, mut with, mut after) = (run([200; 6]), run([200; 6]), After::default());
+        for stretch in &mut with[3..] {
+            (stretch.hits, stretch.failed, stretch.backend_reads) = (400, 500, 100);
+        }
+        Pair::new(&with, &without, 3_000).judge(3_000..u64::MAX, 3.0, &mut after);
+        let effect = after.effect.unwrap();
+        assert_eq!(
+            (effect.lost, effect.lasting, after.extra_reads),
+            (1_200.0, None, Some(0.0))
+        );
     }
 }

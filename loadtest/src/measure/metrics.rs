@@ -25,7 +25,8 @@ impl Unit {
     #[must_use]
     pub fn text(self, value: f64) -> String {
         match self {
-            _ if value.is_infinite() => "never".to_owned(),
+            _ if value.is_infinite() => "not reached".to_owned(),
+            Self::Count if value < 0.0 => format!("−{}", self.text(-value)),
             Self::Share => number::percent(Some(value)),
             Self::Factor => number::factor(Some(value)),
             Self::Seconds => number::seconds(value),
@@ -218,7 +219,7 @@ pub static METRICS: &[Metric] = &[
     })
     .of_change()
     .better(Higher),
-    metric("extra_reads", "Extra database reads", Count, "Hits that the same requests have without the changes, and this run has not. A change that gains hits has 0. For a cluster that cannot be simulated, this is an estimate", |v| {
+    metric("extra_reads", "Extra database reads", Count, "Database reads until the next change, minus those of the same requests without any change. Reports show a saving as a negative number, and thresholds take it as 0. For a cluster that cannot be simulated, this is an estimate", |v| {
         let after = v.event?.after;
         after.extra_reads.or(after.excess_misses).map(f64::round)
     })
@@ -246,7 +247,7 @@ pub static METRICS: &[Metric] = &[
         "recovery.seconds",
         "Time until the hit rate was back",
         Seconds,
-        "Time from the event until misses stay within 10 % of the usual number for three windows. “Never” counts as infinite",
+        "Time from the event until misses stay within 10 % of the usual number for three windows. If the next event or the end comes first, thresholds take it as `never`, which is infinite",
         |v| match v.event?.after.recovery {
             Recovery::After { seconds, .. } => Some(seconds),
             Recovery::Never => Some(f64::INFINITY),
@@ -262,7 +263,7 @@ pub static METRICS: &[Metric] = &[
     })
     .of_change()
     .better(Lower),
-    metric("level", "Hit rate that remained", Share, "Hit rate at the end, if it is steady by then", |v| v.event?.after.level)
+    metric("level", "Hit rate at the end", Share, "Hit rate of the last third until the next event or the end of the run, if it is steady", |v| v.event?.after.level)
         .of_change()
         .better(Higher),
     metric("first_1k", "Hit rate in the first 1,000 requests after the change", Share, "Hit rate of the first 1,000 reads after the event", |v| v.event?.first_1k)
@@ -275,7 +276,8 @@ pub static METRICS: &[Metric] = &[
         .of_change()
         .better(Higher),
     metric("peak", "Misses at the worst moment, compared with before", Factor, "Misses in the worst window, divided by the misses in a window before the event", |v| {
-        let (baseline, minimum) = (v.event?.baseline?, v.event?.after.minimum?);
+        let after = v.event?.after;
+        let (baseline, minimum) = (after.earlier_baseline.or(v.event?.baseline)?, after.minimum?);
         (baseline < 1.0).then(|| (1.0 - minimum) / (1.0 - baseline))
     })
     .of_change()
@@ -328,6 +330,7 @@ pub static METRICS: &[Metric] = &[
         micros(v.span.lag.p99_us)
     }),
     metric("requests", "Requests", Count, "Requests that were sent, and those that could not be sent", |v| count(v.span.totals.offered)),
+    metric("requests.failed", "Failed requests", Count, "Errors, timeouts and requests that were not sent", |v| count(v.span.totals.failed())).better(Lower),
     metric("gets", "Reads", Count, "Keys that clients read", |v| count(v.span.totals.gets)),
     metric("errors", "Errors", Count, "Requests that got an error, or whose connection broke", |v| count(v.span.totals.errors)).better(Lower),
     metric("error_rate", "Share of requests with an error", Share, "Errors divided by requests", |v| {

@@ -29,6 +29,8 @@ pub struct Outcome {
     pub interrupted: bool,
     /// Whether this was a dry run, in which the cluster, the clients and the clock were simulated.
     pub simulated: bool,
+    /// Whether clients sent each request as soon as an earlier one was answered, instead of at a fixed rate.
+    pub unpaced: bool,
     /// One-line descriptions of the cluster and the workload.
     pub cluster: String,
     pub workload: String,
@@ -45,6 +47,8 @@ pub struct Outcome {
     pub remedies: Option<Vec<Remedy>>,
     /// Sentences on how the workload differs from its trace.
     pub caveats: Vec<String>,
+    /// Whether those differences make the hit rate higher than that of the recorded traffic.
+    pub hits_too_often: bool,
     /// The highest request rate that a capacity search was allowed to try.
     pub search_end: Option<f64>,
     /// The reason why there is no prediction, if there is none.
@@ -69,6 +73,11 @@ impl Outcome {
     #[must_use]
     pub fn is_replay(&self) -> bool {
         self.workload.starts_with("trace")
+    }
+
+    /// Whether durations depend on the speed of the machine. Reports then count reads instead of seconds.
+    pub(crate) fn counts_reads(&self) -> bool {
+        self.unpaced || self.is_replay()
     }
 }
 
@@ -303,8 +312,18 @@ impl EventSummary {
         let extra = self.after.extra_reads.or(self.after.excess_misses).unwrap_or(0.0);
         self.after
             .effect
-            .map_or(extra, |effect| extra.max(effect.passing))
+            .map_or(extra, |effect| extra.max(effect.lost).max(effect.passing))
     }
+
+    /// Whether the event acts on the servers or their items, rather than on the load or the database.
+    pub(crate) fn is_change(&self) -> bool {
+        is_change(&self.action)
+    }
+}
+
+/// Whether the action with this name acts on the servers or their items.
+pub(crate) fn is_change(action: &str) -> bool {
+    !matches!(action, "load" | "backend" | "mark")
 }
 
 /// An event's effect on hits until the next event, compared with the same requests in a run without changes.
@@ -313,6 +332,9 @@ impl EventSummary {
 pub struct Effect {
     /// The total number of hits that the event cost. Negative if hits were gained.
     pub lost: f64,
+    /// The lost hits that did not read the database, for example because a router refused them. Negative if
+    /// clients repeated their database reads.
+    pub spared: f64,
     /// The hits lost temporarily, until the cache had settled. A permanent drop in hit rate is not included.
     pub passing: f64,
     /// The final hit rates of the runs with and without the cluster changes, if they still differ.
@@ -325,6 +347,11 @@ pub struct Effect {
 pub struct After {
     /// The lowest window hit rate before recovery, or before the end if there was none.
     pub minimum: Option<f64>,
+    /// The most database reads per get in any window.
+    pub reads_max: Option<f64>,
+    /// The hit rate from before an earlier change, if it had not come back before this one. Recovery then means
+    /// a return to that hit rate.
+    pub earlier_baseline: Option<f64>,
     pub recovery: Recovery,
     /// When the hit rate was back at 95 % of its level before the event.
     pub recovery_95: Recovery,
@@ -334,7 +361,7 @@ pub struct After {
     pub fell: bool,
     /// The number of database reads that the event caused.
     ///
-    /// It is the lost hits of `effect`, if that is known. Otherwise it is the misses on servers that were
+    /// It follows from `effect`, if that is known. Otherwise it is the misses on servers that were
     /// new, empty or unreachable. `excess_misses` replaces that count if it is higher or if items were
     /// evicted.
     pub extra_reads: Option<f64>,

@@ -32,6 +32,7 @@ struct Step {
     hits: u64,
     misses: u64,
     failed: u64,
+    backend_reads: u64,
     reasons: MissCounts,
     ended_at: Nanos,
 }
@@ -83,6 +84,8 @@ pub struct Recorder {
     row_start: Nanos,
     series: Vec<Row>,
     epochs: Vec<Epoch>,
+    /// The epoch and the step of the get that ended last. The next database read counts there.
+    last_step: (usize, usize),
     /// Number of 1,000-get steps in one measurement window.
     window_steps: usize,
     predicted: Option<Arc<Curves>>,
@@ -102,6 +105,7 @@ impl Recorder {
             row_start: 0,
             series: Vec::new(),
             epochs: vec![Epoch::default()],
+            last_step: (0, 0),
             window_steps: usize::try_from((window_gets / STEP).max(1)).unwrap_or(1),
             predicted: None,
             recent: (0, 0),
@@ -187,6 +191,7 @@ impl Recorder {
         if epoch.steps.len() <= step_at {
             epoch.steps.resize(step_at + 1, Step::default());
         }
+        self.last_step = (newest.unwrap_or(0), step_at);
         let step = &mut epoch.steps[step_at];
         step.ended_at = step.ended_at.max(now);
         match end {
@@ -260,6 +265,10 @@ impl Recorder {
     }
 
     pub fn backend_read(&mut self) {
+        let (epoch, step) = self.last_step;
+        if let Some(step) = self.epochs[epoch].steps.get_mut(step) {
+            step.backend_reads += 1;
+        }
         self.row.row.backend_reads += 1;
         self.count(|totals| totals.backend_reads += 1);
     }
@@ -398,7 +407,15 @@ impl Recorder {
                 ..point(steps)
             })
             .collect();
-        let after = recovery::after(&points, baseline, felt_after_seconds);
+        let mut after = recovery::after(&points, baseline, felt_after_seconds);
+        let reads_per_get = |steps: &[Step]| {
+            let reads = steps.iter().map(|step| step.backend_reads).sum();
+            ratio(reads, steps.len() as u64 * STEP)
+        };
+        let windows = epoch.steps.chunks_exact(self.window_steps);
+        after.reads_max = after
+            .minimum
+            .and(windows.filter_map(reads_per_get).reduce(f64::max));
         // If the servers were already evicting, a moved key might have missed anyway. Its miss then cannot be
         // blamed on the event, so keep the estimate from the hit rate.
         let before = self.epochs[..event].iter().flat_map(|epoch| &epoch.steps);
@@ -426,6 +443,9 @@ impl Recorder {
                 first_get: epoch.base + number * STEP,
                 gets: step.hits + step.misses + step.failed,
                 hits: step.hits,
+                failed: step.failed,
+                backend_reads: step.backend_reads,
+                of_changes: step.reasons.of_changes(),
                 by_chance: step.reasons.evicted + step.reasons.expired,
                 end_seconds: seconds(step.ended_at),
             });

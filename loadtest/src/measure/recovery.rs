@@ -90,7 +90,7 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
         extra_reads: Some(if fell { excess } else { 0.0 }),
         extra_reads_within: if fell { recovery(first) } else { Recovery::Unknown },
         level,
-        effect: None,
+        ..After::default()
     }
 }
 

@@ -2,11 +2,13 @@
 
 use serde::Serialize;
 
+use super::advice::advice;
+use super::costs::{self, TIMES_MAX, changes, costliest, lasting, long, times_words};
 use super::table::wrapped;
 use super::verdict::Verdict;
 use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ThresholdEnd, ratio};
-use crate::number::{count, percent, seconds, three_digits, whole};
+use crate::measure::outcome::{Outcome, Recovery, ThresholdEnd, ratio};
+use crate::number::{count, percent, seconds, whole};
 
 /// One of a report's opening questions, with its answer in a few sentences.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -51,15 +53,8 @@ pub(super) const QUESTIONS: [&str; 3] = [
     "What should I do?",
 ];
 
-/// The hit rate counts as fallen only if the worst window has at least this multiple of the baseline misses.
-const FALL: f64 = 1.2;
-/// Reports state the rise in database reads as a multiple only up to this factor. Above it, they give the miss
-/// rate or say "many times".
-const TIMES_MAX: f64 = 20.0;
 /// The report's headline mentions failed requests only if more than this fraction of requests failed.
 const FAILED: f64 = 0.01;
-/// The report gives advice if evictions or expiry make more than this fraction of reads miss.
-const AVOIDABLE: f64 = 0.02;
 
 /// Answers the report's three opening questions, in the order of [`QUESTIONS`].
 #[must_use]
@@ -75,7 +70,7 @@ pub(super) fn answers(outcome: &Outcome) -> Vec<Answer> {
 pub(super) fn headline(outcome: &Outcome) -> String {
     let totals = &outcome.measured.run.totals;
     let failed = failed_share(outcome);
-    let news = match Verdict::of(outcome) {
+    let mut news = match Verdict::of(outcome) {
         Verdict::Interrupted => {
             return format!(
                 "The run was interrupted after {}.",
@@ -94,23 +89,30 @@ pub(super) fn headline(outcome: &Outcome) -> String {
             );
         }
         Verdict::Failed => format!("{}. ", failed_thresholds(outcome)),
-        Verdict::Void | Verdict::Passed if failed > FAILED => {
-            format!("{} of the requests failed. ", percent(Some(failed)))
-        }
-        Verdict::Void | Verdict::Passed => String::new(),
+        Verdict::Void => format!("{}, so the run is INVALID. ", why_void(outcome)),
+        Verdict::Passed => String::new(),
     };
+    if outcome.hits_too_often {
+        news += "This replay hits more often than the recorded traffic would. ";
+    }
+    if failed > FAILED {
+        news += &format!("{} of the requests failed. ", percent(Some(failed)));
+    }
     let changes = changes(outcome);
-    let balance = balance(outcome);
+    let balance = costs::lost_hits(outcome);
     let lost = if balance < 0.5 {
         "No".to_owned()
     } else {
         whole(balance)
     };
     let hits = if lost == "1" { "hit was" } else { "hits were" };
-    let gained = match balance <= -1.0 {
+    let mut gained = match balance <= -1.0 {
         true => format!(" {} were gained.", whole(-balance)),
         false => String::new(),
     };
+    if balance < 0.5 && costs::deepest_fall(outcome).is_some() {
+        gained += " That is the total: the hit rate did fall for a while.";
+    }
     let cost = match (&changes[..], outcome.measured.measured_totals().hit_rate()) {
         _ if !outcome.probes.is_empty() || outcome.search_end.is_some() => capacity(outcome),
         ([], Some(rate)) => format!("{} of the reads were hits.", percent(Some(rate))),
@@ -119,60 +121,6 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         (several, _) => format!("{lost} {hits} lost in {} changes.{gained}", several.len()),
     };
     format!("{news}{cost}")
-}
-
-/// Returns the events whose effect on the hit rate was measured.
-#[must_use]
-pub(super) fn changes(outcome: &Outcome) -> Vec<&EventSummary> {
-    let events = outcome.measured.events.iter();
-    events
-        .filter(|event| event.baseline.is_some() && event.after.minimum.is_some())
-        .collect()
-}
-
-/// Returns the number of extra database reads that an event caused.
-pub(super) fn extra(event: &EventSummary) -> f64 {
-    event
-        .after
-        .extra_reads
-        .or(event.after.excess_misses)
-        .unwrap_or(0.0)
-}
-
-/// The total hits lost because of all cluster changes in the run. Negative if the changes gained hits.
-pub(super) fn balance(outcome: &Outcome) -> f64 {
-    let lost = |event: &EventSummary| {
-        event
-            .after
-            .effect
-            .map_or_else(|| extra(event), |effect| effect.lost)
-    };
-    changes(outcome).into_iter().map(lost).sum()
-}
-
-/// The hit rates with and without the changes, if they still differ at the end of the run.
-fn lasting(outcome: &Outcome) -> Option<[f64; 2]> {
-    changes(outcome).last()?.after.effect?.lasting
-}
-
-/// Whether the run removed a server. Only then is a drop in hit rate known to be permanent: a cold server,
-/// for example, may still warm up.
-fn has_shrunk(outcome: &Outcome) -> bool {
-    changes(outcome).iter().any(|event| event.action == "remove_node")
-}
-
-fn costliest(outcome: &Outcome) -> Option<&EventSummary> {
-    changes(outcome)
-        .into_iter()
-        .max_by(|a, b| a.cost().total_cmp(&b.cost()))
-}
-
-/// Returns the worst window's miss rate as a multiple of the baseline miss rate, or `None` if the hit rate
-/// did not fall.
-fn worst(event: &EventSummary) -> Option<f64> {
-    let (before, lowest) = (event.baseline?, event.after.minimum?);
-    let times = (1.0 - lowest) / (1.0 - before).max(1e-6);
-    (event.cost() >= 1.0 && times >= FALL).then_some(times)
 }
 
 fn failed_share(outcome: &Outcome) -> f64 {
@@ -190,6 +138,15 @@ fn failed_thresholds(outcome: &Outcome) -> String {
         failed.count(),
         outcome.thresholds.len()
     )
+}
+
+fn why_void(outcome: &Outcome) -> &'static str {
+    match () {
+        () if outcome.simulated => "Some expectations need real servers",
+        () if outcome.generator.was_starved => "The machine was too busy",
+        () if outcome.generator.late.is_some() => "The load generator was too slow",
+        () => "Some expectations could not be judged",
+    }
 }
 
 fn capacity(outcome: &Outcome) -> String {
@@ -232,66 +189,55 @@ fn hit_rate(outcome: &Outcome) -> String {
             None => "Nothing was read from the cache.".to_owned(),
         };
     };
-    let Some([with, without]) = lasting(outcome) else {
-        return passing(outcome, event);
-    };
-    let what = if changes(outcome).len() == 1 {
-        "change"
-    } else {
-        "changes"
-    };
-    let end = format!(
-        "At the end it was {}. Without the {what}, it would have been {}.",
-        percent(Some(with)),
-        percent(Some(without))
+    let fall = costs::deepest_fall(outcome);
+    let changes = changes(outcome);
+    let event = fall.unwrap_or(event);
+    let (before, lowest, when) = (
+        percent(costs::baseline(event)),
+        percent(event.after.minimum),
+        happened(event),
     );
-    let (before, when) = (percent(event.baseline), happened(event));
-    match worst(event) {
-        Some(_) => format!(
-            "It fell from {before} to {} when {when}. {end}",
-            percent(event.after.minimum)
-        ),
-        None => format!("It was {before} before {when}. {end}"),
-    }
-}
-
-/// Describes in words what happened to the hit rate, for cluster changes without a lasting effect.
-fn passing(outcome: &Outcome, event: &EventSummary) -> String {
-    let (before, when, changes) = (percent(event.baseline), happened(event), changes(outcome));
-    if worst(event).is_none() {
-        let lowest = changes
-            .iter()
-            .filter_map(|event| event.after.minimum)
-            .reduce(f64::min);
-        return match changes.len() {
-            1 if event.cost() >= 1.0 => format!(
-                "It was {before} before {when}, and at least {} after.",
-                percent(lowest)
-            ),
-            1 => format!("It stayed at {before} when {when}."),
-            _ => format!("It was {} or higher after all changes.", percent(lowest)),
-        };
-    }
-    let lowest = percent(event.after.minimum);
-    let fell = if changes.len() > 1 {
-        format!("It fell most when {when}: from {before} to {lowest}.")
-    } else {
-        format!("It fell from {before} to {lowest} when {when}.")
+    let lasting = lasting(outcome);
+    let start = match (fall, changes.len()) {
+        (Some(_), 1) => format!("It fell from {before} to {lowest} when {when}."),
+        (Some(_), _) if event.after.earlier_baseline.is_some() => {
+            format!("It fell in steps from {before} to {lowest}, and was lowest when {when}.")
+        }
+        (Some(_), _) => format!("It fell most when {when}: from {before} to {lowest}."),
+        (None, _) if lasting.is_some() => {
+            format!(
+                "It was {} before {}.",
+                percent(changes[0].baseline),
+                happened(changes[0])
+            )
+        }
+        (None, 1) if event.cost() >= 1.0 || event.after.fell => {
+            format!("It was {before} before {when}, and at least {lowest} after.")
+        }
+        (None, 1) => format!("It stayed at {before} when {when}."),
+        (None, _) => {
+            let lowest = changes.iter().filter_map(|event| event.after.minimum);
+            format!(
+                "It was {} or higher after all changes.",
+                percent(lowest.reduce(f64::min))
+            )
+        }
     };
-    match (long(outcome, event.after.recovery), event.after.level) {
-        (Some(long), _) => format!("{fell} It was back after {long}."),
-        (_, Some(level)) => format!("{fell} It settled at {}.", percent(Some(level))),
-        _ => format!("{fell} It did not come back during the run."),
+    if let Some([with, without]) = lasting {
+        let what = if changes.len() == 1 { "change" } else { "changes" };
+        return format!(
+            "{start} At the end it was {}. Without the {what}, it would have been {}.",
+            percent(Some(with)),
+            percent(Some(without))
+        );
     }
-}
-
-/// Formats a recovery time. For a replay it is given in reads, because seconds would depend on the machine's
-/// speed.
-fn long(outcome: &Outcome, after: Recovery) -> Option<String> {
-    match after {
-        Recovery::After { gets, .. } if outcome.is_replay() => Some(format!("{} reads", count(gets))),
-        Recovery::After { seconds: after, .. } => Some(seconds(after)),
-        Recovery::Never | Recovery::Unknown => None,
+    match (fall, long(outcome, costs::recovery(event))) {
+        (None, _) => start,
+        (Some(_), Some(long)) => format!("{start} It was back after {long}."),
+        (Some(_), None) => {
+            let (observed, end) = costs::observed(outcome, event);
+            format!("{start} It was not yet back when {end}, {observed} later.")
+        }
     }
 }
 
@@ -310,11 +256,26 @@ fn database(outcome: &Outcome) -> String {
 fn extra_reads(outcome: &Outcome) -> String {
     let Some(event) = costliest(outcome) else {
         let reads = count(outcome.measured.run.totals.backend_reads);
-        return format!(
-            "The database got no extra requests, because no server changed. It got {reads} in all."
-        );
+        let why = match costs::is_unmeasured(outcome) {
+            true => "That is not known, because too few reads came before or after the change.",
+            false => "No server changed.",
+        };
+        return format!("{why} The database got {reads} requests in all.");
     };
-    let all = balance(outcome);
+    let (all, when) = (costs::all_extra_reads(outcome), happened(event));
+    let peak = match costs::peak(outcome).filter(|peak| peak.is_clear()) {
+        Some(peak) if peak.times <= TIMES_MAX => {
+            format!(
+                " At the worst moment, it got {} its usual number.",
+                times_words(peak.times)
+            )
+        }
+        Some(peak) => format!(
+            " At the worst moment, {} of all reads went to the database.",
+            percent(Some(peak.share))
+        ),
+        None => String::new(),
+    };
     if all < 0.5 {
         let fewer = match all <= -1.0 {
             true => format!(
@@ -323,28 +284,35 @@ fn extra_reads(outcome: &Outcome) -> String {
             ),
             false => "The database got no extra requests.".to_owned(),
         };
+        let passing = event.cost() - event.after.effect.map_or(0.0, |effect| effect.spared.max(0.0));
         let within = long(outcome, event.after.extra_reads_within);
-        return match within.filter(|_| event.cost() >= 1.0) {
-            Some(long) => format!(
-                "{fewer} But it got {} extra ones within {long} after {}.",
-                whole(event.cost()),
-                happened(event)
+        let within = within.map_or_else(|| "for a while".to_owned(), |long| format!("within {long}"));
+        return match passing >= 1.0 && event.after.reads_max != Some(0.0) {
+            true => format!(
+                "{fewer} That is the total: it did get {} extra ones {within} after {when}.{peak}",
+                whole(passing)
             ),
-            None => fewer,
+            false => fewer,
         };
     }
-    let saved = extra(event) - all;
-    let (all, most, when) = (whole(all), whole(extra(event)), happened(event));
+    let by_reads = changes(outcome)
+        .into_iter()
+        .max_by(|a, b| costs::extra_reads(a).total_cmp(&costs::extra_reads(b)));
+    let event = by_reads.unwrap_or(event);
+    let (most, when) = (costs::extra_reads(event), happened(event));
+    let passing = event.after.effect.map_or(0.0, |effect| effect.passing.min(most));
+    let saved = most - all;
+    let (all, most) = (whole(all), whole(most));
     let requests = if all == "1" { "request" } else { "requests" };
     let many = if all == most {
         format!("The database got {all} extra {requests}.")
     } else if saved > 0.0 {
         let saved = whole(saved);
         format!(
-            "The database got {all} extra {requests}: {most} when {when}, and {saved} fewer from the other changes."
+            "The database got {all} extra {requests}: {most} after {when}, and {saved} fewer after the other changes."
         )
     } else {
-        format!("The database got {all} extra {requests}, {most} of them when {when}.")
+        format!("The database got {all} extra {requests}, {most} of them after {when}.")
     };
     let within = match event.after.extra_reads_within {
         Recovery::Unknown => event.after.recovery,
@@ -357,181 +325,23 @@ fn extra_reads(outcome: &Outcome) -> String {
     };
     let duration = match long(outcome, within) {
         Some(long) => format!("90 % of {them} came within {long}."),
-        None => match event
-            .after
-            .effect
-            .filter(|effect| effect.passing >= 1.0 && effect.lasting.is_some() && has_shrunk(outcome))
-        {
-            Some(effect) => format!(
-                "{} of {them} were a passing cost. The others do not stop.",
-                whole(effect.passing)
-            ),
-            None => "They had not stopped when the run ended.".to_owned(),
-        },
-    };
-    let peak = match worst(event) {
-        Some(times) if times <= TIMES_MAX => format!(
-            " At the worst moment, it got {} its usual number.",
-            times_words(times)
-        ),
-        Some(_) => {
-            let misses = event.after.minimum.map(|rate| 1.0 - rate);
+        None if passing >= 1.0 && costs::for_good(outcome).is_some() => {
             format!(
-                " At the worst moment, {} of all reads went to the database.",
-                percent(misses)
+                "{} of {them} were a passing cost. The others do not stop.",
+                whole(passing)
             )
         }
-        None => String::new(),
+        None => format!("They had not stopped when {}.", costs::observed(outcome, event).1),
     };
     format!("{many} {duration}{peak}")
-}
-
-/// Formats a factor in words, such as `1.3 times` or `2 times`.
-fn times_words(times: f64) -> String {
-    format!("{} times", three_digits((times * 10.0).round() / 10.0))
-}
-
-fn advice(outcome: &Outcome) -> String {
-    let totals = &outcome.measured.run.totals;
-    match Verdict::of(outcome) {
-        Verdict::Interrupted => return "Repeat the run, and let it finish.".to_owned(),
-        Verdict::Broken => {
-            let error = outcome.measured.events.iter().find_map(|event| Some((event, event.error.as_ref()?)));
-            let why = error.map_or_else(String::new, |(event, why)| format!(": “{}” failed, because {why}", event.label));
-            return format!("Find out why the run stopped{why}.");
-        }
-        Verdict::WrongValues => return "Do not use this cluster. It mixes up or damages values. The first cases are listed below.".to_owned(),
-        Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
-        _ if totals.stale_reads > 0 => {
-            let reads = count(totals.stale_reads);
-            return format!("Find out why {reads} reads returned an outdated value. The first cases are listed below.");
-        }
-        Verdict::Failed | Verdict::Void | Verdict::Passed => {}
-    }
-    match (Verdict::of(outcome), improvement(outcome)) {
-        (Verdict::Failed, Some(advice)) => format!("Look at the failed expectations below. {advice}"),
-        (Verdict::Failed, None) => "Look at the failed expectations below.".to_owned(),
-        (_, Some(advice)) => advice,
-        (Verdict::Void, None) if outcome.simulated => {
-            "Run it without --dry-run to judge the rest.".to_owned()
-        }
-        (Verdict::Void, None) => "Repeat the run on a machine that is less busy.".to_owned(),
-        (_, None) => match changes(outcome).len() {
-            0 => "Nothing. This run shows no problem.".to_owned(),
-            1 => "Nothing. You can make this change at any time of the day.".to_owned(),
-            _ => "Nothing. You can make these changes at any time of the day.".to_owned(),
-        },
-    }
-}
-
-/// Advice for a cache that stays cold because its database stays overloaded.
-fn protection(outcome: &Outcome) -> String {
-    const CAUSE: &str =
-        "The database stayed overloaded after the cause was gone, so the cache could not fill again.";
-    const PROTECT: &str = "Start the routers with `--protect-database error`. Clients must not read the database after that error.";
-    match outcome
-        .protected
-        .as_ref()
-        .map(|run| (run.metastable, run.miss_limit))
-    {
-        Some((true, _)) => format!(
-            "Give the database more capacity, or reduce the load. {CAUSE} In a simulation, `--protect-database error` is not enough."
-        ),
-        Some((false, Some(limit))) => format!(
-            "{PROTECT} {CAUSE} In a simulation, the cache becomes warm again with a limit of about {} misses at a time.",
-            count(limit)
-        ),
-        Some((false, None)) | None => format!("{PROTECT} {CAUSE}"),
-    }
-}
-
-/// Advice on reducing database load, if the run suggests any.
-fn improvement(outcome: &Outcome) -> Option<String> {
-    if outcome.measured.metastable {
-        return Some(protection(outcome));
-    }
-    let remedies = match &outcome.remedies {
-        Some(remedies) => remedies.iter().map(remedy).collect(),
-        None => Vec::from_iter(by_reasons(outcome)),
-    };
-    let plan = plan(outcome).map(|plan| match remedies.is_empty() {
-        true => format!("Make {plan}"),
-        false => format!("Otherwise, make {plan}"),
-    });
-    let advice: Vec<String> = remedies.into_iter().chain(plan).collect();
-    (!advice.is_empty()).then(|| advice.join(" "))
-}
-
-/// Returns advice on how much read capacity the database needs to absorb the cluster changes.
-fn plan(outcome: &Outcome) -> Option<String> {
-    let amount = |times: f64| match times > TIMES_MAX {
-        true => "many times".to_owned(),
-        false => times_words(times),
-    };
-    let event = costliest(outcome)?;
-    let for_good = lasting(outcome).filter(|[with, without]| with < without && has_shrunk(outcome));
-    let for_good = for_good.map(|[with, without]| (1.0 - with) / (1.0 - without).max(1e-6));
-    let (times, long) = match (worst(event), for_good) {
-        (None, None) => return None,
-        (None, Some(times)) => {
-            return Some(format!(
-                "sure that the database can answer {:.0} % more requests for good.",
-                (times - 1.0) * 100.0
-            ));
-        }
-        (Some(peak), Some(times)) => (peak, format!("at first, and {} for good", amount(times))),
-        (Some(peak), None) => match long(outcome, event.after.recovery) {
-            Some(long) if !outcome.is_replay() => (peak, format!("for {long}")),
-            _ => (peak, "until the hit rate is back".to_owned()),
-        },
-    };
-    Some(format!(
-        "sure that the database can answer {} its usual number of requests {long}.",
-        amount(times)
-    ))
-}
-
-fn remedy(remedy: &Remedy) -> String {
-    let when = if remedy.is_of_peak {
-        " in its busiest second"
-    } else {
-        ""
-    };
-    format!(
-        "{} In a simulation, the database then gets {} requests{when} instead of {}.",
-        remedy.advice,
-        whole(remedy.after),
-        whole(remedy.before)
-    )
-}
-
-/// Returns advice based on why reads missed, such as eviction or expiry, for a run that cannot be simulated.
-fn by_reasons(outcome: &Outcome) -> Option<String> {
-    let totals = outcome.measured.measured_totals();
-    let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);
-    let (evicted, expired) = (
-        share(totals.misses_by_reason.evicted),
-        share(totals.misses_by_reason.expired),
-    );
-    if evicted > AVOIDABLE {
-        return Some(format!(
-            "Give the cache more memory. {} of the reads missed because their item was evicted.",
-            percent(Some(evicted))
-        ));
-    }
-    (expired > AVOIDABLE).then(|| {
-        format!(
-            "Store items for a longer time. {} of the reads missed because their item had expired.",
-            percent(Some(expired))
-        )
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::{answers, headline};
     use crate::measure::outcome::{
-        After, Effect, EventSummary, Outcome, Probe, Recovery, Span, ThresholdEnd, ThresholdResult, Totals,
+        After, Effect, EventSummary, Outcome, Probe, Recovery, Row, Span, ThresholdEnd, ThresholdResult,
+        Totals,
     };
 
     fn joined(minimum: f64, extra: f64, recovery: Recovery) -> Outcome {
@@ -582,7 +392,7 @@ mod tests {
         );
         let endless = texts(&joined(0.5, 9_000.0, Recovery::Never));
         assert!(
-            endless[0].contains("did not come back") && endless[1].contains("had not stopped"),
+            endless[0].contains("not yet back when the run ended") && endless[1].contains("had not stopped"),
             "{endless:?}"
         );
     }
@@ -599,6 +409,7 @@ mod tests {
                 lost,
                 passing,
                 lasting,
+                spared: 0.0,
             });
             event
         };
@@ -609,10 +420,65 @@ mod tests {
             "no server has left"
         );
         outcome.measured.events[1].action = "remove_node".to_owned();
+        outcome.measured.run.totals.misses_by_reason.evicted = 1;
         let database = &texts(&outcome)[1];
         for fact in ["3,000 extra", "2,000 fewer", "133 of the 5,000"] {
             assert!(database.contains(fact), "{database}");
         }
+    }
+
+    #[test]
+    fn an_invalid_run_says_so_before_any_figure_and_any_advice() {
+        let mut outcome = joined(0.8, 2_293.0, Recovery::Never);
+        outcome.generator.was_starved = true;
+        outcome.thresholds = vec![ThresholdResult {
+            end: ThresholdEnd::Void,
+            ..ThresholdResult::default()
+        }];
+        assert!(headline(&outcome).starts_with("The machine was too busy, so the run is INVALID."));
+        assert!(texts(&outcome)[2].starts_with("Repeat the run"));
+    }
+
+    #[test]
+    fn the_advice_is_not_nothing_if_requests_failed_or_the_cost_is_unknown() {
+        let mut outcome = joined(0.895, 0.0, Recovery::Unknown);
+        outcome.measured.events[0].at_seconds = 5.0;
+        outcome.measured.run.totals = Totals {
+            offered: 1_000,
+            done: 968,
+            errors: 32,
+            ..Totals::default()
+        };
+        outcome.series = Vec::from([(1.0, 25), (6.0, 7)].map(|(t, failed)| Row {
+            t,
+            failed,
+            ..Row::default()
+        }));
+        let advice = &texts(&outcome)[2];
+        assert!(
+            !advice.contains("Nothing")
+                && advice.contains("7 requests failed after")
+                && advice.contains("25 requests failed before"),
+            "{advice}"
+        );
+
+        let mut short = joined(0.895, 0.0, Recovery::Unknown);
+        short.measured.events[0].after = After::default();
+        let texts = texts(&short);
+        assert!(
+            texts[1].contains("not known") && texts[2].contains("longer"),
+            "{texts:?}"
+        );
+    }
+
+    #[test]
+    fn a_replay_that_hits_too_often_says_so_first() {
+        let outcome = Outcome {
+            hits_too_often: true,
+            ..joined(0.895, 0.0, Recovery::Unknown)
+        };
+        assert!(headline(&outcome).starts_with("This replay hits more often"));
+        assert!(texts(&outcome)[2].contains("more slowly"));
     }
 
     #[test]

@@ -2,11 +2,13 @@
 //! HTML page.
 
 use super::answers::{self, answers, headline};
+use super::costs;
 use super::expectations::Expectations;
 use super::notes::notes;
 use super::spans::of_changes;
 use super::table::wrapped;
 use super::verdict::Verdict;
+use crate::measure::metrics::Unit;
 use crate::measure::outcome::{Outcome, ThresholdEnd};
 use crate::number::{count, percent, seconds};
 
@@ -72,7 +74,11 @@ fn changes(outcome: &Outcome) -> String {
     }
     let more = match all.saturating_sub(CHANGES_MAX) {
         0 => String::new(),
-        more => format!("The report has {more} more of these changes.\n"),
+        more => {
+            let others = costs::changes(outcome).into_iter().skip(CHANGES_MAX);
+            let reads = Unit::Count.text(others.map(costs::extra_reads).sum());
+            format!("The report has {more} more of these changes, with {reads} extra database reads.\n")
+        }
     };
     format!("What each change did\n{}{more}", table.text(WIDTH))
 }
@@ -83,11 +89,14 @@ fn facts(outcome: &Outcome) -> String {
     let latency = &outcome.measured.run.latency;
     let mut facts = vec![
         Verdict::of(outcome).word().to_owned(),
-        format!(
-            "{} requests in {}",
-            count(totals.offered),
-            seconds(outcome.elapsed_seconds)
-        ),
+        match outcome.simulated {
+            true => format!("{} requests", count(totals.offered)),
+            false => format!(
+                "{} requests in {}",
+                count(totals.offered),
+                seconds(outcome.elapsed_seconds)
+            ),
+        },
         format!("{} hit", percent(outcome.measured.measured_totals().hit_rate())),
         format!(
             "{} wrong, {} outdated",

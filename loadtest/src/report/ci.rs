@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use super::answers::{answers, headline};
 use super::expectations::Expectations;
+use super::notes::notes;
 use super::spans::{of_changes, of_phases};
 use super::verdict::Verdict;
 use crate::measure::outcome::{Outcome, ThresholdEnd};
@@ -21,6 +22,9 @@ pub(super) fn markdown(outcome: &Outcome) -> String {
     for answer in answers(outcome) {
         let texts: Vec<&str> = answer.parts.iter().map(|(_, text)| text.as_str()).collect();
         let _ = writeln!(out, "**{}** {}\n", answer.question, texts.join(" "));
+    }
+    for note in notes(outcome) {
+        let _ = writeln!(out, "{note}\n");
     }
     if !outcome.thresholds.is_empty() {
         out += "| | expectation | result |\n|---|---|---|\n";

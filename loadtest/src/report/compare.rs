@@ -3,9 +3,11 @@
 //! For repeated runs, a difference counts if the 95 % confidence intervals do not overlap. For single runs,
 //! it must exceed a fixed noise estimate.
 
-use super::answers::{self, Answer, QUESTIONS, answers, balance, changes};
+use super::answers::{self, Answer, QUESTIONS, answers};
+use super::costs::changes;
 use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
+use super::verdict::Verdict;
 use crate::former;
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
 use crate::measure::outcome::Outcome;
@@ -83,7 +85,7 @@ impl Change {
         match self {
             Self::Better => "better",
             Self::Worse => "worse",
-            Self::Other => "above noise",
+            Self::Other => "differs",
             Self::None => "within noise",
         }
     }
@@ -91,7 +93,7 @@ impl Change {
 
 /// Returns a note that explains how the comparison tells real differences from noise.
 pub(super) fn noise(groups: &[Group]) -> String {
-    let mut notes = Vec::new();
+    let mut notes = vec!["Hit rates leave out the warm-up.".to_owned()];
     if groups.len() > 1 {
         notes.push("“Better” and “worse” mean that a difference is larger than the noise.".to_owned());
     }
@@ -111,14 +113,60 @@ pub(super) fn noise(groups: &[Group]) -> String {
     notes.join(" ")
 }
 
-fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
-    let read = |outcome: &Outcome| match changes(outcome) {
-        // With several changes, sum their extra reads, to match the total in the report's answers.
-        several if several.len() > 1 && phase.is_empty() && metric.name == "extra_reads" => {
-            Some(balance(outcome).max(0.0).round())
+/// Says how the workloads of the runs differ from their traces.
+pub(super) fn caveats(groups: &[Group]) -> Vec<String> {
+    let runs = groups.iter().flat_map(|group| group.runs.first());
+    let mut caveats: Vec<String> = runs.flat_map(|run| run.caveats.clone()).collect();
+    caveats.sort();
+    caveats.dedup();
+    caveats
+}
+
+/// Names the groups that have a run that did not pass, with a space after each sentence.
+fn doubts(groups: &[Group]) -> String {
+    let doubt = |group: &Group| {
+        let mut verdicts = group.runs.iter().map(Verdict::of);
+        let verdict = verdicts.find(|verdict| *verdict != Verdict::Passed)?;
+        Some(format!(
+            "A run of “{}” ended with {}. ",
+            group.name,
+            verdict.word()
+        ))
+    };
+    groups.iter().filter_map(doubt).collect()
+}
+
+/// Returns a run's figure for a phase, or for all phases if `phase` is empty.
+fn read(outcome: &Outcome, phase: &str, metric: &Metric) -> Option<f64> {
+    let mut events = changes(outcome);
+    events.retain(|event| phase.is_empty() || event.phase == phase);
+    if metric.of_change && events.len() > 1 {
+        // Several changes have the sum of their extra reads, and the worst of other figures.
+        let mut values = events
+            .iter()
+            .map(|event| value(metric, &View::of_event(outcome, event)));
+        return match metric.better {
+            _ if metric.name == "extra_reads" => values.sum(),
+            _ if phase.is_empty() => None,
+            _ if metric.name == "passing_reads" => values.sum(),
+            _ if metric.name.starts_with("level") => values.next_back()?,
+            Better::Higher => values.flatten().reduce(f64::min),
+            Better::Lower => values.flatten().reduce(f64::max),
+            Better::Neither => values.next()?,
+        };
+    }
+    let phases = outcome.measured.measured_phases();
+    match (phase, metric.name) {
+        ("", "hit_rate") => outcome.measured.measured_totals().hit_rate(),
+        ("", "hit_rate.min") if outcome.measured.measured_phases().next().is_some() => {
+            phases.filter_map(|phase| phase.hit_rate_min).reduce(f64::min)
         }
         _ => value(metric, &View::of(outcome, phase, false)?),
-    };
+    }
+}
+
+fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
+    let read = |outcome: &Outcome| read(outcome, phase, metric);
     let values: Vec<f64> = group.runs.iter().map(read).collect::<Option<_>>()?;
     let n = values.len() as f64;
     let mean = values.iter().sum::<f64>() / n;
@@ -314,10 +362,11 @@ impl Comparison {
             rows: rows.collect(),
         };
         let sentences = (1..groups.len()).map(|group| comparison.sentence_of(group));
-        comparison.sentence = match groups {
+        let sentence = match groups {
             [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
+        comparison.sentence = doubts(groups) + &sentence;
         comparison
     }
 
@@ -349,7 +398,12 @@ impl Comparison {
             _ => ("better", Change::Worse),
         };
         let (title, unit) = (lower(row.metric.title()), row.metric.unit);
-        let others = changes.iter().filter(|(_, change, ..)| *change == other).count();
+        let listed = self.table().rows;
+        let is_listed = |row: &Row| listed.iter().any(|line| line.name == row.name);
+        let others = changes
+            .iter()
+            .filter(|(row, change, ..)| *change == other && is_listed(row))
+            .count();
         let others = match others {
             0 => String::new(),
             1 => " One other figure shows the opposite.".to_owned(),
@@ -396,7 +450,10 @@ impl Comparison {
             1 => text += &format!("1 other figure is {}.\n", self.quiet()),
             _ => text += &format!("{quiet} other figures are {}.\n", self.quiet()),
         }
-        format!("{text}\n{}\n", wrapped(&noise(groups), WIDTH).join("\n"))
+        for note in caveats(groups).into_iter().chain([noise(groups)]) {
+            text += &format!("\n{}\n", wrapped(&note, WIDTH).join("\n"));
+        }
+        text
     }
 
     /// The table's heading.
@@ -434,7 +491,16 @@ impl Comparison {
             }
         }
         if groups.len() > 1 {
-            let advice = self.advice.clone().unwrap_or_else(|| self.better_one());
+            let advice = self
+                .advice
+                .clone()
+                .unwrap_or_else(|| match doubts(groups).as_str() {
+                    "" => self.better_one(),
+                    _ => format!(
+                        "First read the reports of the runs that did not pass. If their figures hold, {}",
+                        lower(&self.better_one())
+                    ),
+                });
             all[2] = Answer::plain(QUESTIONS[2], advice);
         }
         all.into()
@@ -573,7 +639,7 @@ fn difference(unit: Unit, before: f64, now: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Comparison, Group, broken};
-    use crate::measure::outcome::{Outcome, Totals};
+    use crate::measure::outcome::{Outcome, Span, Totals};
 
     fn group(name: &str, hits: &[u64]) -> Group {
         let run = |hits: &u64| {
@@ -641,6 +707,37 @@ mod tests {
         for wrong in ["hit_rat < 1", "hit_rate < lots"] {
             assert!(broken(&groups, &comparison, wrong).unwrap_err().contains(wrong));
         }
+    }
+
+    #[test]
+    fn a_comparison_leaves_out_the_warm_up_and_first_names_a_run_that_did_not_pass() {
+        let mut groups = [group("a", &[9_000]), group("b", &[5_000])];
+        for (group, hits) in groups.iter_mut().zip([80, 90]) {
+            let totals = Totals {
+                gets: 100,
+                hits,
+                misses: 100 - hits,
+                ..Totals::default()
+            };
+            let kind = "measure".to_owned();
+            group.runs[0].measured.phases = vec![Span {
+                name: "after".to_owned(),
+                kind,
+                totals,
+                ..Span::default()
+            }];
+        }
+        assert!(
+            Comparison::of(&groups)
+                .sentence
+                .starts_with("b is better: hit rate 90.0 % instead of 80.0 %")
+        );
+        groups[1].runs[0].measured.run.totals.mismatches = 1;
+        let text = Comparison::of(&groups).text(&groups);
+        assert!(
+            text.starts_with("A run of “b” ended with FAIL.") && !text.contains("Choose"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -1,10 +1,12 @@
 //! The report of a run: text for the terminal, a page, `run.json`, and files for a CI job. All are made from an `Outcome` alone.
 
+mod advice;
 mod answers;
 mod artefacts;
 mod card;
 mod ci;
 pub mod compare;
+mod costs;
 mod expectations;
 mod former;
 pub mod kept;

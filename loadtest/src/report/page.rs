@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::answers::{Answer, answers, headline};
-use super::compare::{Comparison, Group, noise};
+use super::compare::{Comparison, Group, caveats, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
@@ -117,7 +117,7 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         mood: "dim",
         answers: comparison.answers(groups),
         figures: comparison.table(),
-        notes: Vec::new(),
+        notes: caveats(groups),
         compared: Some(Compared {
             heading: comparison.heading(),
             quiet: comparison.quiet(),

@@ -1,15 +1,15 @@
 //! Builds a run's report tables: the effect of each change, and the whole run next to its phases.
 
-use super::answers::changes;
+use super::costs::{self, changes};
 use super::table::{Cell, Row, Table};
 use crate::measure::event::happened;
-use crate::measure::metrics::{METRICS, Metric, View, find};
-use crate::measure::outcome::{EventSummary, Outcome};
+use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
+use crate::measure::outcome::{EventSummary, Outcome, Recovery};
 
 /// Estimated metrics that reports omit, because they show an exact metric instead.
 const REPLACED: [&str; 1] = ["excess_misses"];
 
-/// Metrics that depend on the machine's speed when a trace is replayed as fast as possible.
+/// Metrics that depend on the machine's speed when requests are sent as fast as possible.
 const OF_CLOCK: [&str; 4] = [
     "recovery.seconds",
     "extra_reads.seconds",
@@ -25,18 +25,17 @@ const OF_LOAD: [&str; 4] = ["requests", "gets", "lag.p99", "elapsed"];
 pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
     let outcome = view.outcome;
     let is_late = (metric.of_time || metric.name == "lag.p99") && outcome.generator.late.is_some();
-    if is_late || (outcome.is_replay() && OF_CLOCK.contains(&metric.name)) {
+    if is_late || (outcome.counts_reads() && OF_CLOCK.contains(&metric.name)) {
         return None;
     }
     let value = metric.value(view)?;
-    // If the hit rate did not fall, the recovery time is 0.
-    let fell = view
-        .event
-        .is_none_or(|event| event.after.fell || event.after.extra_reads.is_none());
-    Some(if metric.name.starts_with("recovery.") && !fell {
-        0.0
-    } else {
-        value
+    let is_recovery = metric.name.starts_with("recovery.");
+    Some(match view.event {
+        Some(event) if metric.name == "extra_reads" => costs::extra_reads(event),
+        Some(event) if is_recovery && costs::recovery(event) == Recovery::Never => f64::INFINITY,
+        // If the hit rate did not fall, the recovery time is 0.
+        Some(event) if is_recovery && !event.after.fell && event.after.extra_reads.is_some() => 0.0,
+        Some(_) | None => value,
     })
 }
 
@@ -47,6 +46,7 @@ pub(super) fn twin(metric: &Metric) -> Option<&'static Metric> {
         "hit_rate.min" => find("minimum"),
         "misses" => find("backend.reads"),
         "gets" => find("requests"),
+        "errors" => find("requests.failed"),
         _ => None,
     }
 }
@@ -67,9 +67,13 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
     };
     let rows = shown().filter(|metric| metric.of_change).filter_map(|metric| {
         let value = |event: &EventSummary| value(metric, &View::of_event(outcome, event));
-        let cells = changes
-            .iter()
-            .map(|event| cell(metric, value(event), forecast(event).and_then(value)));
+        let cells = changes.iter().map(|event| {
+            let mut cell = cell(metric, value(event), forecast(event).and_then(value));
+            if metric.unit == Unit::Seconds && value(event) == Some(f64::INFINITY) {
+                cell.text = format!("not in {}", costs::observed(outcome, event).0);
+            }
+            cell
+        });
         let values: Vec<f64> = changes.iter().filter_map(|event| value(event)).collect();
         // Always show `extra_reads`, because zero is an important result.
         let is_quiet = metric.name != "extra_reads" && values.iter().all(|value| *value == 0.0);
@@ -92,8 +96,12 @@ pub(super) fn of_phases(outcome: &Outcome) -> Table {
     let names: Vec<&str> = std::iter::once("")
         .chain(phases.map(|phase| phase.name.as_str()))
         .collect();
-    // A single measured phase is nearly the whole run, so omit its column.
-    let names = if names.len() == 2 { &names[..1] } else { &names[..] };
+    // The only phase of a run is the whole run, so omit its column.
+    let names = if outcome.measured.phases.len() == 1 {
+        &names[..1]
+    } else {
+        &names[..]
+    };
     let rows = shown().filter(|metric| !metric.of_change).filter_map(|metric| {
         let measured = |metric, phase| value(metric, &View::of(outcome, phase, false)?);
         let is_same = |twin| {

@@ -125,12 +125,14 @@ pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult
         simulated: true,
         ..Outcome::default()
     });
+    // Without a simulation, only failed requests show that the machine has changed the counts.
+    let is_disturbed = outcome.generator.was_starved && outcome.measured.run.totals.failed() > 0;
     let judge = |threshold: &Threshold| {
         let (mut end, mut detail) = threshold.condition.judge(outcome);
         let holds_otherwise = |other| threshold.condition.judge(other).0 != ThresholdEnd::Failed;
         if end == ThresholdEnd::Failed
             && !threshold.condition.is_about_values()
-            && undisturbed.as_ref().is_some_and(holds_otherwise)
+            && undisturbed.as_ref().map_or(is_disturbed, holds_otherwise)
         {
             end = ThresholdEnd::Void;
             detail = format!("the machine was too busy to judge this: {detail}");
@@ -522,6 +524,10 @@ mod tests {
         assert_eq!(end("resize.hit_rate > 0.6", &busy).0, ThresholdEnd::Void);
         assert_eq!(end("resize.hit_rate > 0.8", &busy).0, ThresholdEnd::Failed);
         assert_eq!(end("resize.stale_reads == 0", &busy).0, ThresholdEnd::Failed);
+        // A running cluster has no simulation.
+        busy.predicted = None;
+        busy.measured.run.totals.timeouts = 5;
+        assert_eq!(end("requests.failed == 0", &busy).0, ThresholdEnd::Void);
     }
 
     #[test]

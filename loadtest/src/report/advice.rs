@@ -1,0 +1,233 @@
+//! Answers a report's question "What should I do?" from what the run measured.
+
+use super::costs::{self, TIMES_MAX, changes, long, times_words};
+use super::verdict::Verdict;
+use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ratio};
+use crate::number::{count, percent, whole};
+
+/// The report gives advice if evictions or expiry make more than this fraction of reads miss.
+const AVOIDABLE: f64 = 0.02;
+/// Changes need no plan if they cost less than this fraction of the misses, and cause no peak.
+const NEGLIGIBLE: f64 = 0.02;
+
+pub(super) fn advice(outcome: &Outcome) -> String {
+    let totals = &outcome.measured.run.totals;
+    let first = match Verdict::of(outcome) {
+        Verdict::Interrupted => return "Repeat the run, and let it finish.".to_owned(),
+        Verdict::Broken => {
+            let error = outcome.measured.events.iter().find_map(|event| Some((event, event.error.as_ref()?)));
+            let why = error.map_or_else(String::new, |(event, why)| format!(": “{}” failed, because {why}", event.label));
+            return format!("Find out why the run stopped{why}.");
+        }
+        Verdict::WrongValues => return "Do not use this cluster. It mixes up or damages values. The first cases are listed below.".to_owned(),
+        Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
+        _ if totals.stale_reads > 0 => {
+            let reads = count(totals.stale_reads);
+            return format!("Find out why {reads} reads returned an outdated value. The first cases are listed below.");
+        }
+        Verdict::Failed => Some("Look at the failed expectations below."),
+        Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
+        Verdict::Void => Some("Repeat the run on a machine that is less busy, or with less load."),
+        Verdict::Passed => None,
+    };
+    let longer =
+        costs::is_unmeasured(outcome).then_some("Make the phases before and after the change longer.");
+    let slower = outcome
+        .hits_too_often
+        .then_some("Replay the trace more slowly, or record a longer one. The reason is below.");
+    let mut advice: Vec<String> = first
+        .into_iter()
+        .chain(longer)
+        .chain(slower)
+        .map(str::to_owned)
+        .collect();
+    advice.extend(improvement(outcome));
+    advice.extend(failures(outcome));
+    if advice.is_empty() {
+        all_clear(outcome).to_owned()
+    } else {
+        advice.join(" ")
+    }
+}
+
+fn all_clear(outcome: &Outcome) -> &'static str {
+    let is_planned = |event: &&EventSummary| {
+        let planned = [
+            "add_node",
+            "remove_node",
+            "replace_node",
+            "set_hash",
+            "warmup_route",
+        ];
+        planned.contains(&event.action.as_str())
+    };
+    match &changes(outcome)[..] {
+        [] => "Nothing. This run shows no problem.",
+        some if !some.iter().all(is_planned) => {
+            "Keep this setup. No request failed, and the database's load stayed about the same."
+        }
+        [_] => "Nothing. You can make this change at any time of the day.",
+        _ => "Nothing. You can make these changes at any time of the day.",
+    }
+}
+
+/// Advice on failed requests. Those before the first change have another cause than those after it.
+fn failures(outcome: &Outcome) -> Vec<String> {
+    let all = outcome.measured.run.totals.failed();
+    let failed = |number: u64| {
+        format!(
+            "{} {} failed",
+            count(number),
+            if number == 1 { "request" } else { "requests" }
+        )
+    };
+    let first = outcome
+        .measured
+        .events
+        .iter()
+        .find(|event| event.action != "mark");
+    let rows = outcome.series.iter();
+    let later = rows.filter(|row| first.is_some_and(|event| row.t + row.seconds > event.at_seconds));
+    let after = later.map(|row| row.failed).sum::<u64>().min(all);
+    let mut advice = Vec::new();
+    if after > 0 {
+        let which = if outcome.measured.events.len() > 1 {
+            "first change"
+        } else {
+            "change"
+        };
+        advice.push(format!(
+            "Check that your clients cope with errors: {} after the {which}.",
+            failed(after)
+        ));
+    }
+    if all > after {
+        let when = if first.is_some() { " before any change" } else { "" };
+        advice.push(format!("Find out why {}{when}.", failed(all - after)));
+    }
+    if all > 0 && outcome.generator.was_starved {
+        advice.push("This machine was busy, which can cause such failures.".to_owned());
+    }
+    advice
+}
+
+/// Advice for a cache that stays cold because its database stays overloaded.
+fn protection(outcome: &Outcome) -> String {
+    const CAUSE: &str =
+        "The database stayed overloaded after the cause was gone, so the cache could not fill again.";
+    const PROTECT: &str = "Start the routers with `--protect-database error`. Clients must not read the database after that error.";
+    match outcome
+        .protected
+        .as_ref()
+        .map(|run| (run.metastable, run.miss_limit))
+    {
+        Some((true, _)) => format!(
+            "Give the database more capacity, or reduce the load. {CAUSE} In a simulation, `--protect-database error` is not enough."
+        ),
+        Some((false, Some(limit))) => format!(
+            "{PROTECT} {CAUSE} In a simulation, the cache becomes warm again with a limit of about {} misses at a time.",
+            count(limit)
+        ),
+        Some((false, None)) | None => format!("{PROTECT} {CAUSE}"),
+    }
+}
+
+/// Advice on reducing database load, if the run suggests any.
+fn improvement(outcome: &Outcome) -> Vec<String> {
+    if outcome.measured.metastable {
+        return vec![protection(outcome)];
+    }
+    let mut advice: Vec<String> = match &outcome.remedies {
+        Some(remedies) => remedies.iter().map(remedy).collect(),
+        None => Vec::from_iter(by_reasons(outcome)),
+    };
+    let make = if advice.is_empty() {
+        "Make"
+    } else {
+        "Otherwise, make"
+    };
+    advice
+        .extend(needed(outcome).map(|needed| format!("{make} sure that the database can answer {needed}.")));
+    advice
+}
+
+/// How many reads the database must answer after the changes, and for how long.
+fn needed(outcome: &Outcome) -> Option<String> {
+    let (peak, for_good) = (costs::peak(outcome)?, costs::for_good(outcome));
+    let more = |times: f64| format!("{:.0} % more requests", (times - 1.0) * 100.0);
+    let at_first = match peak.times {
+        times if times > TIMES_MAX => format!("{} of all reads", percent(Some(peak.share))),
+        times if peak.is_clear() => format!("{} its usual number of requests", times_words(times)),
+        times => more(times),
+    };
+    let Some(times) = for_good else {
+        let is_negligible =
+            costs::all_extra_reads(outcome) < NEGLIGIBLE * outcome.measured.measured_totals().misses as f64;
+        let matters = peak.is_clear() || (peak.times >= 1.01 && !is_negligible);
+        return matters.then(|| format!("{at_first} {}", how_long(outcome)));
+    };
+    let lasting = match costs::lasting(outcome) {
+        Some([with, _]) if times > TIMES_MAX => format!("{} of all reads", percent(Some(1.0 - with))),
+        _ if times >= 2.0 => format!("{} its usual number", times_words(times)),
+        _ => more(times),
+    };
+    Some(match peak.is_clear() && peak.times > times {
+        true => format!("{at_first} at first, and {lasting} for good"),
+        false => format!("{lasting} for good"),
+    })
+}
+
+/// How long the database's load stays high. The slowest recovery counts.
+fn how_long(outcome: &Outcome) -> String {
+    let mut costly = changes(outcome);
+    costly.retain(|event| event.cost() >= 1.0);
+    let with_gets = |event: &&EventSummary| match costs::recovery(event) {
+        back @ Recovery::After { gets, .. } if event.after.fell || event.after.effect.is_none() => {
+            Some((gets, back))
+        }
+        Recovery::After { .. } | Recovery::Never | Recovery::Unknown => None,
+    };
+    let recoveries: Option<Vec<_>> = costly.iter().map(with_gets).collect();
+    let slowest = recoveries.into_iter().flatten().max_by_key(|(gets, _)| *gets);
+    match slowest.and_then(|(_, back)| long(outcome, back)) {
+        Some(long) if costly.len() > 1 => format!("for up to {long} after each change"),
+        Some(long) => format!("for {long}"),
+        None => "until the hit rate is back".to_owned(),
+    }
+}
+
+fn remedy(remedy: &Remedy) -> String {
+    let when = if remedy.is_of_peak {
+        " in its busiest second"
+    } else {
+        ""
+    };
+    format!(
+        "{} In a simulation, the database then gets {} requests{when} instead of {}.",
+        remedy.advice,
+        whole(remedy.after),
+        whole(remedy.before)
+    )
+}
+
+/// Returns advice based on why reads missed, such as eviction or expiry, for a run that cannot be simulated.
+fn by_reasons(outcome: &Outcome) -> Option<String> {
+    let totals = outcome.measured.measured_totals();
+    let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);
+    let (evicted, expired) = (
+        share(totals.misses_by_reason.evicted),
+        share(totals.misses_by_reason.expired),
+    );
+    if evicted > AVOIDABLE {
+        return Some(format!(
+            "Give the cache more memory. {} of the reads missed because their item was evicted.",
+            percent(Some(evicted))
+        ));
+    }
+    (expired > AVOIDABLE).then(|| {
+        format!(
+            "Store items for a longer time. {} of the reads missed because their item had expired.",
+            percent(Some(expired))
+        )
+    })
+}
