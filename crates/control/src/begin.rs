@@ -17,6 +17,9 @@ use crate::{cleaning, copies, wishes};
 /// The delay before an aborted server list change is retried, for a single router and for a cluster.
 const REST_ALONE: Duration = Duration::from_secs(1);
 const REST_IN_CLUSTER: Duration = Duration::from_secs(5);
+/// A server that answers its probe counts as down if its cleaning still fails after this time. Going on at once
+/// would lose the items that are copied there, when the cleaning succeeds.
+const CLEANING_FAILS_MAX: Duration = Duration::from_secs(3);
 /// How many pools of a cluster change at the same time.
 const CHANGES_MAX: usize = 8;
 /// The lowest feature level at which a router supports server list changes in several pools at once.
@@ -181,7 +184,9 @@ fn prepare(
         }
         for order in orders {
             let may_stay_down = members.contains(&server.address) || want.force;
-            are_clean &= is_cleaned(round, order, may_stay_down);
+            let timer = format!("clean/{}/{}", server.address, record.epoch);
+            let is_down = probes.is_silent(&server.address) || round.has_lasted(timer, CLEANING_FAILS_MAX);
+            are_clean &= is_cleaned(round, order, may_stay_down && is_down);
         }
         *cleaner = cleaner.cleaned(&server.address);
     }

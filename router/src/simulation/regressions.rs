@@ -319,3 +319,19 @@ fn a_server_that_is_down_before_a_router_has_its_records_is_cleaned_when_it_retu
     ];
     keeps_the_promises(cluster, &events);
 }
+
+#[test]
+fn a_change_waits_for_a_cleaning_that_a_broken_connection_has_interrupted() {
+    let cut = What::Cut(0, Process::Server(2), Direction::ToClient, 200);
+    let cluster = Cluster {
+        latency_max_ms: 0,
+        ..cluster(Weather::Bumpy, 1)
+    };
+    let events = [
+        (0, 0, list(Some(0))),
+        (500, 0, list(None)),
+        (900, 500, cut),
+        (1000, 0, list(Some(0))),
+    ];
+    keeps_the_promises(cluster, &events);
+}
