@@ -2,6 +2,7 @@
 //! outdated value.
 
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,14 +11,13 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::time::timeout;
 
 use super::history::{Moment, value};
+use super::plan::Extra;
 use super::router::PORT;
 use super::world::{Broken, World};
 
-/// A running router answers every request within this time.
+/// A running router answers every request within this time. With copies or a failover pool it may take twice as
+/// long, because a write can meet a server that hangs in each of its steps.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// In a pool with copies, a write can meet a server that hangs in each of its steps. It may take this many server
-/// timeouts longer.
-const TIMEOUTS_OF_COPIES: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Write {
@@ -72,9 +72,15 @@ impl Client {
             })
             .await
         };
-        let has_copies = world.running(router).is_some_and(|running| running.has_copies());
-        let steps = world.cluster.server_timeout * TIMEOUTS_OF_COPIES * u32::from(has_copies);
-        let answer = timeout(ANSWER_MAX + steps, exchange).await;
+        let answer = {
+            let mut exchange = pin!(exchange);
+            let answer = timeout(ANSWER_MAX, &mut exchange).await;
+            let has_copies = || world.running(router).is_some_and(|running| running.has_copies());
+            match answer.is_err() && (world.cluster.extra == Extra::Failover || has_copies()) {
+                true => timeout(ANSWER_MAX, exchange).await,
+                false => answer,
+            }
+        };
         if answer.is_err() && world.routers[router].frozen_until.get() < began.time {
             let request = request.lines().next().unwrap_or_default();
             world.fail(

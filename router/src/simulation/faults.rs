@@ -287,7 +287,10 @@ impl Faults {
         let are_apart = |one, other| {
             !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel))
         };
-        let routers = || (0..cluster.routers).filter(|router| has_server(*router));
+        // Without a coordinator, a router that reaches no server cannot keep its warnings there.
+        let counts =
+            |router: &usize| has_server(*router) || cluster.keeper().is_none() && cluster.routers > 1;
+        let routers = || (0..cluster.routers).filter(counts);
         if routers().any(|one| routers().any(|other| are_apart(one, other))) {
             self.apart_since.set(self.apart_since.get().or(Some(elapsed())));
         } else if let Some(since) = self.apart_since.take() {

@@ -167,7 +167,9 @@ impl TransitionRoute {
     /// Handles a plain get during a change of servers. If the key's new owner misses, the old owner is read.
     async fn get(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let counters = &self.moving.counters;
-        let (claim, failed) = match self.look(&request, &cx).await {
+        let place = self.look(&request, &cx).await;
+        let is_being_copied = matches!(place, Place::Theirs(_));
+        let (claim, failed) = match place {
             Place::Item(item) => {
                 counters.new.fetch_add(1, Relaxed);
                 return Reply::hit(&request, &item);
@@ -184,6 +186,12 @@ impl TransitionRoute {
         if let Some(found) = found {
             counters.old.fetch_add(1, Relaxed);
             return Reply::hit(&request, &found.item);
+        }
+        // The copy may have ended meanwhile, and a refused `add` may have deleted the original.
+        if is_being_copied && let Ok(Some(Place::Item(item))) = read_key_state(&self.new, &request, &cx).await
+        {
+            counters.new.fetch_add(1, Relaxed);
+            return Reply::hit(&request, &item);
         }
         counters.nobody.fetch_add(1, Relaxed);
         failed.unwrap_or_else(|| Reply::nothing(&request))

@@ -121,6 +121,17 @@ fn in_pull_a_get_takes_what_is_missing_from_the_old_owner() {
 }
 
 #[test]
+fn in_pull_a_get_finds_an_item_that_moves_while_it_looks() {
+    check(
+        Phase::Pull,
+        "get k~",
+        &["EN~"],
+        &[THEIRS, "VA 1 t9 f7 c5~x~"],
+        "b: mg k t f c v~\na: mg k t f v~\nb: mg k t f c v~\n=> VALUE k 7 1~x~END~",
+    );
+}
+
+#[test]
 fn in_pull_the_old_owner_is_emptied_before_the_new_one_is_written() {
     check(
         Phase::Pull,
