@@ -22,10 +22,15 @@ const SHRINKS_BELOW: f64 = 2.0;
 /// The excess of lost hits per evicted item, compared with the main queue, at which the small queue grows by
 /// one step.
 ///
-/// Growth evicts items from the main queue, so the excess is squared to damp weak signals. A scan that is
-/// partly read again must not empty the main queue.
+/// Growth evicts items from the main queue, so weak signals are damped: the number of steps is the square of
+/// the signal, but at least `WEAK_GROWTH` times the signal. A scan that is partly read again must not empty
+/// the main queue.
 const LOST_PER_STEP: f64 = 1.0 / 3.0;
+const WEAK_GROWTH: f64 = 0.55;
 const GROWTH_STEPS_MAX: f64 = 2.0;
+/// The shortfall of lost hits per evicted item at which the small queue shrinks by a whole step. While the main
+/// queue loses nothing, the small queue keeps its share.
+const SHORTFALL_PER_STEP: f64 = 0.15;
 /// The probability that an item read once moves from the small to the main queue: the initial value, and the
 /// later maximum.
 ///
@@ -38,8 +43,11 @@ const ONCE_RISES_ABOVE: f64 = 1.5;
 /// Lost hits per evicted item that are treated as noise. The eviction history stores only fingerprints, which
 /// other keys can match by chance.
 const LOST_BY_CHANCE: f64 = 0.005;
-/// The highest probability that an unread item is spared from eviction because it is smaller than the mean.
-const SMALL_ITEM_CHANCE_MAX: f64 = 0.95;
+/// An item without reads may stay if it is smaller than this share of the mean size: in the small queue, and
+/// in the main queue.
+const SPARED_BELOW: (f64, f64) = (0.7, 0.3);
+/// The highest probability that such an item stays. It is below 1, so that all unused items leave in the end.
+const SMALL_ITEM_CHANCE_MAX: f64 = 0.98;
 /// A miss on an evicted key counts as a lost hit only until this share of the memory has been evicted after
 /// the key.
 const LOST_WITHIN: f64 = 0.25;
@@ -114,6 +122,8 @@ pub struct Policy {
     lost_hits: [f64; 3],
     evicted_bytes: [f64; 3],
     evicted_items: f64,
+    /// The recent reads of keys that the small queue has evicted, by the age of their ghosts.
+    small_missed: [f64; GHOST_AGES as usize],
     /// The items that the main queue has evicted recently, and how many such items were read again.
     main_evicted: f64,
     main_missed: f64,
@@ -131,6 +141,7 @@ impl Default for Policy {
             lost_hits: [0.0; 3],
             evicted_bytes: [0.0; 3],
             evicted_items: 0.0,
+            small_missed: [0.0; GHOST_AGES as usize],
             main_evicted: 0.0,
             main_missed: 0.0,
             share_per_age: 1.0 / f64::from(GHOST_AGES),
@@ -176,8 +187,9 @@ impl Policy {
 
     /// Decides whether the oldest item of a queue is kept or evicted.
     ///
-    /// An item that S3-FIFO would evict has a random chance to stay if it is smaller than the mean. A hit is
-    /// worth the same for any size, and a small item costs less memory.
+    /// An item that S3-FIFO would evict has a random chance to stay if it is much smaller than the mean. A
+    /// hit is worth the same for any size, and a small item costs less memory. The chance falls steeply with
+    /// the size, because items of middle size would take the place of large ones for few more hits.
     #[inline]
     #[must_use]
     pub fn verdict(&self, item: Candidate) -> Verdict {
@@ -192,7 +204,12 @@ impl Policy {
         if let keep @ Verdict::Keep { .. } = verdict(queue, if is_doubted { 0 } else { reads }) {
             return keep;
         }
-        let chance = 1.0 - (bytes + INDEX_BYTES) as f64 / (mean + INDEX_BYTES) as f64;
+        let spared_below = match queue {
+            Queue::Small => SPARED_BELOW.0,
+            Queue::Main => SPARED_BELOW.1,
+        };
+        let size = (bytes + INDEX_BYTES) as f64 / ((mean + INDEX_BYTES) as f64 * spared_below);
+        let chance = 1.0 - (size * size) * (size * size);
         if second_lot < chance.min(SMALL_ITEM_CHANCE_MAX) {
             Verdict::Keep {
                 queue: Queue::Main,
@@ -206,7 +223,11 @@ impl Policy {
     /// Notes the first read of a key since its eviction.
     #[inline]
     pub fn note_miss(&mut self, ghost: Ghost) {
-        self.main_missed += f64::from(ghost.exit == Exit::Main);
+        if ghost.exit == Exit::Main {
+            self.main_missed += 1.0;
+        } else if let Some(missed) = self.small_missed.get_mut(ghost.age as usize) {
+            *missed += 1.0;
+        }
         if self.is_within(ghost, LOST_WITHIN) {
             self.lost_hits[ghost.exit as usize] += 1.0;
         }
@@ -226,6 +247,20 @@ impl Policy {
         }
     }
 
+    /// Returns the hits that the small queue would gain with a much larger share, for each `LOST_WITHIN` of
+    /// the memory. Items that wait long for their read gain nothing from a little more.
+    fn distant_hits(&self) -> f64 {
+        let (mut hits, mut best) = (0.0, 0.0_f64);
+        for (missed, ages) in self.small_missed.iter().zip(1..=GHOST_AGES) {
+            hits += missed;
+            let share = f64::from(ages) * self.share_per_age;
+            if share > LOST_WITHIN && share - self.share_per_age / 2.0 < 1.0 - self.small_share {
+                best = best.max(hits * LOST_WITHIN / share);
+            }
+        }
+        best
+    }
+
     fn adapt(&mut self, all_items: f64, all_bytes: f64) {
         let ([unread, once, main], bytes) = (self.lost_hits, self.evicted_bytes);
         let mean_evicted = bytes.iter().sum::<f64>() / self.evicted_items;
@@ -233,15 +268,13 @@ impl Policy {
         // Pad the evicted bytes, so that a queue with few evictions appears to lose almost no hits. The
         // policy then tries evicting more from it.
         let extra = all_bytes / 200.0;
-        let small = (unread + once) / (bytes[0] + bytes[1] + extra);
+        let small = (unread + once).max(self.distant_hits()) / (bytes[0] + bytes[1] + extra);
         let (once, main) = (once / (bytes[1] + extra / 8.0), main / (bytes[2] + extra));
         let steps = if small > GROWS_ABOVE * main {
             let signal = (small - GROWS_ABOVE * main) * mean_evicted / LOST_PER_STEP;
-            (signal * signal).min(GROWTH_STEPS_MAX)
-        } else if small <= SHRINKS_BELOW * main {
-            -1.0
+            (signal * signal.max(WEAK_GROWTH)).min(GROWTH_STEPS_MAX)
         } else {
-            0.0
+            -((SHRINKS_BELOW * main - small) * mean_evicted / SHORTFALL_PER_STEP).clamp(0.0, 1.0)
         };
         self.small_share = (self.small_share + steps * STEP).clamp(SMALL_SHARE.0, SMALL_SHARE.1);
         let steps = if once > ONCE_RISES_ABOVE * (main + LOST_BY_CHANCE / mean_evicted) {
@@ -251,7 +284,7 @@ impl Policy {
         };
         self.once_chance = (self.once_chance + steps * STEP).clamp(0.0, ONCE_CHANCE.1);
         let counts = self.lost_hits.iter_mut().chain(&mut self.evicted_bytes);
-        for count in counts.chain([
+        for count in counts.chain(&mut self.small_missed).chain([
             &mut self.evicted_items,
             &mut self.main_evicted,
             &mut self.main_missed,
@@ -309,6 +342,20 @@ mod tests {
     }
 
     #[test]
+    fn the_small_queue_grows_for_items_that_wait_long_for_their_read() {
+        let mut policy = Policy::default();
+        for _item in 0..1_000 {
+            let exit = Exit::Unread;
+            policy.note_eviction(exit, 1_000, (1_000, 1_000_000));
+            policy.note_miss(Ghost { exit, age: 3 });
+        }
+        assert_eq!(policy.victim(50, 100), Queue::Main);
+        // The share stays when the misses end, because the main queue loses nothing.
+        (0..20_000).for_each(|_item| policy.note_eviction(Exit::Unread, 1_000, (1_000, 1_000_000)));
+        assert_eq!(policy.victim(50, 100), Queue::Main);
+    }
+
+    #[test]
     fn a_key_returns_to_the_main_queue_only_soon_after_its_eviction_and_not_in_a_loop() {
         let mut policy = Policy::default();
         let queue = |policy: &Policy, exit, age| policy.place(Some(Ghost { exit, age })).0;
@@ -331,7 +378,7 @@ mod tests {
 
     #[test]
     fn an_unread_item_stays_by_lot_only_if_it_is_small() {
-        let stay = [10, 500, 1_000, 50_000].map(|bytes| kept(&Policy::default(), Queue::Main, 0, bytes));
-        assert_eq!(stay.map(|kept| (kept + 25) / 100), [9, 5, 0, 0]);
+        let stay = [10, 242, 500, 50_000].map(|bytes| kept(&Policy::default(), Queue::Main, 0, bytes));
+        assert_eq!(stay.map(|kept| (kept + 25) / 100), [10, 5, 0, 0]);
     }
 }
