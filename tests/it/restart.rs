@@ -319,7 +319,7 @@ fn a_failed_save_is_reported_and_leaves_nothing_to_restore() {
     let folder = TempDir::new().expect("a scratch folder");
     let mut process = start(folder.path());
     fill(&process);
-    let in_the_way = folder.path().join("tables-2");
+    let in_the_way = folder.path().join("tables-1");
     fs::create_dir(&in_the_way).expect("a folder");
     process.signal(Signal::TERM);
     assert_eq!(

@@ -3,9 +3,12 @@
 
 use super::api::StoreConfig;
 
-/// The target number of memory frames per shard. Fewer, larger frames waste memory in half-filled segments,
+/// The target number of memory frames per shard. About seven frames of each shard are free or partly filled,
 /// and more frames need more bookkeeping.
-const FRAMES_PER_SHARD: u64 = 256;
+const FRAMES_PER_SHARD: u64 = 512;
+/// A shard has half as many frames if they would be smaller than this. In small frames, too much space stays
+/// unused behind the last item.
+const FRAME_BYTES_WANTED: u64 = 32 << 10;
 /// The range of frame sizes in bytes from which the store chooses if none is configured.
 const FRAME_BYTES: (u64, u64) = (8 << 10, 1 << 20);
 /// The range of frame sizes in bytes that a configuration may set.
@@ -19,6 +22,9 @@ const SHARD_BYTES_MAX: u64 = 8 << 30;
 const SHARD_BYTES_NAMEABLE: u64 = (16 << 30) - (64 << 20);
 /// Shards per thread, enough to make lock contention rare.
 const SHARDS_PER_THREAD: usize = 4;
+/// Shards below this size use their memory less well. A store has only two of them for each thread beyond the
+/// first.
+const SHARD_BYTES_WANTED: u64 = 64 << 20;
 /// A shard should hold at least this many items of the largest size.
 const LARGEST_ITEMS_PER_SHARD: u64 = 4;
 /// The smallest memory limit of a store.
@@ -48,9 +54,9 @@ impl Geometry {
         let shard_bytes = limit / shards as u64;
         let frame_bytes = config.segment_bytes.map_or_else(
             || {
-                to_usize(
-                    power_of_two_below(shard_bytes / FRAMES_PER_SHARD).clamp(FRAME_BYTES.0, FRAME_BYTES.1),
-                )
+                let bytes = shard_bytes / FRAMES_PER_SHARD;
+                let bytes = bytes.max(FRAME_BYTES_WANTED.min(2 * bytes));
+                to_usize(power_of_two_below(bytes).clamp(FRAME_BYTES.0, FRAME_BYTES.1))
             },
             |n| {
                 n.next_power_of_two()
@@ -79,7 +85,9 @@ impl Geometry {
 const FRAMES_MIN: u32 = 24;
 
 fn shards_for(config: &StoreConfig, limit: u64) -> usize {
-    let wanted = (config.threads.max(1) * SHARDS_PER_THREAD).next_power_of_two();
+    let threads = config.threads.max(1);
+    let [fewest, most] = [2 * (threads - 1), SHARDS_PER_THREAD * threads].map(usize::next_power_of_two);
+    let wanted = to_usize(power_of_two_below(limit / SHARD_BYTES_WANTED)).clamp(fewest, most);
     let roomy = limit / SHARD_BYTES_MIN.max(LARGEST_ITEMS_PER_SHARD * config.item_size_max_bytes);
     let needed = to_usize(limit.div_ceil(SHARD_BYTES_MAX)).next_power_of_two();
     to_usize(power_of_two_below(roomy)).min(wanted).max(needed)
@@ -122,6 +130,18 @@ mod tests {
                     "locations fit"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn shards_are_small_only_where_threads_need_them() {
+        for (mebibytes, threads, shards) in [(64, 1, 1), (1024, 1, 4), (64, 4, 8), (1024, 4, 16)] {
+            let config = StoreConfig {
+                memory_limit_bytes: mebibytes << 20,
+                threads,
+                ..StoreConfig::default()
+            };
+            assert_eq!(Geometry::new(&config).shards, shards, "{config:?}");
         }
     }
 

@@ -11,6 +11,12 @@ use crate::store::api::{Lookup, StoreError};
 /// Maximum size of one record in a segment: an item with its value, or one piece of a large value. It limits
 /// how much is copied at once.
 pub(in crate::store) const CELL_BYTES_MAX: usize = 16 << 10;
+/// A cell takes at most a sixteenth of a frame, because that much can stay unused at the frame's end. Cells up
+/// to `CELL_BYTES_MIN` are always allowed, because pieces cost memory and time too.
+const CELLS_PER_FRAME: usize = 16;
+const CELL_BYTES_MIN: usize = 4 << 10;
+/// The memory of a large value outside the frames: its row, and the smallest allocation for its list of pieces.
+const ROW_BYTES: usize = size_of::<LargeValue>() + 32;
 /// If a segment has fewer free bytes than this, the next piece of a large value goes into a new segment.
 const PIECE_BYTES_MIN: usize = 1 << 10;
 /// The maximum length of a large value. Lengths must fit in 32 bits, and `-I` allows only 1 GiB anyway.
@@ -94,6 +100,11 @@ impl LargeTable {
         &mut self.rows[row as usize]
     }
 
+    /// The memory that the rows in use need outside the frames.
+    pub(super) fn table_bytes(&self) -> usize {
+        self.rows.len().saturating_sub(self.unused.len()) * ROW_BYTES
+    }
+
     /// Adds a table row for a large value that is about to be written, and returns its number.
     fn add(&mut self, hash: u64, len: usize) -> Option<u32> {
         let value = LargeValue {
@@ -117,7 +128,10 @@ impl LargeTable {
 impl Shard {
     /// Returns the maximum cell size. The value of a larger item is stored in pieces.
     pub(super) fn cell_bytes_max(&self) -> usize {
-        (self.arena.frame_bytes() / 2).min(CELL_BYTES_MAX)
+        let frame = self.arena.frame_bytes();
+        (frame / CELLS_PER_FRAME)
+            .clamp(CELL_BYTES_MIN, CELL_BYTES_MAX)
+            .min(frame / 2)
     }
 
     /// The size of `count` eighths of the shard, in bytes.
@@ -143,6 +157,7 @@ impl Shard {
             self.counters.out_of_memory += 1;
             return Err(StoreError::OutOfMemory);
         }
+        self.approach_limit();
         self.large.add(key.hash, len).ok_or(StoreError::OutOfMemory)
     }
 

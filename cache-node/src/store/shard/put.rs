@@ -206,6 +206,8 @@ impl Shard {
             return self.put_cell(key.hash, found, front, CellValue::Large(handle), now);
         }
         let row = self.write_large(key, value, now)?;
+        // The last piece may have taken the last free frame. If none can be freed, `put_cell` fails.
+        self.ensure_reserve(now);
         // Look the key up again: freeing memory for the pieces may have moved or evicted the old item.
         let found = self.find(key);
         let handle = Handle { row, number };

@@ -3,7 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{START, delete, get, now, set, settle, store};
+use super::{START, delete, get, later, now, set, set_until, settle, store};
 use crate::store::{Store, StoreConfig, StoreError};
 
 #[test]
@@ -222,4 +222,80 @@ fn large_items_that_are_read_once_leave_small_popular_ones_in_place() {
         }
     }
     assert!(missed < 2_000, "{missed} of 10,000");
+}
+
+#[test]
+fn values_of_any_size_fill_the_memory() {
+    for len in [2_800, 5_500, 11_000, 17_000, 40_000] {
+        let store = store(8 << 20);
+        let now = now(&store);
+        let value = vec![b'v'; len];
+        // Each value is read, so that it also moves to the main queue.
+        for n in 0..(20 << 20) / len {
+            set(&store, format!("{n}").as_bytes(), &value, now).unwrap();
+            get(&store, format!("{n}").as_bytes(), now);
+        }
+        let percent = store.counters().items * len as u64 * 100 / (8 << 20);
+        assert!(percent >= 86, "values of {len} bytes fill {percent} %");
+    }
+}
+
+#[test]
+fn large_values_with_a_time_to_live_give_way_when_their_reads_end() {
+    let store = store(4 << 20);
+    let (now, value) = (now(&store), vec![b'v'; 50_000]);
+    let mut missed = 0;
+    for (set, n) in (0..2).flat_map(|set| (0..2_000).map(move |n| (set, n))) {
+        let key = format!("{set}:{}", n % 60);
+        if get(&store, key.as_bytes(), now).is_none() {
+            set_until(&store, key.as_bytes(), &value, Some(later(now, 600)), now).unwrap();
+            missed += u32::from(n >= 1_000);
+        }
+    }
+    assert!(missed < 20, "{missed} of 2,000");
+}
+
+#[test]
+fn tiny_items_stay_while_the_memory_turns_over_to_large_ones() {
+    let store = store(4 << 20);
+    let (now, value) = (now(&store), vec![b'v'; 20_000]);
+    for n in 0..2_000 {
+        set(&store, format!("tiny{n}").as_bytes(), &[b't'; 100], now).unwrap();
+    }
+    for n in 0..600 {
+        set(&store, format!("large{n}").as_bytes(), &value, now).unwrap();
+        (0..2).for_each(|_read| drop(get(&store, format!("large{n}").as_bytes(), now)));
+    }
+    let left = (0..2_000).filter(|n| get(&store, format!("tiny{n}").as_bytes(), now).is_some());
+    let left = left.count();
+    assert!(left > 1_750, "{left} of 2,000");
+}
+
+#[test]
+fn a_store_without_eviction_does_not_grow_after_its_limit_was_lowered() {
+    let config = StoreConfig {
+        memory_limit_bytes: 2 << 20,
+        evict: false,
+        ..StoreConfig::default()
+    };
+    let store = Store::new(config, START);
+    let now = now(&store);
+    for n in 0..6_000 {
+        if n == 1_500 {
+            store.set_memory_limit(1 << 20);
+        }
+        let _refused = set(&store, format!("{n}").as_bytes(), &[b'v'; 1_000], now);
+    }
+    assert!(store.counters().items < 1_600, "{:?}", store.counters());
+}
+
+#[test]
+fn values_in_pieces_are_stored_while_reclaim_moves_many_tiny_items() {
+    let store = store(1 << 20);
+    let now = now(&store);
+    for n in 0..31_500 {
+        let len = if n % 6_300 < 6_000 { 0 } else { 4_100 + n % 9_000 };
+        let stored = set(&store, format!("{n}").as_bytes(), &vec![b'v'; len], now);
+        assert!(stored.is_ok(), "{n}: {stored:?}");
+    }
 }

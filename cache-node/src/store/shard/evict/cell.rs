@@ -4,6 +4,7 @@
 use eviction::{Candidate, Exit, Queue, Verdict};
 
 use super::super::arena::Location;
+use super::super::index::Index;
 use super::super::item::{self, Handle, Header, Record};
 use super::super::ttl_class;
 use super::super::{FoundItem, Shard, key_of};
@@ -33,13 +34,14 @@ impl Shard {
             self.unlink(hash, &found);
             return;
         }
-        let queue = self.log.place(&self.arena, loc.pos()).0;
-        let verdict = match aim {
-            ReclaimReason::Clear | ReclaimReason::Compact => Verdict::Keep {
+        let queue = self.queue_of(&found);
+        let verdict = if aim == ReclaimReason::Evict && !header.has(item::LARGE) {
+            self.verdict(&found, queue, hash)
+        } else {
+            Verdict::Keep {
                 queue,
                 reads: found.freq,
-            },
-            ReclaimReason::Evict => self.verdict(&found, queue, hash),
+            }
         };
         if let Verdict::Keep { queue, reads } = verdict
             && self.relocate(&found, queue, Some(reads), None, now).is_some()
@@ -50,21 +52,24 @@ impl Shard {
         }
     }
 
-    /// Asks the eviction policy whether to keep an item. The item, or a piece of its value, is the oldest
-    /// entry of `queue`.
+    /// Returns the queue of an item. A large item is in the main queue once its cell or its first piece is.
+    fn queue_of(&self, found: &FoundItem) -> Queue {
+        let queue_at = |loc: &Location| self.log.place(&self.arena, loc.pos()).0;
+        let first = self
+            .large_value(found)
+            .and_then(|handle| self.large.row(handle.row).pieces.first());
+        match first.map(queue_at) {
+            Some(Queue::Main) => Queue::Main,
+            Some(Queue::Small) | None => queue_at(&found.loc),
+        }
+    }
+
+    /// Asks the eviction policy whether to keep an item. The item, or the first piece of its value, is the
+    /// oldest entry of `queue`.
     fn verdict(&self, found: &FoundItem, queue: Queue, hash: u64) -> Verdict {
         let bytes = self.size_of(found) as u64;
-        // All pieces of a large value must get the same decision, so its random number depends only on the
-        // key. The rule that favours small items is off for it: with a fixed random number, it could stay for
-        // ever.
-        let (turn, mean) = if found.header.has(item::LARGE) {
-            (0, 0)
-        } else {
-            (
-                self.log.next_seq,
-                self.counters.item_bytes / (self.index.items() as u64).max(1),
-            )
-        };
+        let mean = self.counters.item_bytes / (self.index.items() as u64).max(1);
+        let turn = self.log.next_seq;
         let mixed = (hash ^ turn.wrapping_mul(0xD6E8_FEB8_6659_FD93)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         self.policy.verdict(Candidate {
             queue,
@@ -79,7 +84,7 @@ impl Shard {
         if !self.keep_on_flash(found, now) {
             self.report_eviction(found, now);
         }
-        let exit = Exit::of(self.log.place(&self.arena, found.loc.pos()).0, found.freq);
+        let exit = Exit::of(self.queue_of(found), found.freq);
         let all_bytes = u64::from(self.arena.limit()) * self.arena.frame_bytes() as u64;
         self.policy.note_eviction(
             exit,
@@ -113,6 +118,9 @@ impl Shard {
 
     /// Moves or evicts a piece of a large value according to its item. A piece without an item is being
     /// written or read, and is kept.
+    ///
+    /// The policy decides at the first piece. The other pieces and the item's cell follow it. The cell cannot
+    /// decide, because it may lie in a segment of another TTL class that fills much more slowly.
     fn reclaim_piece(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
         let handle = Handle::read(self.arena.tail(loc.pos()), header);
         let owner = self.owner_of(handle.row, hash);
@@ -124,16 +132,15 @@ impl Shard {
                 self.unlink(hash, &owner);
                 return;
             }
-            let owners_queue = self.log.place(&self.arena, owner.loc.pos()).0;
-            if aim == ReclaimReason::Evict && (to, owners_queue) == (Queue::Small, Queue::Main) {
-                // The item was already promoted to the main queue, which reset its read count. Move this
-                // piece of its value there too, without asking the policy.
-                to = Queue::Main;
-            } else if aim == ReclaimReason::Evict {
-                let Verdict::Keep { queue, .. } = self.verdict(&owner, to, hash) else {
+            let queue = self.queue_of(&owner);
+            if aim == ReclaimReason::Evict && handle.number == 0 && queue == to {
+                let Verdict::Keep { queue, reads } = self.verdict(&owner, to, hash) else {
                     self.evict_item(&owner, hash, now);
                     return;
                 };
+                Index::set_freq(&mut self.arena, owner.slot, reads);
+                to = queue;
+            } else if aim == ReclaimReason::Evict {
                 to = queue;
             }
         }

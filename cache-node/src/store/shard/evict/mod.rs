@@ -141,14 +141,14 @@ impl Shard {
         self.approach_limit();
     }
 
-    /// Moves the arena's frame limit toward the target. It is raised at once, but lowered only as frames
-    /// become free.
-    fn approach_limit(&mut self) {
+    /// Moves the arena's frame limit toward the target, less the memory of the table of large values. It is
+    /// raised at once, but lowered only as frames become free.
+    pub(super) fn approach_limit(&mut self) {
+        let table = self.large.table_bytes() / self.arena.frame_bytes();
         let Reclaim { limit, reserve, .. } = self.reclaim;
-        if self.arena.limit() != limit {
-            self.arena
-                .set_limit(limit.max(self.arena.in_use() + reserve.min(2)));
-        }
+        let limit = limit - u32::try_from(table).unwrap_or(u32::MAX).min(limit / 32);
+        let needed = self.arena.in_use() + reserve.min(2);
+        self.arena.set_limit(limit.max(needed.min(self.arena.limit())));
     }
 
     /// Does one step of background work: frees expired and flushed segments, and refills the reserve of free
