@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -16,6 +17,10 @@ pub(crate) use self::input::Input;
 use self::memory::Holding;
 pub(crate) use self::memory::{ConnectionMemory, ParkedBuffers};
 use crate::store::Seconds;
+
+/// The shortest idle timeout for a client whose replies wait. The kernel buffers some megabytes, so the node
+/// sees the progress of a slow reader only at long intervals.
+const STALLED_READER: Duration = Duration::from_secs(300);
 
 /// The registry of the client connections that one worker thread serves.
 #[derive(Default)]
@@ -38,6 +43,8 @@ pub(crate) struct Client {
     peer: Peer,
     state: AtomicU8,
     last_request_at: AtomicU32,
+    /// When the last part of a long request or reply was transferred.
+    last_progress_at: AtomicU32,
     /// This client's stored buffers, and the bytes that they count towards the limit of [`ConnectionMemory`].
     holding: Mutex<Holding>,
     /// The client id shown to operators: its file descriptor.
@@ -116,6 +123,7 @@ impl Client {
             peer,
             state: AtomicU8::new(State::Idle as u8),
             last_request_at: AtomicU32::new(now.0),
+            last_progress_at: AtomicU32::new(now.0),
             holding: Mutex::default(),
             number,
             close_reason: AtomicU8::new(CloseReason::Normal as u8),
@@ -131,6 +139,26 @@ impl Client {
     #[inline]
     pub(crate) fn requested_at(&self, now: Seconds) {
         self.last_request_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Records that a part of a request has arrived, or that a part of a reply was sent.
+    pub(crate) fn progressed_at(&self, now: Seconds) {
+        self.last_progress_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Whether the client has neither sent nor read anything for `timeout`.
+    pub(crate) fn is_idle_for(&self, timeout: Duration, now: Seconds) -> bool {
+        let timeout = match self.state() {
+            State::Watching => return false,
+            State::Writing => timeout.max(STALLED_READER),
+            State::Idle | State::Reading | State::Greeting => timeout,
+        };
+        let since_progress = now
+            .0
+            .saturating_sub(self.last_progress_at.load(Ordering::Relaxed));
+        // The clock counts whole seconds, so up to a second less may have passed.
+        let seconds = self.silence(now).min(since_progress).saturating_sub(1);
+        Duration::from_secs(seconds.into()) >= timeout
     }
 
     /// Records the client's index in its worker's registry, which [`Clients::insert`] returned.

@@ -91,7 +91,8 @@ pub(super) struct Settings {
     /// Keep items here over restarts [default: none]
     ///
     /// A clean stop saves the items in this folder, and the next start loads them. The folder may be on tmpfs or on a
-    /// disk. The option is also called --memory-file, as in memcached.
+    /// disk. If it is missing, the node creates it and logs a warning. The option is also called --memory-file, as
+    /// in memcached.
     ///
     /// Example: -e /var/lib/hearth/items
     #[arg(short = 'e', long, alias = "memory-file", value_name = "DIR", help_heading = heading::MEMORY)]
@@ -161,6 +162,8 @@ pub(super) struct Settings {
     #[arg(short = 'D', long, value_name = "CHAR", help_heading = heading::MONITORING, hide_short_help = true)]
     stat_key_prefix: Option<String>,
     /// Close clients that send nothing for this long [default: never]
+    ///
+    /// A slow upload or download is not idle. A client whose replies wait has at least 5 minutes to read on.
     ///
     /// Example: --idle-timeout 10m
     #[arg(long, value_name = "TIME", help_heading = heading::NETWORK, hide_short_help = true)]

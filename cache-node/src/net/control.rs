@@ -244,9 +244,9 @@ fn end_silent_clients(node: &Node) {
         return;
     };
     for worker in &node.workers {
-        let ended = worker.clients.end(CloseReason::Idle, |client| {
-            client.state() != State::Watching && u64::from(client.silence(now)) > timeout.as_secs()
-        });
+        let ended = worker
+            .clients
+            .end(CloseReason::Idle, |client| client.is_idle_for(timeout, now));
         node.idle_kicks.fetch_add(ended as u64, Ordering::Relaxed);
     }
 }

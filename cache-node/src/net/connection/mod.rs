@@ -480,6 +480,8 @@ impl<S: Socket> Connection<'_, S> {
         let served = self.session.serve(&mut cx, input.pending(), requests_max, output);
         if served.requests > 0 {
             self.client.requested_at(at);
+        } else {
+            self.client.progressed_at(at);
         }
         if let Some(fetches) = &mut self.fetches {
             fetches.forget();
@@ -525,9 +527,16 @@ impl<S: Socket> Connection<'_, S> {
             }
             self.counters.bytes_written.add(written as u64);
             kept.unsent.advance(written);
+            self.note_progress();
         }
         (kept.unsent, kept.unsent_allocated) = (BytesMut::new(), 0);
         Poll::Ready(Ok(()))
+    }
+
+    /// Restarts the idle timeout, because a long reply is under way.
+    fn note_progress(&self) {
+        self.client
+            .progressed_at(self.node.store.seconds(self.node.now()));
     }
 
     /// Reads the items that the current requests need from flash.
@@ -573,6 +582,7 @@ impl<S: Socket> Connection<'_, S> {
             feed.is_endless(),
         );
         self.send(task, scratch)?;
+        self.note_progress();
         match fed {
             StreamProgress::More => {
                 task.waker().wake_by_ref();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use protocol::UnixSeconds;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -58,6 +59,14 @@ impl ServeOutcome {
             told.escape_ascii().to_string(),
             expected.escape_ascii().to_string()
         );
+    }
+
+    /// Lets `seconds` pass, and returns whether an idle timeout of 3 seconds closes the client then.
+    async fn is_idle_after(&self, seconds: u64) -> bool {
+        self.settle().await;
+        self.node.advance_clock(seconds);
+        let now = self.node.store.seconds(self.node.now());
+        self.client.is_idle_for(Duration::from_secs(3), now)
     }
 
     /// Yields until the connection's task has processed all available input.
@@ -281,4 +290,32 @@ async fn bytes_are_counted_both_ways() {
     served.expect(b"VERSION 1.6.40\r\n").await;
     let totals = served.node.totals();
     assert_eq!((totals.bytes_read, totals.bytes_written), (9, 16));
+}
+
+#[tokio::test]
+async fn a_slow_upload_is_idle_only_when_it_stops() {
+    let mut served = connect(1 << 16, |_| {});
+    for byte in b"set key 0 0 5\r\nhel" {
+        served.pipe.write_all(&[*byte]).await.unwrap();
+        assert!(!served.is_idle_after(3).await);
+    }
+    assert!(served.is_idle_after(1).await);
+}
+
+#[tokio::test]
+async fn a_slow_reader_is_idle_only_when_it_stops() {
+    for request in ["get 0 1 2 3 4 5 6 7 8 9\r\n", "lru_crawler metadump all\r\n"] {
+        let mut served = connect(500, |_| {});
+        for key in 0..100 {
+            let set = format!("set {key} 0 0 400\r\n{}\r\n", "v".repeat(400));
+            served.pipe.write_all(set.as_bytes()).await.unwrap();
+            served.expect(b"STORED\r\n").await;
+        }
+        served.pipe.write_all(request.as_bytes()).await.unwrap();
+        for _part in 0..5 {
+            served.pipe.read_exact(&mut [0; 500]).await.unwrap();
+            assert!(!served.is_idle_after(200).await, "{request}");
+        }
+        assert!(served.is_idle_after(200).await, "{request}");
+    }
 }
