@@ -6,6 +6,7 @@
 mod absence;
 mod away;
 mod stamp;
+mod substitute;
 mod trust;
 
 use std::io;
@@ -101,6 +102,19 @@ impl Folder {
         }
     }
 
+    /// Records outside the folder that the contents `id` are served from it. `found` is its state at the start.
+    fn note_use(&self, found: &Found, id: u64) {
+        let path = self.path().display();
+        if let Err(error) = substitute::update(self, id) {
+            warn!(%path, %error, "cannot update a file .hearth-contents-* above this path: the next start will be empty");
+        }
+        if matches!(found, Found::Blank | Found::Used(None))
+            && let Err(error) = substitute::note_unused(self, id)
+        {
+            info!(%path, %error, "cannot leave a marker above this unused folder: if it replaces one on a drive that is not mounted, empty that one");
+        }
+    }
+
     fn stamp(&self, identity: Identity, saved: Option<Saved>) -> Result<(), FolderError> {
         let Identity { id, generation, .. } = identity;
         let written = Stamp {
@@ -183,6 +197,17 @@ fn judge(config: &Config, persist: Option<&PersistDir>, found: &[Found], moment:
     }
 }
 
+/// Withdraws the trust in the saved items if a node has served from a substitute of one of their folders.
+fn check_substitutes<'f>(trust: Trust, folders: impl Iterator<Item = (&'f Folder, &'f Found)>) -> Trust {
+    let id = match &trust {
+        Trust::Stop { id, .. } => Some(*id),
+        _other => None,
+    };
+    let mut saved = folders.filter(|(_folder, found)| trust.covers(found));
+    let marker = saved.find_map(|(folder, _found)| substitute::find(folder, id));
+    marker.map_or(trust, |marker| Trust::Doubt(Doubt::Substituted(marker)))
+}
+
 /// Opens the node's folders, and takes over the saved items that are still valid. `start` starts a flash file.
 pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     config: &Config,
@@ -198,6 +223,7 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     on_flash.truncate(locked.len());
     let found: Vec<Found> = in_memory.iter().chain(&on_flash).map(Folder::look).collect();
     let trust = judge(config, persist.as_ref(), &found, moment);
+    let trust = check_substitutes(trust, in_memory.iter().chain(&on_flash).zip(&found));
     if let Trust::Doubt(why) = &trust {
         warn!(%why, "the saved items may be outdated: starting empty");
     }
@@ -272,7 +298,8 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         generation,
         is_restored,
     };
-    for folder in in_memory.iter().chain(&on_flash) {
+    for (folder, found) in in_memory.iter().chain(&on_flash).zip(&found) {
+        folder.note_use(found, id);
         // Only warn if the stamp file cannot be written, as on a full disk. Loading has invalidated the saved
         // files, so the next start can still see that the folder was used.
         if let Err(error) = folder.stamp(identity, None) {

@@ -5,6 +5,8 @@
 //! files. So every folder of the last clean shutdown must still have that shutdown's stamp and files, and no
 //! other folder may show later use.
 
+use std::path::PathBuf;
+
 use super::stamp::{Folder, Saved, Stamp, Stop};
 
 /// The state of a `--persist` or flash folder at startup, judged from its stamp file and its saved files.
@@ -109,6 +111,8 @@ pub(super) enum Doubt {
         "with --flash-optional the node may have served without them, and only --persist would show that"
     )]
     Optional,
+    #[error("{} shows that a node has served from another folder at the same path since", .0.display())]
+    Substituted(PathBuf),
 }
 
 impl Trust {

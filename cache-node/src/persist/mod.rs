@@ -272,9 +272,13 @@ impl PersistDir {
                 path: path.to_owned(),
             });
         }
+        let was_missing = !path.exists();
         // Use mode 0700, so that only the node's user can read the cached values.
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(failed("create the folder"))?;
+        if was_missing {
+            warn!(path = %path.display(), "created the missing folder of --persist: unless this is the first start, check that its drive is mounted");
+        }
         let dir = Dir::open(path).map_err(failed("open the folder"))?;
         if flock(dir.handle(), FlockOperation::NonBlockingLockExclusive).is_err() {
             return Err(PersistError::InUse {

@@ -131,6 +131,50 @@ fn a_delayed_flush_still_applies_after_a_restart() {
 }
 
 #[test]
+fn deleted_values_stay_away_after_a_start_without_the_mounted_drive() {
+    // The folder is the mount point itself, or lies below it. It holds the flash file or the saved memory.
+    for (name, is_flash) in [
+        ("ssd", true),
+        ("ssd", false),
+        ("ssd/a", false),
+        ("ssd/a/b", false),
+    ] {
+        let scratch = tempfile::tempdir().unwrap();
+        let at = |name: &str| scratch.path().join(name);
+        let config = Config {
+            persist: (!is_flash).then(|| at(name)),
+            flash: is_flash.then(|| drive(&at(name))),
+            ..config(scratch.path())
+        };
+        let run = |request: &str| {
+            let mut talk = try_start(config.clone(), START, &Arc::default()).unwrap();
+            let reply = talk.text(request);
+            talk.stop();
+            reply
+        };
+        // Mounts or unmounts the drive: each hides what was at the mount point.
+        let swap = || {
+            for (from, to) in [("ssd", "moved"), ("hidden", "ssd"), ("moved", "hidden")] {
+                fs::rename(at(from), at(to)).unwrap();
+            }
+        };
+        for name in ["ssd/lost+found", "hidden"] {
+            fs::create_dir_all(at(name)).unwrap();
+        }
+        run("set key 0 0 3\r\nold\r\n");
+        for _swap in 0..3 {
+            assert!(run("get key\r\n").contains("old"), "{name}");
+            swap();
+            assert_eq!(
+                run("get key\r\nset key 0 0 3\r\nold\r\n"),
+                "END\r\nSTORED\r\n",
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
 fn times_to_live_survive_a_corrected_clock_and_cas_uniques_grow() {
     for jump in [3_600, -3_600] {
         let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,105 @@
+//! Detects that a node has served from another folder at the same path.
+//!
+//! While a drive is not mounted, its folder is missing or empty, which looks like a first start. The node then
+//! serves from a substitute, and the real folder shows nothing of that when it returns. So a node that finds an
+//! unused folder leaves a marker outside it. From then on, the marker names the contents id that was last served
+//! at this path.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use atomic_file::Survives;
+use rustix::fs::OFlags;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::stamp::Folder;
+
+/// The mode bit of folders such as `/tmp`. They get no markers, because every user can create files there.
+const STICKY: u32 = 0o1000;
+/// The most bytes that are read from a marker.
+const BYTES_MAX: u64 = 64;
+
+/// The folder that holds the saved files.
+fn home(folder: &Folder) -> &Path {
+    match folder {
+        Folder::Persist(path) => path,
+        Folder::Flash(file) => file.parent().unwrap_or(file),
+    }
+}
+
+/// The folders above the saved files that may have a marker, the nearest first.
+fn above(folder: &Folder) -> impl Iterator<Item = &Path> {
+    let is_shared = |path: &Path| path.metadata().is_ok_and(|found| found.mode() & STICKY != 0);
+    let paths = home(folder).ancestors().skip(1);
+    paths.take_while(move |path| !is_shared(path))
+}
+
+fn marker_in(place: &Path, folder: &Folder) -> PathBuf {
+    let (Folder::Persist(path) | Folder::Flash(path)) = folder;
+    // Collecting the components removes a trailing slash.
+    let path: PathBuf = path.components().collect();
+    place.join(format!(
+        ".hearth-contents-{:016x}",
+        xxh3_64(path.as_os_str().as_bytes())
+    ))
+}
+
+fn markers(folder: &Folder) -> impl Iterator<Item = PathBuf> {
+    let markers = above(folder).map(|place| marker_in(place, folder));
+    markers.filter(|marker| marker.symlink_metadata().is_ok())
+}
+
+fn is_mounted(path: &Path) -> bool {
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+    path.parent().is_none_or(|parent| device(parent) != device(path))
+}
+
+/// Returns the nearest folder that no drive will hide. A folder that holds nothing but the way to the saved files
+/// may be a mount point without its drive.
+fn lasting_place(folder: &Folder) -> Option<&Path> {
+    let mut place = home(folder);
+    for parent in above(folder) {
+        if is_mounted(place) {
+            break;
+        }
+        place = parent;
+        if fs::read_dir(parent).is_ok_and(|entries| entries.take(2).count() > 1) {
+            break;
+        }
+    }
+    Some(place).filter(|place| *place != home(folder))
+}
+
+fn read_id(marker: &Path) -> Option<u64> {
+    // Without `O_NONBLOCK`, opening a FIFO could block.
+    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+    let file = OpenOptions::new().read(true).custom_flags(flags).open(marker);
+    let mut text = String::new();
+    file.ok()?.take(BYTES_MAX).read_to_string(&mut text).ok()?;
+    text.trim().parse().ok()
+}
+
+fn write_id(marker: &Path, id: u64) -> io::Result<()> {
+    atomic_file::replace(marker, format!("{id}\n").as_bytes(), Survives::PowerFailure)
+}
+
+/// Returns a marker which shows that other contents than `id` were last served at the folder's path.
+pub(super) fn find(folder: &Folder, id: Option<u64>) -> Option<PathBuf> {
+    markers(folder).find(|marker| id.is_none() || read_id(marker) != id)
+}
+
+/// Writes `id` into the folder's markers, if it has any.
+pub(super) fn update(folder: &Folder, id: u64) -> io::Result<()> {
+    let outdated = markers(folder).filter(|marker| read_id(marker) != Some(id));
+    // Write all markers, even if one of them fails.
+    let results: Vec<_> = outdated.map(|marker| write_id(&marker, id)).collect();
+    results.into_iter().collect()
+}
+
+/// Leaves a marker for a folder that no node has used before.
+pub(super) fn note_unused(folder: &Folder, id: u64) -> io::Result<()> {
+    lasting_place(folder).map_or(Ok(()), |place| write_id(&marker_in(place, folder), id))
+}
