@@ -71,6 +71,18 @@ pub(crate) fn allow_writes(drives: &Drives, config: &Config, seconds: u64) {
     }
 }
 
+/// Gives the index of each drive its share of a new memory limit of `bytes`.
+pub(crate) fn limit_indexes(drives: &Drives, bytes: u64) {
+    let total_bytes = drives.figures().size_bytes;
+    for drive in drives.iter() {
+        drive.limit_index(share(
+            bytes / INDEX_SHARE,
+            drive.figures().size_bytes,
+            total_bytes,
+        ));
+    }
+}
+
 /// The part of a memory limit of `bytes` that the flash tier leaves for the store.
 pub(crate) fn store_limit(drives: &Drives, bytes: u64) -> u64 {
     let figures = drives.figures();

@@ -279,7 +279,10 @@ impl Node {
     pub(crate) fn set_memory_limit(&self, bytes: u64) {
         self.memory_limit_bytes.store(bytes, Ordering::Relaxed);
         match &self.flash {
-            Some(_flash) => self.share_memory(),
+            Some(flash) => {
+                flash_tier::limit_indexes(flash, bytes);
+                self.share_memory();
+            }
             None => self.store.set_memory_limit(bytes),
         }
     }

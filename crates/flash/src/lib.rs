@@ -183,6 +183,8 @@ struct Shared {
     allowed_bytes: AtomicU64,
     /// Bytes of memory that the flash index uses.
     index_bytes: AtomicU64,
+    /// The present limit of `index_bytes`.
+    index_bytes_max: AtomicU64,
     /// Wakes the writer thread when a segment is full or the log is closed.
     sealed: Condvar,
     /// Notified when the writer thread has written a segment to the drive.
@@ -222,7 +224,7 @@ impl Flash {
         let hash = shared.hash(key);
         let mut part = shared.part(hash);
         let mut log = shared.log.lock();
-        if shared.index_bytes.load(Ordering::Relaxed) > shared.settings.index_bytes_max {
+        if shared.index_bytes.load(Ordering::Relaxed) > shared.index_bytes_max.load(Ordering::Relaxed) {
             // The index is over its memory limit. Drop about two of the oldest records for each new one, so
             // that it shrinks.
             let mean = (log.head() - log.tail()) / log.segments.totals.items.max(1);
@@ -329,13 +331,18 @@ impl Flash {
         allowed.store(bytes.min(saved_bytes_max), Ordering::Relaxed);
     }
 
+    /// Changes the memory limit of the index. An index above the limit shrinks as further items are stored.
+    pub fn limit_index(&self, bytes: u64) {
+        self.shared.index_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
     /// Whether the tier is full, so that new items displace live ones.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let log = self.shared.log.lock();
         let index = self.shared.index_bytes.load(Ordering::Relaxed);
         (log.segments.free_slots() <= FREE_SLOTS_FULL && !log.has_dead_space)
-            || index > self.shared.settings.index_bytes_max / 8 * 7
+            || index > self.shared.index_bytes_max.load(Ordering::Relaxed) / 8 * 7
     }
 
     /// Blocks for up to `patience` while the write buffer is full. Returns `true` if it still is.

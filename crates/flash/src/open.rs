@@ -168,6 +168,7 @@ impl Flash {
             id: log.id,
             log: Mutex::new(log),
             readers: Readers::new(threads, settings.reads_waiting_max, settings.write_buffer_bytes),
+            index_bytes_max: AtomicU64::new(settings.index_bytes_max),
             settings,
             now: AtomicU32::new(0),
             allowed_bytes: AtomicU64::new(u64::MAX),

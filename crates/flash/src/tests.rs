@@ -332,6 +332,14 @@ fn the_index_stays_within_its_limit_and_keeps_the_newest_items() {
         .filter(|number| get(&flash, &key(*number)).is_some())
         .count();
     assert!(newest > 9_900, "{newest} of 10,000");
+    flash.limit_index(limit / 2);
+    for number in 400_000..500_000 {
+        while !store(&flash, &key(number), b"small") {
+            settle(&flash);
+        }
+    }
+    let bytes = flash.shared.index_bytes.load(Ordering::Relaxed);
+    assert!(bytes < limit * 3 / 4, "{bytes} bytes after the limit was halved");
 }
 
 #[test]
