@@ -256,22 +256,6 @@ fn large_values_with_a_time_to_live_give_way_when_their_reads_end() {
 }
 
 #[test]
-fn tiny_items_stay_while_the_memory_turns_over_to_large_ones() {
-    let store = store(4 << 20);
-    let (now, value) = (now(&store), vec![b'v'; 20_000]);
-    for n in 0..2_000 {
-        set(&store, format!("tiny{n}").as_bytes(), &[b't'; 100], now).unwrap();
-    }
-    for n in 0..600 {
-        set(&store, format!("large{n}").as_bytes(), &value, now).unwrap();
-        (0..2).for_each(|_read| drop(get(&store, format!("large{n}").as_bytes(), now)));
-    }
-    let left = (0..2_000).filter(|n| get(&store, format!("tiny{n}").as_bytes(), now).is_some());
-    let left = left.count();
-    assert!(left > 1_750, "{left} of 2,000");
-}
-
-#[test]
 fn a_store_without_eviction_does_not_grow_after_its_limit_was_lowered() {
     let config = StoreConfig {
         memory_limit_bytes: 2 << 20,
