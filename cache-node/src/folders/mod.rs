@@ -204,7 +204,10 @@ fn check_substitutes<'f>(trust: Trust, folders: impl Iterator<Item = (&'f Folder
         _other => None,
     };
     let mut saved = folders.filter(|(_folder, found)| trust.covers(found));
-    let marker = saved.find_map(|(folder, _found)| substitute::find(folder, id));
+    let marker = saved.find_map(|(folder, found)| match found {
+        Found::Unstamped(Some(saved_unix)) => substitute::find_later(folder, *saved_unix),
+        _other => substitute::find(folder, id),
+    });
     marker.map_or(trust, |marker| Trust::Doubt(Doubt::Substituted(marker)))
 }
 

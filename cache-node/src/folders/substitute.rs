@@ -91,6 +91,13 @@ pub(super) fn find(folder: &Folder, id: Option<u64>) -> Option<PathBuf> {
     markers(folder).find(|marker| id.is_none() || read_id(marker) != id)
 }
 
+/// Returns a marker that was written after `saved_unix`. An earlier release saves no id, but after a rollback its
+/// items are newer than the marker.
+pub(super) fn find_later(folder: &Folder, saved_unix: u64) -> Option<PathBuf> {
+    let is_earlier = |found: fs::Metadata| found.mtime() <= saved_unix.cast_signed();
+    markers(folder).find(|marker| !marker.metadata().is_ok_and(is_earlier))
+}
+
 /// Writes `id` into the folder's markers, if it has any.
 pub(super) fn update(folder: &Folder, id: u64) -> io::Result<()> {
     let outdated = markers(folder).filter(|marker| read_id(marker) != Some(id));
