@@ -42,6 +42,9 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if view.unconfirmed(seen.revision).next().is_some() {
         return name_absent_routers(round);
     }
+    if let Some(newer) = cleaning::after_rollback(round, pool, record).filter(|_| !round.is_alone()) {
+        return round.write(("ring", pool), seen.revision, &newer);
+    }
     let want = want.map(|want| &want.record);
     if let Some(renamed) = want.and_then(|want| renamed(record, want)) {
         return round.write(("ring", pool), seen.revision, &renamed);

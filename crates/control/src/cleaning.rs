@@ -43,7 +43,7 @@ pub(crate) fn need<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r 
     let is_awaited = cleaning.is_awaited;
     round.need(Job::Clean(cleaning), |outcome| match outcome {
         Outcome::Refused(_) if !is_awaited => Some(REFUSED_REST),
-        Outcome::Refused(_) | Outcome::Failed(_) => Some(rest),
+        Outcome::Refused(_) | Outcome::Outdated | Outcome::Failed(_) => Some(rest),
         _ => None,
     })
 }
@@ -68,4 +68,22 @@ pub(crate) fn await_outcome<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Op
             ..cleaning
         },
     )
+}
+
+/// Returns the pool's record with a much newer epoch, if a server has refused the present one as too old.
+///
+/// Then either this router has not seen the latest record, and its write will fail. Or the store has returned from
+/// a backup, and no server would take orders any more.
+pub(crate) fn after_rollback(round: &Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
+    let mut refused = round
+        .seen
+        .outcomes
+        .iter()
+        .filter(|(_, (outcome, _))| *outcome == Outcome::Outdated);
+    refused.find(
+        |(job, _)| matches!(job, Job::Clean(order) if order.pool == pool && order.epoch == record.epoch),
+    )?;
+    let mut ring = record.distrusted();
+    ring.epoch = ring.epoch.max(round.seen.unix_ms / 1000);
+    Some(record.with(ring))
 }

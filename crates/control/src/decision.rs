@@ -153,6 +153,8 @@ pub enum Outcome {
     Proxy,
     /// The server answers, but cannot or must not do the job.
     Refused(String),
+    /// The server has had an order with a newer epoch.
+    Outdated,
     /// A server did not answer. Another attempt may succeed.
     Failed(String),
 }

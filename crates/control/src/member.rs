@@ -43,6 +43,13 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         let says = statement(round, session);
         return round.write(("router", &terms.id), own.map_or(0, |own| own.revision), &says);
     };
+    if seen.heard == 0 {
+        // This router may wait for others to switch their routes. They must not wait for routes that it has no more.
+        let says = statement(round, session);
+        if says.routes != own.record.routes {
+            return round.write(("router", &terms.id), own.revision, &says);
+        }
+    }
     if found_missing_records(round) && (view.published() > seen.heard || seen.heard == 0) {
         round.act(Action::Follow);
     }

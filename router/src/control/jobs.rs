@@ -143,7 +143,7 @@ pub(super) async fn clean(shared: &Shared, server: &Server, doubt: Doubt, order:
             "cannot delete old values from {name}, so clients may read them when it gets keys back: {why}"
         )),
         Swept::Unreached(why) => Outcome::Failed(format!("cannot delete old values from {name}: {why}")),
-        Swept::Outdated => Outcome::Failed(format!("{name} has had a newer order from another router")),
+        Swept::Outdated => Outcome::Outdated,
     }
 }
 

@@ -58,8 +58,12 @@ fn keeps_the_promises(cluster: Cluster, events: &[(u64, u64, What)]) {
             events,
         };
         let verdict = Runner::default().run(&plan);
-        let is_excused =
-            (verdict.excused.iter()).any(|excuse| *excuse != Situation::NearCacheOfAnotherRouter);
+        let is_unavoidable = |excuse: &Situation| match excuse {
+            Situation::NearCacheOfAnotherRouter => true,
+            Situation::StateLost => cluster.coordinator == Coordinator::FirstRouter,
+            Situation::NoCommonChannel | Situation::SnapshotUnseen => false,
+        };
+        let is_excused = !verdict.excused.iter().all(is_unavoidable);
         assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");
     }
 }
@@ -332,6 +336,48 @@ fn a_change_waits_for_a_cleaning_that_a_broken_connection_has_interrupted() {
         (500, 0, list(None)),
         (900, 500, cut),
         (1000, 0, list(Some(0))),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_router_without_records_that_gets_new_routes_holds_up_nothing() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (
+            0,
+            1400,
+            What::Restart(Process::Router(0), End::Kill, Folder::Empty),
+        ),
+        (
+            700,
+            100,
+            What::Restart(Process::Router(1), End::Kill, Folder::Same),
+        ),
+        (3000, 0, What::Routes(Edit::OtherKindOfPool)),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn changes_go_on_after_the_coordinator_has_returned_with_older_records() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (0, 0, list(Some(0))),
+        (1000, 0, list(None)),
+        (2000, 0, list(Some(1))),
+        (
+            3000,
+            200,
+            What::Restart(Process::Router(0), End::Orderly, Folder::Older),
+        ),
+        (5000, 0, list(Some(2))),
     ];
     keeps_the_promises(cluster, &events);
 }

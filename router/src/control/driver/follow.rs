@@ -540,7 +540,8 @@ impl Driver {
                 .or(self.layout.pools.get_key_value(pool))
         });
         self.seen.pools = pools.map(|(name, pool)| (name.clone(), pool.clone())).collect();
-        self.seen.routes.shape.clone_from(&self.layout.shape);
+        let in_use = if self.has_records { &self.layout } else { own };
+        self.seen.routes.shape.clone_from(&in_use.shape);
         let differs = own.shape != self.layout.shape && self.has_records;
         self.seen.routes.offers = differs.then(|| own.shape.fingerprint());
         let moves = self.own.config.pools.iter().filter_map(|view| {
