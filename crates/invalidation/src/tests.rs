@@ -236,7 +236,11 @@ fn stored_doubts_open_whole() {
 #[test]
 fn late_writes_of_an_earlier_process_close_no_server() {
     for has_old_router in [false, true] {
-        let folder = stored("doubts-1");
+        let folder = TempDir::new().expect("a scratch folder");
+        let late =
+            r#"{"writes": {"connection": null, "keys": ["user:7"]}, "sent_to": null, "since_unix": 0}"#;
+        let doubts = format!(r#"{{"format": 1, "servers": {{"127.0.0.1:26001": {{"late": [{late}]}}}}}}"#);
+        fs::write(folder.path().join("doubts.json"), doubts).expect("a writable folder");
         let ledger = open_with(folder.path(), Some(Marks::Durable)).expect("a usable folder");
         let store = Arc::new(Own::open(None));
         let own_mark = format!("pending/{}/127.0.0.1:26001", ledger.router_id);

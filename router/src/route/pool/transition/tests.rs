@@ -250,7 +250,7 @@ fn in_settle_a_claim_that_is_left_is_no_value() {
         "get k~",
         &[],
         &["VA 0 t5 f0 Z~~"],
-        "b: mg k t f c v~\n=> END~",
+        "b: mg k t f c v~\nb: mg k t f c v~\n=> END~",
     );
     check(
         Phase::Settle,
