@@ -44,7 +44,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         return round.write(("router", &terms.id), own.map_or(0, |own| own.revision), &says);
     };
     if seen.heard == 0 {
-        // This router may wait for others to switch their routes. They must not wait for routes that it has no more.
+        // Publish the routes even before this router serves. Otherwise it and the others could wait for each other.
         let says = statement(round, session);
         if says.routes != own.record.routes {
             return round.write(("router", &terms.id), own.revision, &says);

@@ -278,7 +278,7 @@ impl Account {
                 notice.matching.insert(*id, patterns.clone());
             }
         }
-        // Other routers help only if this one does not reach the server, and must not begin too early either.
+        // Other routers take over a flush or a pattern when `reaches` is false. Keep it true until all know the entry.
         let reaches = reaches || self.is_early(u64::MAX, Some(terms.known));
         (notice != Notice::default()).then_some(Notice { reaches, ..notice })
     }

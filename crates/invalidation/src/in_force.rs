@@ -1,7 +1,7 @@
-//! Tells routers that start without their coordinator which records are in force, through an item on the servers.
+//! An item on the cache servers that holds the current version of each pool's list of servers.
 //!
-//! A router serves by the records that it saved. The cluster may have changed while it was stopped, and no other
-//! router may be running to say so. Each change therefore leaves an item that does not expire.
+//! A router that starts while its coordinator is away uses the lists that it saved. They may have changed while it
+//! was stopped. So the routers write this item after each change, and the starting router compares its lists with it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,14 +23,14 @@ pub struct InForce {
 }
 
 impl InForce {
-    /// Reads the item `key`. It says nothing if it is missing.
+    /// Reads the item `key`. The result is empty if the item is missing.
     pub(crate) async fn read(connection: &mut Connection, key: &str) -> io::Result<Self> {
         let found = shared_item::read(connection, key).await?;
         let parsed = found.and_then(|item| serde_json::from_str(&item.value).ok());
         Ok(parsed.unwrap_or_default())
     }
 
-    /// Writes the item `key`. Returns false if another router has come between.
+    /// Writes the item `key`. Returns false if another router has written it at the same time.
     pub(crate) async fn write(&self, connection: &mut Connection, key: &str) -> io::Result<bool> {
         let value = serde_json::to_string(self).expect("all keys of its maps are text");
         let found = shared_item::read(connection, key).await?;

@@ -291,8 +291,8 @@ async fn servers(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &json!({"servers": servers}))
 }
 
-/// Lists the DNS and discovery names that the router resolves, with two JSON fields each: `found` for the result
-/// in use, and `heard` for the servers that the latest lookup returned.
+/// Lists the DNS and discovery names that the router resolves. In the JSON of each name, the field `found` has the
+/// result that the router uses. The field `heard` has the servers that the latest lookup returned.
 async fn names(State(admin): State<Admin>) -> Response {
     let names: Vec<Value> = admin
         .shared

@@ -85,7 +85,7 @@ impl Driver {
     }
 
     fn update_ejections(&mut self) {
-        // A server must have been in use before it is ejected, or nothing would say that it has old values.
+        // Eject nothing before the router serves. It would not note that the server needs a cleaning on its return.
         if !self.has_records {
             return;
         }

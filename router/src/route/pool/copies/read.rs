@@ -179,7 +179,7 @@ impl Reads {
             return Step::Task;
         }
         let (first, patience_ms) = match may_go_anywhere(cx.request) {
-            // During a change from or to one copy, there may be no other server to ask, and soon no route that would.
+            // During a change from or to one copy, only one server has the item. So the get waits for that server.
             true if owners.copies() == 1 => (owners.first_warm(cx.request), 0),
             true => (self.first(owners, cx), self.patience_ms(cx.worker.now.get())),
             false => (owners.leader(cx.request), 0),
