@@ -294,3 +294,30 @@ fn every_write_is_answered_while_all_replicas_are_down() {
         assert!(line.starts_with("SERVER_ERROR"), "{request}: {line}");
     }
 }
+
+/// Each portion of a multiget waits for the one before. If servers hang, each costs a timeout.
+#[test]
+fn a_new_router_that_finds_nothing_asks_for_many_keys_at_a_time() {
+    let gets = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&gets);
+    let server = fake_server(move |stream| {
+        let gets = Arc::clone(&counted);
+        std::thread::spawn(move || {
+            let mut writer = stream.try_clone().expect("another handle");
+            for line in BufReader::new(stream).lines().map_while(Result::ok) {
+                gets.fetch_add(u64::from(line.starts_with("get absent")), Ordering::Relaxed);
+                let is_get = line.starts_with("get ");
+                let answer = if is_get { "END\r\n" } else { "VERSION 1.6.40\r\n" };
+                if writer.write_all(answer.as_bytes()).is_err() {
+                    return;
+                }
+            }
+        });
+    });
+    let router = router(&["--sharded", &server.to_string()]);
+    let keys: Vec<String> = (0..320).map(|number| format!("absent{number}")).collect();
+    let reply = Client::of(router.addr()).ask(&format!("get {}", keys.join(" ")));
+    assert_eq!(reply, "END");
+    let gets = gets.load(Ordering::Relaxed);
+    assert!((1..=11).contains(&gets), "{gets} requests");
+}

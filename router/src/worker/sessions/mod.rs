@@ -363,6 +363,9 @@ impl Sessions {
                 if let Some(client) = self.clients.get_mut(retrieval.client) {
                     client.value.learn(len_bytes);
                 }
+            } else if retrieval.continues && self.usual_value.is_unknown() {
+                // Until the first hit, each portion would have two keys. Each costs a round trip or a timeout.
+                self.usual_value.learn(0);
             }
         }
         let whom = (retrieval.client, retrieval.seq);
