@@ -196,7 +196,7 @@ fn copy(
                 if gives_up {
                     round.delay(format!("items are still to be copied: {why}. {GO_ON_COLD}"));
                 }
-                gives_up && is_awaited
+                gives_up && (is_awaited || has_moved(record, &source))
             }
             Some(_) => {
                 done.insert(source);
@@ -216,6 +216,13 @@ fn copy(
     } else {
         Copied::NotYet
     }
+}
+
+/// Whether the old server at `address` has another address in the new list. It is then not expected back.
+fn has_moved(record: &PoolRecord, address: &str) -> bool {
+    let mut names = record.old.iter().filter(|old| old.address == address);
+    !addresses(&record.new).contains(address)
+        && names.any(|old| record.new.iter().any(|new| new.name == old.name))
 }
 
 /// Whether the pool kept several copies of each key before the change.

@@ -219,10 +219,13 @@ impl Announcer {
             let absent = exchange.out_of_touch(now).chain(&self.unseen);
             let heard = records.heard_by_all(absent, |process| cluster.is_own(process));
             // Acknowledgements count only after a recent poll of the cache servers. That poll finds routers
-            // that serve without the coordinator.
+            // that serve without the coordinator. A coordinator that knows no other router may have lost its
+            // records, so a server must have answered too.
+            let is_alone = records.members.iter().all(|process| cluster.is_own(process));
+            let is_blind = books.is_blind(now) || is_alone && !cluster.has_met_server.get();
             while let Some((version, _)) = self
                 .unheard
-                .pop_front_if(|(_, revision)| *revision <= heard && !books.is_blind(now))
+                .pop_front_if(|(_, revision)| *revision <= heard && !is_blind)
             {
                 exchange.known(&mut books, version);
             }

@@ -39,6 +39,8 @@ pub(crate) struct Cluster {
     pub has_failed: Cell<bool>,
     /// Whether a server answers, so that routers without a coordinator can be seen there.
     pub reaches_servers: Cell<bool>,
+    /// Whether a server has ever answered this process.
+    pub has_met_server: Cell<bool>,
     pub started: Instant,
 }
 
@@ -54,6 +56,7 @@ impl Cluster {
             renewed: Cell::new(None),
             has_failed: Cell::new(false),
             reaches_servers: Cell::new(true),
+            has_met_server: Cell::new(false),
             started: clock::now(),
         }
     }

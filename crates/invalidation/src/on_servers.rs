@@ -199,6 +199,9 @@ impl Lookout {
                     Outcome::Failed
                 }
             });
+            self.cluster
+                .has_met_server
+                .update(|has_met| has_met || outcome != Outcome::Failed);
             watcher.post.borrow_mut().end(outcome, clock::now());
             self.conclude();
             match outcome {

@@ -74,9 +74,10 @@ impl Client {
         };
         let answer = {
             let mut exchange = pin!(exchange);
-            let answer = timeout(ANSWER_MAX, &mut exchange).await;
             let has_copies = || world.running(router).is_some_and(|running| running.has_copies());
-            match answer.is_err() && (world.cluster.extra == Extra::Failover || has_copies()) {
+            let had_copies = has_copies();
+            let answer = timeout(ANSWER_MAX, &mut exchange).await;
+            match answer.is_err() && (world.cluster.extra == Extra::Failover || had_copies || has_copies()) {
                 true => timeout(ANSWER_MAX, exchange).await,
                 false => answer,
             }

@@ -129,7 +129,10 @@ impl Faults {
                     let is_lost =
                         folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
                     let is_only_keeper = world.cluster.keeper().is_none_or(|keeper| keeper == process);
-                    if is_lost && (is_only_keeper || world.cluster.extra == Extra::Ejection) {
+                    if is_lost
+                        && (is_only_keeper
+                            || matches!(world.cluster.extra, Extra::Ejection | Extra::Failover))
+                    {
                         world
                             .situations
                             .borrow_mut()

@@ -9,7 +9,8 @@ use super::router::NEAR_CACHE_TTL;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
-    /// A router that has no coordinator, is the coordinator or ejects servers, lost its saved state or could not save it.
+    /// A router that has no coordinator, is the coordinator, ejects servers or writes to a failover pool, lost its
+    /// saved state or could not save it.
     StateLost,
     /// Two routers reached neither the coordinator nor a common server.
     NoCommonChannel,

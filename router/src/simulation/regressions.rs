@@ -381,3 +381,37 @@ fn changes_go_on_after_the_coordinator_has_returned_with_older_records() {
     ];
     keeps_the_promises(cluster, &events);
 }
+
+#[test]
+fn a_coordinating_router_that_starts_empty_and_cut_off_acknowledges_no_delete() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        server_timeout: Duration::from_millis(400),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (0, 12_000, What::Isolate(Process::Router(0), Link::Holds)),
+        (
+            10,
+            40,
+            What::Restart(Process::Router(0), End::Kill, Folder::Empty),
+        ),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_change_does_not_wait_for_servers_that_have_moved() {
+    let cluster = Cluster {
+        copies: 3,
+        ..cluster(Weather::Storm, 1)
+    };
+    for moved_at in [100, 200, 300] {
+        let events = [
+            (0, 0, What::Copies(0, 1)),
+            (50, 0, What::Copies(0, 2)),
+            (moved_at, 3000, What::NewAddresses),
+        ];
+        keeps_the_promises(cluster, &events);
+    }
+}
