@@ -2,6 +2,7 @@
 //! They are summed on demand for `stats` and /metrics. Each worker counter is declared together with its
 //! published names.
 
+pub(crate) mod closed;
 pub(crate) mod hot_keys;
 
 use std::collections::BTreeMap;

@@ -11,7 +11,6 @@
 //! while connecting, and rejected while the server is TKO. There are no callbacks: the worker pulls the
 //! replies and the [`Failures`].
 
-use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -35,6 +34,7 @@ use super::greet::greet;
 use super::open::open;
 use super::{Entry, PendingRequest, closing};
 use crate::counters::ServerCounters;
+use crate::counters::closed::ClosedConnections;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::failure::UpstreamError;
@@ -161,7 +161,7 @@ pub(crate) struct ServerConnection {
     /// server is drained or removed, so the fast path needs only one check.
     is_special: Arc<AtomicBool>,
     /// The number of the worker's server connections that have closed so far.
-    pub ended: Rc<Cell<u64>>,
+    pub ended: Rc<ClosedConnections>,
     pub open_line: Option<OpenLine>,
 }
 
@@ -484,7 +484,7 @@ impl ServerConnection {
     pub(super) fn reset(&mut self, link: ConnectionState) {
         let old = std::mem::replace(&mut self.link, link);
         if matches!(old, ConnectionState::Open(_)) {
-            self.ended.set(self.ended.get() + 1);
+            self.ended.add(&self.account);
         }
         if let ConnectionState::Open(socket) | ConnectionState::Probing(socket, _) = old
             && !self.flight.is_empty()

@@ -64,7 +64,7 @@ impl ServerConnection {
         if let ConnectionState::Open(socket) = std::mem::replace(&mut self.link, ConnectionState::Idle) {
             socket.abort();
         }
-        self.ended.set(self.ended.get() + 1);
+        self.ended.add(&self.account);
         (self.out, self.sent) = (all, 0);
         self.connect(now);
         true

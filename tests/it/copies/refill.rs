@@ -108,6 +108,33 @@ fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
 }
 
 #[test]
+fn sets_that_are_under_way_when_a_server_dies_are_kept_by_the_other_copy() {
+    let check = |program| {
+        let (mut pool, keys) = (
+            Plan::new(program, Layout::Copies(2), 2).start(),
+            Keys::new("key", 40),
+        );
+        let mut client = pool.client(0);
+        keys.store(&mut client);
+        let (newer, mut survivor) = (keys.with_suffix("-newer"), pool.servers[1].client());
+        pool.servers[0].process.freeze();
+        std::thread::scope(|scope| {
+            scope.spawn(|| newer.store(&mut client));
+            eventually(PATIENCE, "claims replace the survivor's copies", || {
+                match keys.count(&mut survivor) {
+                    count if count < keys.names.len() => Ok(()),
+                    _ => Err("it has all keys".to_owned()),
+                }
+            });
+            pool.servers[0].process.kill();
+        });
+        newer.assert_hits(&mut client, "after the loss of a server");
+    };
+    check(Program::CacheNode);
+    with_memcached(check);
+}
+
+#[test]
 fn flush_all_empties_all_copies_and_a_refill_brings_nothing_back() {
     let check = |program| {
         let plan = Plan {

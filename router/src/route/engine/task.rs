@@ -26,6 +26,7 @@ use servers::clock::{self, Micros};
 
 use super::reloads::Reloads;
 use super::{Answer, Handle, Route};
+use crate::counters::closed::ClosedConnections;
 use crate::counters::hot_keys::HotKeys;
 use crate::counters::{Registry, WorkerCounters};
 use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
@@ -100,8 +101,7 @@ pub(crate) struct WorkerContext {
     inherited: RefCell<AHashMap<String, Weak<dyn Any>>>,
     /// The keys that were written to failover servers.
     pub gutter_keys: Arc<GutterKeys>,
-    /// Number of server connections that have closed.
-    pub connections_ended: Rc<Cell<u64>>,
+    pub connections_ended: Rc<ClosedConnections>,
     /// Maximum number of in-flight requests to each shadow route, which receives copies of the traffic.
     pub shadow_requests_max: usize,
     pub counters: Arc<WorkerCounters>,
@@ -402,6 +402,11 @@ impl TaskContext {
     /// same connections as earlier ones.
     pub(crate) fn connections_ended(&self) -> u64 {
         self.worker.connections_ended.get()
+    }
+
+    /// Whether a connection to `server` has closed since [`Self::connections_ended`] returned `ended`.
+    pub(crate) fn has_reconnected(&self, server: &ServerBacklog, ended: u64) -> bool {
+        self.worker.connections_ended.include(server, ended)
     }
 
     /// Returns the worker's current time.

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cluster::transition::LEASE;
+use invalidation::ServerBacklog;
 use protocol::Exptime;
 
 use crate::route::engine::task::unix;
@@ -165,6 +166,15 @@ impl Claim {
             .filter(|_| self.is_good(cx))
             .and_then(|value| request.store_under(self.lease, value))
             .or_else(|| request.give_back(self.lease))
+    }
+
+    /// The claim, given that it lies on `server`. Connections to other servers that have closed so far do not
+    /// spoil it.
+    pub(crate) fn on(self, server: &ServerBacklog, cx: &TaskContext) -> Self {
+        match cx.has_reconnected(server, self.ended) {
+            true => self,
+            false => Self::new(self.lease, cx.connections_ended()),
+        }
     }
 
     /// Rewrites an `add` so that it replaces the claim instead of failing on it. Returns `None` for other

@@ -82,7 +82,9 @@ pub(super) async fn end<'m, 'v>(
     cx: &TaskContext,
 ) -> Vec<&'m Member> {
     let send = |Claimed { member, claim, .. }: &Claimed<'m>| {
-        let mut end = (*claim)?.end(request, value_for(member), cx)?;
+        let mut end = (*claim)?
+            .on(&member.account, cx)
+            .end(request, value_for(member), cx)?;
         if end.op == Op::Cas {
             // A set also goes to a server with a pending delete for the key. Skipping it would only add another one.
             end.op = Op::Set;

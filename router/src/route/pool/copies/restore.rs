@@ -37,7 +37,7 @@ async fn copy(to: &Member, sources: &[&Member], request: &Rc<OwnedRequest>, cx: 
             value = found.value(None);
         }
     }
-    if let Some(end) = claim.end(request, value.as_ref(), cx) {
+    if let Some(end) = claim.on(&to.account, cx).end(request, value.as_ref(), cx) {
         to.ask(&Rc::new(end), cx).await;
     }
     value.is_some() || is_worth_a_retry
