@@ -39,7 +39,7 @@ pub mod embedded;
 #[cfg(test)]
 mod simulation;
 
-pub use args::{Coordinator, FlushPolicy, GetErrors, Options, OwnZone, ProtectDatabase};
+pub use args::{Advertise, Coordinator, FlushPolicy, GetErrors, Options, OwnZone, ProtectDatabase};
 pub use coordination::records::OnPartition;
 pub use invalidation::SyncPolicy;
 pub use servers::server::SetErrors;

@@ -9,6 +9,7 @@ use protocol::RequestLimits;
 use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
+use crate::args::Advertise;
 use crate::args::{FlushPolicy, Options};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
@@ -28,6 +29,7 @@ pub(crate) struct Settings {
     /// Whether any login succeeds when the router requires no authentication.
     pub accept_any_login: bool,
     pub version_string: String,
+    pub advertise: Advertise,
     pub conn_limit: usize,
     /// Memory limit for one worker's clients, in bytes. It fits at least two values of the maximum size.
     pub client_memory: u64,
@@ -74,6 +76,7 @@ impl Settings {
             enable_sasl: options.enable_sasl,
             accept_any_login: options.accept_any_login,
             version_string: options.version_string.clone(),
+            advertise: options.advertise.clone(),
             conn_limit: options.conn_limit,
             client_memory: (options.client_memory / threads).max(2 * options.max_item_size) as u64,
             batch_delay: options.batch_delay,

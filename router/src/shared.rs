@@ -117,6 +117,8 @@ pub(crate) struct ChangeStatus {
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
+    /// This router's name and addresses, and its part in a cluster.
+    pub terms: ::control::Terms,
     /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,

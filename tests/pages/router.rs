@@ -110,6 +110,12 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
                 .ok_or(format!("{full} {memory:?}"))
         },
     );
+    eventually(PATIENCE, "both pages show the same memory", || {
+        let status = |admin| serde_json::from_str::<Value>(&scrape::get(admin, "/status").1).expect("JSON");
+        let shown = status(admin)["pools"][0]["servers"][0]["memory_bytes"].clone();
+        let own = status(servers[0].admin())["memory_bytes"].clone();
+        (shown == own).then_some(()).ok_or(format!("{shown} and {own}"))
+    });
     servers[1].kill();
     wait_for_event(admin, "n1 does not answer");
     let shows_fall = || {
@@ -133,7 +139,13 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     assert!(status < 300, "{status} {body}");
     wait_for_event(admin, "n1 was replaced");
     if let Some(page) = page {
-        assert!(page.contains("n1 does not answer"), "{page}");
+        for words in [
+            "n1 does not answer",
+            "the clients of this router",
+            "<td data-head=\"Keys that begin with\">user:",
+        ] {
+            assert!(page.contains(words), "{words}: {page}");
+        }
         let figures = browser::figures(&page, "hits");
         let reason = figures
             .iter()
@@ -157,6 +169,9 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
             .any(|(_, events)| events.contains("n1 was replaced"));
         assert!(is_marked, "an event is on the chart at once: {figures:?}");
     }
+    servers[0].kill();
+    servers[0] = Process::restart_node(servers[0].addr());
+    wait_for_event(admin, "n0 was restarted");
     drop(reader);
     router.signal(Signal::TERM);
     assert!(router.wait(PATIENCE).success());

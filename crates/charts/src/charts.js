@@ -188,25 +188,28 @@ const chart = (() => {
 
     /* Finds room for the texts of marks, in three rows above the chart. No line crosses a text: when the next marks are near, a
        text goes to an upper row. A text that is wider than the room on both sides is shortened.
-       A text that finds no row is only in the values at the cursor. Returns [mark, text, row]. */
+       Failures and warnings choose first. A text that finds no row is only in the values at the cursor. Returns [mark, text, row]. */
     const placeMarks = (marks, x, width) => {
-      const free = [0, 0, 0];
-      return marks.map((mark, i) => {
+      const taken = [], urgency = ({ tone }) => ({ bad: 2, warn: 1 })[tone] || 0;
+      const placeMark = (mark) => {
         if (self.spec.small || self.spec.compact) return [mark, null, 0];
         const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), room = Math.max(place, width - place) - 8;
         for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length)}…`;
         const size = text.getComputedTextLength() + 8;
-        const near = marks.slice(i + 1).filter((other) => x(other.at) < place + size).length;
+        const near = marks.slice(marks.indexOf(mark) + 1).filter((other) => x(other.at) < place + size).length;
         const rows = [[0, 1, 2], [1, 2, 0], [2, 1, 0]][Math.min(near, 2)];
-        const fits = (row, from, to) => from >= free[row] && to <= width && free.slice(0, row).every((end) => place >= end);
-        const row = rows.find((row) => fits(row, place, place + size)), turned = [0, 1, 2].find((row) => fits(row, place - size, place));
-        if (row === undefined && turned === undefined) { text.remove(); return [mark, null, 0]; }
-        const used = row ?? turned;
-        text.setAttribute("x", row === undefined ? place - 4 : place + 4);
-        text.setAttribute("text-anchor", row === undefined ? "end" : "start");
-        free[used] = row === undefined ? place : place + size;
-        return [mark, text, used];
-      });
+        const spots = [...rows.map((row) => ({ row, place, from: place, to: place + size })), ...[0, 1, 2].map((row) => ({ row, place, from: place - size, to: place }))];
+        const crosses = (line, words) => line.row >= words.row && line.place > words.from && line.place < words.to;
+        const collide = (one, other) => crosses(one, other) || crosses(other, one) || (one.row === other.row && one.from < other.to && other.from < one.to);
+        const spot = spots.find((one) => one.from >= 0 && one.to <= width && !taken.some((other) => collide(one, other)));
+        if (!spot) { text.remove(); return [mark, null, 0]; }
+        taken.push(spot);
+        text.setAttribute("x", spot.from < place ? place - 4 : place + 4);
+        text.setAttribute("text-anchor", spot.from < place ? "end" : "start");
+        return [mark, text, spot.row];
+      };
+      const placed = new Map([...marks].sort((a, b) => urgency(b) - urgency(a)).map((mark) => [mark, placeMark(mark)]));
+      return marks.map((mark) => placed.get(mark));
     };
 
     self.draw = () => {

@@ -1,8 +1,9 @@
 /* The part that the pages of the router and of cache-node have in common: charts of `GET history`.
 
-   dashboard(nameOf, ready) draws the charts, and again every ten seconds.
+   dashboard(nameOf, ready, path) draws the charts, and again every ten seconds.
      nameOf(subject)  name of a line. `subject` has a `kind` ("all", "pool" or "server") and a `name`
-     ready(current, hour)  is called with the newest figures, a function of kind and name, and with all figures of the hour */
+     ready(current, hour)  is called with the newest figures, a function of kind and name, and with all figures of the hour
+     path  where the figures come from. The default is "history" */
 
 const byId = (id) => document.getElementById(id);
 const put = (id, text) => { byId(id).textContent = text; };
@@ -49,7 +50,7 @@ const memoryTable = ({ limits_bytes: limits, hit_rates: rates, misses_per_second
 const MEMORY_NOTE = "This is an estimate from the traffic of the last hour. It is usually right within 3 points. It is too low if keys come back only after a longer time.";
 const MEMORY_UNKNOWN = "There is no estimate yet. It needs some minutes of normal traffic.";
 
-const dashboard = (nameOf, ready) => {
+const dashboard = (nameOf, ready, path = "history") => {
   let range = "hour", timer = 0;
   const MEASURES = {
     hits: ["Hit rate", "percent", "hit_rate"],
@@ -107,7 +108,7 @@ const dashboard = (nameOf, ready) => {
     put("latency-note", all("p99_seconds") === null ? "" : `99 of 100 below ${amount(all("p99_seconds"), "seconds")}`);
   };
 
-  const load = (which) => fetch(`history?range=${which}`).then((reply) => { if (!reply.ok) throw new Error(`history: ${reply.status}`); return reply.json(); });
+  const load = (which) => fetch(`${path}?range=${which}`).then((reply) => { if (!reply.ok) throw new Error(`history: ${reply.status}`); return reply.json(); });
   const refresh = async () => {
     clearTimeout(timer);
     const wanted = range;

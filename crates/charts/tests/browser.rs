@@ -27,6 +27,9 @@ found.left = latency.querySelector(".cursor").getAttribute("visibility");
 found.amounts = [amount(.98634, "percent"), amount(.99999, "percent"), amount(1, "percent"), amount(22140, "per second"), amount(.00021, "seconds"),
   amount(61.2 * 2 ** 30, "bytes"), amount(1204), amount(10800, "seconds"), amount(null)];
 found.moments = [moment(80), moment(3725), moment(0)];
+const routine = (seconds) => ({ at: now - 2400 + seconds, text: "The change of servers is complete", tone: "good" });
+chart(hits, { ...all, marks: [...[-90, -60, -30].map(routine), marks[0], ...[30, 60].map(routine)], label: "Hit rate", unit: "percent", series: [{ name: "all", values: times.map(() => 1) }] });
+found.failure_has_label = [...hits.querySelectorAll("text.mark")].some((text) => text.textContent === marks[0].text);
 document.body.dataset.found = JSON.stringify(found);
 "##;
 
@@ -79,6 +82,7 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         ("without", serde_json::json!([3, "false", false])),
         ("after_new_figures", serde_json::json!(3)),
         ("all", serde_json::json!(4)),
+        ("failure_has_label", serde_json::json!(true)),
         ("shared_cursor", serde_json::json!("visible")),
         ("left", serde_json::json!("hidden")),
         (

@@ -112,6 +112,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
         on_partition: round.terms.on_partition,
         finds: finds.collect(),
         copies: copies.collect(),
+        addresses: round.terms.addresses,
         waits: Vec::new(),
         waits_for_force: Vec::new(),
         routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),

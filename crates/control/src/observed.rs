@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use cluster::Spread;
 use cluster::transition::{ResizeRecord, Server};
-use coordination::records::{OnPartition, PoolRecord, REPLICATED, Routes, Want, fingerprint};
+use coordination::records::{Addresses, OnPartition, PoolRecord, REPLICATED, Routes, Want, fingerprint};
 use coordination::store::{Revision, SessionId};
 
 use crate::decision::{Cleaning, Job, Outcome};
@@ -31,6 +31,7 @@ pub struct Terms {
     pub router: String,
     /// The name that operators see.
     pub name: String,
+    pub addresses: Addresses,
     /// The common prefix of the cluster's records.
     pub prefix: String,
     /// The epoch (version number) that a new pool record starts with. It exceeds all epochs in any earlier

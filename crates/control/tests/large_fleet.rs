@@ -92,6 +92,7 @@ impl Fleet {
                 id: id.clone(),
                 router: id.clone(),
                 name: id.clone(),
+                addresses: coordination::records::Addresses::default(),
                 prefix: PREFIX.to_owned(),
                 first_epoch: 1,
                 on_partition: OnPartition::Serve,

@@ -11,6 +11,7 @@
 //! The crate `invalidation` keeps its own records under the same prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::ops::Deref;
 
 use cluster::Spread;
@@ -273,6 +274,18 @@ pub struct Router {
     pub waits_for_force: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<Routes>,
+    #[serde(default)]
+    pub addresses: Addresses,
+}
+
+/// Where other machines reach a router. Routers of earlier releases name no addresses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Addresses {
+    pub admin: Option<SocketAddr>,
+    pub clients: Option<SocketAddr>,
+    /// The address for clients that use TLS.
+    pub tls: Option<SocketAddr>,
 }
 
 /// Why a requested server list cannot be used yet.

@@ -14,6 +14,8 @@ use super::records::{Router, View};
 #[derive(Debug, Default)]
 pub struct Cluster {
     pub name: String,
+    /// Where the records are kept, for operators.
+    pub place: String,
     /// The records that this router follows.
     pub rings: Mutex<BTreeMap<String, ResizeRecord>>,
     /// The cluster's records as last read from the store.
@@ -32,12 +34,18 @@ impl Cluster {
         view.revision == 0 || !view.rings.is_empty()
     }
 
-    /// The state of the cluster and its server changes, for the admin API.
-    pub fn to_json(&self) -> Value {
+    /// The cluster's records, for an operator. In a large cluster, they are then read again soon.
+    pub fn asked_view(&self) -> Arc<View> {
         let view = Arc::clone(&self.view.lock());
         if view.routers.len() > SMALL_MAX {
             self.is_asked_about.notify_one();
         }
+        view
+    }
+
+    /// The state of the cluster and its server changes, for the admin API.
+    pub fn to_json(&self) -> Value {
+        let view = self.asked_view();
         let names = |routers: &mut dyn Iterator<Item = &Router>| -> Vec<String> {
             routers.map(|router| router.name.clone()).collect()
         };

@@ -25,7 +25,7 @@ mod figures;
 
 pub use envelope::cluster_name;
 pub use figures::Figures;
-pub use reach::Role;
+pub use reach::{Role, own_ip};
 pub use roster::{GossipPeer, Standing};
 pub use shell::{GossipConfig, Membership, join};
 

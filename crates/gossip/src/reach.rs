@@ -91,7 +91,10 @@ pub(crate) fn has_moved(role: Role, ip: IpAddr, seeds: &[SocketAddr]) -> bool {
 }
 
 /// Our source address on the route to the seeds. Prefers an address that is not loopback.
-fn own_ip(seeds: &[SocketAddr]) -> io::Result<IpAddr> {
+///
+/// # Errors
+/// Fails if there is no seed, or no route to one.
+pub fn own_ip(seeds: &[SocketAddr]) -> io::Result<IpAddr> {
     let towards = |seed: &SocketAddr| {
         let any = match seed {
             SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

@@ -37,6 +37,7 @@ struct Figures {
     #[serde(flatten)]
     subject: Subject,
     hit_rate: Vec<Option<f64>>,
+    hits_per_second: Vec<Option<f64>>,
     misses_per_second: Vec<Option<f64>>,
     requests_per_second: Vec<Option<f64>>,
     errors_per_second: Vec<Option<f64>>,
@@ -66,6 +67,7 @@ impl Figures {
         Self {
             subject: series.subject.clone(),
             hit_rate: points.iter().map(hit_rate).collect(),
+            hits_per_second: all(Measure::Hits, 1e3),
             misses_per_second: all(Measure::Misses, 1e3),
             requests_per_second: all(Measure::Requests, 1e3),
             errors_per_second: all(Measure::Errors, 1e3),

@@ -125,6 +125,8 @@ pub(crate) struct Account {
     pub contents: Option<Contents>,
     /// When the router last found a new server process at this address.
     pub replaced_at: Option<Instant>,
+    /// When that process started, in Unix seconds by the router's clock.
+    pub started_unix: Option<u64>,
     /// Whether the server has left its pool. It is emptied before it rejoins, so it needs no pending deletes.
     pub is_dismissed: bool,
     pub totals: Totals,
@@ -153,6 +155,7 @@ impl Account {
             to_identify: None,
             contents: None,
             replaced_at: None,
+            started_unix: None,
             is_dismissed: false,
             totals: Totals::default(),
             has_helped: false,

@@ -145,6 +145,7 @@ fn sight(books: &mut Books, number: usize, seen: &Sighting, asked_at: Instant) -
             "the reply is from a process that has ended since",
         ));
     }
+    account.started_unix = Some(seen_unix.saturating_sub(seen.uptime_seconds));
     let identity = seen.identity.clone();
     let before = account.contents.replace(Contents {
         identity,

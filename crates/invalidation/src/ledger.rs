@@ -165,6 +165,8 @@ pub struct PendingStatus {
     pub is_stale: bool,
     /// Whether all reads from the server are blocked.
     pub is_closed: bool,
+    /// When the server's process started, as far as a handshake has shown it.
+    pub started_unix: Option<u64>,
     pub totals: Totals,
 }
 
@@ -679,6 +681,7 @@ impl Ledger {
                 is_stale: account.is_noticed()
                     || account.flagged.as_ref().is_some_and(|flagged| flagged.by_others),
                 is_closed: account.is_closed() || !account.gate.has_read_lease() || books.is_blind(now),
+                started_unix: account.started_unix,
                 totals: account.totals,
             })
         };

@@ -14,8 +14,8 @@ groups:
       - alert: HitRateDrop
         # Below ten gets a second a hit rate is noise.
         expr: |
-          cluster:memcached_hit_ratio:rate1m < 0.95 * (cluster:memcached_hit_ratio:rate1m offset 1h)
-            and cluster:memcached_gets:rate1m > 10
+          cluster:hit_ratio:rate1m < 0.95 * (cluster:hit_ratio:rate1m offset 1h)
+            and cluster:gets:rate1m > 10
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -42,7 +42,7 @@ groups:
           description: "Typical causes are a very popular key, unequal weights, or a hash that is uneven."
           runbook_url: ops/runbook/ShardSkew.md
       - alert: BackendNearLimit
-        expr: cluster:memcached_misses:rate1m > 0.8 * cluster:backend_capacity:reads_per_second
+        expr: cluster:misses:rate1m > 0.8 * cluster:backend_capacity:reads_per_second
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -13,12 +13,19 @@ groups:
         expr: sum by (cluster) (instance:memcached_gets:rate1m)
       - record: cluster:memcached_hit_ratio:rate1m
         expr: sum by (cluster) (instance:memcached_get_hits:rate1m) / (cluster:memcached_gets:rate1m > 0)
-      # What the store behind the cache feels.
       - record: cluster:memcached_misses:rate1m
         expr: sum by (cluster) (rate(memcached_commands_total{command="get",status="miss"}[1m]))
       # 1 is perfect balance; a node at 1.3 has 30 % more to do than its share.
       - record: cluster:memcached_gets:max_over_mean
         expr: max by (cluster) (instance:memcached_gets:rate1m) / (avg by (cluster) (instance:memcached_gets:rate1m) > 0)
+      # What the application sees. Servers know nothing of the gets that a router could not send to them, so they
+      # count only in clusters without a router.
+      - record: cluster:gets:rate1m
+        expr: sum by (cluster) (rate(router_gets_total[1m])) or cluster:memcached_gets:rate1m
+      - record: cluster:misses:rate1m
+        expr: sum by (cluster) (rate(router_gets_total{result="miss"}[1m])) or cluster:memcached_misses:rate1m
+      - record: cluster:hit_ratio:rate1m
+        expr: 1 - cluster:misses:rate1m / (cluster:gets:rate1m > 0)
   - name: router
     rules:
       - record: cluster:router_requests:rate1m

@@ -44,12 +44,24 @@ pub(crate) struct Admin {
     pub leave: Arc<dyn Fn() + Send + Sync>,
 }
 
+impl Admin {
+    fn why_unready(&self) -> Option<&'static str> {
+        let is_draining = self.draining.load(Ordering::Relaxed);
+        is_draining
+            .then_some("draining")
+            .or_else(|| self.shared.why_unready())
+    }
+}
+
 /// Builds the admin server's routes.
 pub(crate) fn router(admin: Admin) -> Router {
     let recorder = page::Recorder::start(&admin.shared);
     Router::new()
         .route("/", get(page::page))
-        .route("/history", get(page::history))
+        .route("/history", get(page::routers::own_history))
+        .route("/traffic", get(page::routers::own))
+        .route("/cluster", get(page::routers::cluster))
+        .route("/cluster/history", get(page::routers::history))
         .route("/status", get(page::status))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
@@ -88,9 +100,12 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 23] = [
+const PATHS: [&str; 26] = [
     "/",
     "/history",
+    "/traffic",
+    "/cluster",
+    "/cluster/history",
     "/status",
     "/healthz",
     "/readyz",
@@ -115,12 +130,9 @@ const PATHS: [&str; 23] = [
 ];
 
 async fn readyz(State(admin): State<Admin>) -> Response {
-    if admin.draining.load(Ordering::Relaxed) {
-        (StatusCode::SERVICE_UNAVAILABLE, "draining\n").into_response()
-    } else if let Some(why) = admin.shared.why_unready() {
-        (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
-    } else {
-        "ready\n".into_response()
+    match admin.why_unready() {
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+        None => "ready\n".into_response(),
     }
 }
 

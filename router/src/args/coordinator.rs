@@ -11,6 +11,16 @@ pub enum Coordinator {
     Etcd { members: Vec<String>, over_tls: bool },
 }
 
+impl std::fmt::Display for Coordinator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Own => f.write_str("this router"),
+            Self::Router(address) => write!(f, "the router at {address}"),
+            Self::Etcd { members, .. } => write!(f, "etcd at {}", members.join(", ")),
+        }
+    }
+}
+
 /// Parses `--coordinator`: `own`, `http://HOST:PORT`, `etcd://HOST:PORT,…`, or `etcds://…` for etcd over TLS.
 pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
     let addresses = |listed: &str| -> Result<Vec<String>, String> {

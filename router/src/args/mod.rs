@@ -1,5 +1,6 @@
 //! The command line. This module only reads it. Other modules check the values, and open files and sockets.
 
+mod advertise;
 mod coordinator;
 pub(crate) mod log;
 mod logins;
@@ -12,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use advertise::Advertise;
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser};
 use coordination::records::OnPartition;
@@ -120,6 +122,15 @@ pub struct Options {
     #[arg(long, default_value = "1.6.40", value_name = "TEXT")]
     #[arg(help_heading = heading::CLIENTS, hide_short_help = true)]
     pub version_string: String,
+    /// What discovery clients get from `config get cluster`
+    ///
+    /// routers: this router, and the others that use its --coordinator. HOST:PORT,…: these addresses, for example that
+    /// of a load balancer. servers: the servers, so that clients go around the router and can read deleted values.
+    ///
+    /// Example: --advertise cache.example.com:11211
+    #[arg(long, default_value = "routers", value_parser = advertise::advertise, value_name = "WHAT")]
+    #[arg(help_heading = heading::CLIENTS, hide_short_help = true)]
+    pub advertise: Advertise,
     /// How long a stopping router waits until clients have their replies
     ///
     /// Example: --drain-timeout 30s

@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 
 /// On average, one in this many requests is sampled.
 const SAMPLE_EVERY: u32 = 32;
+/// On average, one in this many requests is also followed to its reply: every second sample.
+pub(crate) const FOLLOW_EVERY: u64 = 2 * SAMPLE_EVERY as u64;
 /// Number of counters. A key with more than `1 / COUNTERS` of the samples is certain to be found.
 const COUNTERS: usize = 4096;
 /// Number of sampled requests after which all hot key counts are halved.
@@ -49,17 +51,20 @@ pub(crate) struct HotKeys {
 }
 
 impl HotKeys {
-    /// Records a request for `key`.
+    /// Records a request for `key`. Returns true for one request in [`FOLLOW_EVERY`].
     #[inline]
-    pub(crate) fn seen(&self, key: &[u8]) {
+    pub(crate) fn seen(&self, key: &[u8]) -> bool {
         match self.until_next.get() {
             0 => self.sample(key),
-            left => self.until_next.set(left - 1),
+            left => {
+                self.until_next.set(left - 1);
+                false
+            }
         }
     }
 
     #[cold]
-    fn sample(&self, key: &[u8]) {
+    fn sample(&self, key: &[u8]) -> bool {
         // Draw a random number of requests to skip until the next sample (Marsaglia's xorshift), so that
         // periodic request patterns are sampled too.
         let mut random = self.random.get().max(1);
@@ -76,6 +81,7 @@ impl HotKeys {
         }
         let peak = &self.peaks.as_flattened()[group(key)];
         peak.set(peak.get().max(top.share(key)));
+        !total.is_multiple_of(2)
     }
 
     /// Whether at least `share` of the worker's requests are for `key`.
@@ -101,6 +107,8 @@ struct Counter {
     count: u64,
     /// The possible overcount: the part of `count` inherited from the key that this counter tracked before.
     error: u64,
+    /// The size of the last sampled write or hit.
+    bytes: usize,
 }
 
 /// A bounded set of counters that tracks the most requested keys.
@@ -121,6 +129,8 @@ pub(crate) struct HotKey {
     pub key: Box<[u8]>,
     /// The key's share of all sampled requests, from 0 to 1.
     pub share: f64,
+    /// The size of a recent write or hit. 0 if none was sampled.
+    pub bytes: usize,
 }
 
 impl TopKeys {
@@ -134,6 +144,7 @@ impl TopKeys {
                 key: key.into(),
                 count: 1,
                 error: 0,
+                bytes: 0,
             });
         } else {
             let place = self.smallest();
@@ -143,6 +154,7 @@ impl TopKeys {
             smallest.key = key.into();
             smallest.error = smallest.count;
             smallest.count += 1;
+            smallest.bytes = 0;
         }
         if self.total >= WINDOW {
             self.total /= 2;
@@ -191,6 +203,12 @@ impl TopKeys {
         certain as f64 / self.total as f64
     }
 
+    pub(crate) fn note_size(&mut self, key: &[u8], bytes: usize) {
+        if let Some(place) = self.places.get(key) {
+            self.counters[*place].bytes = bytes;
+        }
+    }
+
     /// Clears all hot key counts.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
@@ -200,7 +218,7 @@ impl TopKeys {
 /// The hottest keys of all workers, hottest first. Shares are relative to all workers' requests.
 #[expect(clippy::cast_precision_loss, reason = "shares")]
 pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKey> {
-    let mut counts: AHashMap<Box<[u8]>, f64> = AHashMap::new();
+    let mut counts: AHashMap<Box<[u8]>, (f64, usize)> = AHashMap::new();
     let mut total = 0.0;
     for top in workers {
         let top = top.lock();
@@ -208,14 +226,17 @@ pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKe
         for counter in &top.counters {
             let share = top.share_of(counter);
             if share > 0.0 {
-                *counts.entry(counter.key.clone()).or_default() += share * top.total as f64;
+                let (count, bytes) = counts.entry(counter.key.clone()).or_default();
+                *count += share * top.total as f64;
+                *bytes = counter.bytes.max(*bytes);
             }
         }
     }
     let mut found: Vec<HotKey> = counts
         .into_iter()
-        .map(|(key, count)| HotKey {
+        .map(|(key, (count, bytes))| HotKey {
             key,
+            bytes,
             share: count / total,
         })
         .collect();

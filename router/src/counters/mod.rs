@@ -4,6 +4,7 @@
 
 pub(crate) mod closed;
 pub(crate) mod hot_keys;
+pub(crate) mod prefixes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::atomic::AtomicU64;
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use parking_lot::Mutex;
+use prefixes::{ByPrefix, Prefixes};
 use servers::health::ServerState;
 use servers::health::eject::Seen;
 use servers::server::Server;
@@ -252,6 +254,7 @@ impl ServerCounters {
 pub(crate) struct Registry {
     workers: Mutex<Vec<Arc<WorkerCounters>>>,
     hot_keys: Mutex<Vec<Arc<Mutex<TopKeys>>>>,
+    pub by_prefix: Arc<Mutex<Prefixes>>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
     /// The sums of the workers' counters at the last `stats reset`.
     at_reset: Mutex<WorkerCounters>,
@@ -284,6 +287,10 @@ impl Registry {
     /// The most requested keys, hottest first.
     pub(crate) fn hot_keys(&self, most: usize) -> Vec<HotKey> {
         hot_keys::hottest(&self.hot_keys.lock(), most)
+    }
+
+    pub(crate) fn prefixes(&self) -> ByPrefix {
+        self.by_prefix.lock().all()
     }
 
     /// The counters of one worker connection to a server. Existing counters are reused.

@@ -11,6 +11,7 @@ mod invalidations;
 mod latency;
 mod mcrouter;
 mod pools;
+mod prefixes;
 mod process;
 mod servers;
 
@@ -58,6 +59,7 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
     let mut page = Exposition::with_former_names(FORMER_NAMES);
     process::process(&mut page, shared);
     clients::clients(&mut page, shared);
+    prefixes::prefixes(&mut page, shared);
     process::configuration(&mut page, shared);
     let destinations = shared.registry.destinations();
     let servers = destinations

@@ -1,10 +1,12 @@
 //! Publishes the server list to clients (`config get cluster`), and checks that routers which share servers
 //! have the same list.
 
+pub(crate) mod advertised;
 pub(crate) mod other_routers;
 mod version;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,6 +31,10 @@ pub(crate) struct PublishedList {
 pub(crate) struct ServerLists {
     /// The server list and version that `config get cluster` returns to clients.
     published: Mutex<PublishedList>,
+    /// The same for the list of routers.
+    advertised: Mutex<PublishedList>,
+    /// How many other routers have lately used the same servers.
+    others: AtomicUsize,
     /// This router's name, as other routers see it.
     router: String,
     /// Other routers that use the same servers but have a different server list.
@@ -44,6 +50,8 @@ impl ServerLists {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self {
             published: Mutex::new(published.unwrap_or_default()),
+            advertised: Mutex::default(),
+            others: AtomicUsize::new(0),
             router: format!(
                 "{}/{:04x}",
                 host.replace([' ', '\n'], "-"),
@@ -84,6 +92,28 @@ impl ServerLists {
         (number, version::listed(config))
     }
 
+    /// Like [`Self::published`], for the `addresses` of routers. The version is the time at which this router last
+    /// listed other addresses. It also exceeds that of the servers, which a client may still have.
+    pub(crate) fn advertised(&self, addresses: Vec<String>, by: &VersionBy<'_>) -> (u64, String) {
+        let (servers, mut told) = (version::written(addresses.into_iter()), self.advertised.lock());
+        if told.servers != servers {
+            let before = told.version.max(self.published.lock().version);
+            let version = version::next(before, clock::unix().as_secs());
+            *told = PublishedList { version, servers };
+        }
+        let number = match by {
+            VersionBy::Cluster(rings) => told.version + version::of_rings(rings),
+            VersionBy::Unknown => version::LOWEST,
+            VersionBy::ThisRouter => told.version,
+        };
+        (number, told.servers.clone())
+    }
+
+    /// How many other routers have lately used the same servers.
+    pub(crate) fn other_routers(&self) -> usize {
+        self.others.load(Ordering::Relaxed)
+    }
+
     /// Compares the server lists of `config` with those of other routers that use the same servers.
     pub(crate) async fn compare(&self, config: &Config, tls: &Tls) {
         let version = self.published.lock().version;
@@ -98,6 +128,8 @@ impl ServerLists {
             .flatten()
             .flatten()
             .collect();
+        let routers: BTreeSet<&str> = others.iter().map(|other| other.router.as_str()).collect();
+        self.others.store(routers.len(), Ordering::Relaxed);
         // Routers with the same server list must give clients the same version number for it.
         let same = others.iter().filter(|other| other.list == own.list);
         if let Some(version) = same.map(|other| other.version).max() {

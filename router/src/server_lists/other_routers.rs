@@ -56,7 +56,7 @@ fn fingerprint(text: &str) -> u64 {
 /// One router's line in the item `hearth.routers`, which describes the server lists that it uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
-    router: String,
+    pub router: String,
     unix: u64,
     /// The version and the fingerprint of the list for `config get cluster`.
     pub version: u64,

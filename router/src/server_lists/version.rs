@@ -25,25 +25,25 @@ pub(crate) enum VersionBy<'r> {
 /// already have a list keep it.
 pub(super) const LOWEST: u64 = 1;
 
-/// The servers of a configuration as `config get cluster` lists them: `HOST|IP|PORT`, in the configuration's order.
+/// The servers of a configuration as `config get cluster` lists them, in the configuration's order.
 pub(crate) fn listed(config: &Config) -> String {
-    let mut servers: Vec<String> = Vec::new();
-    for (_, server) in config.servers() {
-        let address = server.address.to_string();
+    written(config.servers().map(|(_, server)| server.address.to_string()))
+}
+
+/// Writes each `HOST:PORT` once, as `HOST|IP|PORT`.
+pub(crate) fn written(addresses: impl Iterator<Item = String>) -> String {
+    let mut entries: Vec<String> = Vec::new();
+    for address in addresses {
         if let Some((host, port)) = address.rsplit_once(':') {
             let host = host.trim_matches(['[', ']']);
-            let ip = if host.parse::<std::net::IpAddr>().is_ok() {
-                host
-            } else {
-                ""
-            };
-            let told = format!("{host}|{ip}|{port}");
-            if !host.starts_with("unix") && !servers.contains(&told) {
-                servers.push(told);
+            let is_ip = host.parse::<std::net::IpAddr>().is_ok();
+            let entry = format!("{host}|{}|{port}", if is_ip { host } else { "" });
+            if !host.starts_with("unix") && !entries.contains(&entry) {
+                entries.push(entry);
             }
         }
     }
-    servers.join(" ")
+    entries.join(" ")
 }
 
 /// Returns the version for a server list that replaces the list with version `before`.

@@ -183,7 +183,13 @@ impl RouterProcess {
             driver,
             membership,
             file,
-        } = checked.assemble(&options, Arc::clone(&ledger), disk, store, machine.name())?;
+        } = checked.assemble(
+            &options,
+            Arc::clone(&ledger),
+            disk,
+            store,
+            (machine.name(), coordination::records::Addresses::default()),
+        )?;
 
         let (ledger_ended, has_ledger_ended) = watch::channel(false);
         let ledger_task = host::spawn(Arc::clone(&ledger).run(membership, has_ledger_ended));

@@ -9,6 +9,7 @@ use cache_node::embedded::Handle;
 use control::{Mode, Terms};
 use coordination::etcd::Etcd;
 use coordination::own::Own;
+use coordination::records::Addresses;
 use coordination::status::Cluster;
 use coordination::store::Store;
 use discovery::Resolver;
@@ -40,7 +41,7 @@ pub(crate) struct Checked {
     users: Option<Users>,
     names: Resolver,
     file: Option<ConfigFile>,
-    config: Config,
+    pub config: Config,
     status: ConfigStatus,
 }
 
@@ -90,7 +91,7 @@ impl Checked {
         ledger: Arc<Ledger>,
         disk: Disk,
         coordinator: Option<Arc<dyn Store>>,
-        name: String,
+        (name, addresses): (String, Addresses),
     ) -> Result<Assembled, StartError> {
         let saved = Saved::load(disk.files(), options.spool.as_deref());
         let mode = if coordinator.is_some() {
@@ -98,7 +99,7 @@ impl Checked {
         } else {
             Mode::Alone
         };
-        let terms = terms(options, mode, &ledger, name);
+        let terms = terms(options, mode, &ledger, name, addresses);
         let membership = coordinator.clone().map(|store| Membership {
             store,
             prefix: terms.prefix.clone(),
@@ -108,6 +109,11 @@ impl Checked {
         });
         let cluster = coordinator.as_ref().map(|_| Cluster {
             name: options.cluster.clone(),
+            place: options
+                .coordinator
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
             ..Cluster::default()
         });
         // No worker uses this configuration directly. The control loop builds the workers' first
@@ -116,6 +122,7 @@ impl Checked {
         config.epoch = 0;
         let shared = Arc::new(Shared {
             settings: self.settings,
+            terms: terms.clone(),
             live: self.live,
             registry: Arc::default(),
             users: self.users,
@@ -148,7 +155,7 @@ impl Checked {
     }
 }
 
-fn terms(options: &Options, mode: Mode, ledger: &Ledger, name: String) -> Terms {
+fn terms(options: &Options, mode: Mode, ledger: &Ledger, name: String, addresses: Addresses) -> Terms {
     // Without a state folder, the router gets a new ID at each start.
     let router = match ledger.router_id.as_str() {
         "" => format!("{:016x}-", host::random::u64()),
@@ -159,6 +166,7 @@ fn terms(options: &Options, mode: Mode, ledger: &Ledger, name: String) -> Terms 
         id: format!("{router}{:08x}", host::random::u64() >> 32),
         router,
         name,
+        addresses,
         prefix: format!("/hearth/{}/", options.cluster),
         first_epoch: clock::unix().as_secs(),
         on_partition: options.on_partition,

@@ -1,5 +1,6 @@
 //! Router startup: sockets, workers, embedded nodes and the admin server.
 
+mod addresses;
 pub(crate) mod assemble;
 pub(crate) mod background;
 mod cluster;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use assemble::{Assembled, Checked};
 use background::Background;
+use coordination::records::Addresses;
 use host::disk::Disk;
 use running::{Running, Signals, Stop, Vital};
 use servers::server::SetErrors;
@@ -63,6 +65,15 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
 
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let name = format!("{host}:{}", admin_addr.unwrap_or(sockets.addr).port());
+    let bound = Addresses {
+        admin: admin_addr,
+        clients: Some(sockets.addr).filter(|addr| addr.port() != 0),
+        tls: sockets.tls_addr,
+    };
+    let addresses = match options.coordinator {
+        Some(_) => addresses::reachable(bound, &checked.config, &host),
+        None => bound,
+    };
     let (coordinator, store_routes) = cluster::coordinator(&options, checked.etcd.clone(), &access, &disk);
     let Assembled {
         shared,
@@ -70,7 +81,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         driver,
         membership,
         file,
-    } = checked.assemble(&options, ledger, disk, coordinator, name)?;
+    } = checked.assemble(&options, ledger, disk, coordinator, (name, addresses))?;
     let (config, vital) = (shared.config.load_full(), Vital::default());
     let ledger = ledger::start(&shared.invalidations, membership, &vital)?;
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;

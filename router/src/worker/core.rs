@@ -29,6 +29,7 @@ use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::multiget_keys::Batch;
+use crate::worker::sessions::samples::Tally;
 
 /// The state with which a worker handles requests and replies.
 pub(crate) struct Core {
@@ -99,8 +100,12 @@ impl Core {
         worker.reloads = Arc::clone(&common.reloads);
         let counters = Arc::clone(&worker.counters);
         let ack_queue = AckQueue::new(Waker::from(Arc::clone(&inbox_waker)));
+        let tally = Tally {
+            prefixes: Arc::clone(&shared.registry.by_prefix),
+            keys: worker.hot_keys.shared(),
+        };
         let mut core = Self {
-            sessions: Sessions::new(counters, &shared.invalidations, &ack_queue),
+            sessions: Sessions::new(counters, tally, &shared.invalidations, &ack_queue),
             calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::pool::null::handle(),

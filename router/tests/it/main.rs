@@ -9,6 +9,7 @@ mod one_memcached;
 mod page;
 mod program;
 mod reloads;
+mod several_routers;
 mod sharding;
 mod support;
 mod tools;

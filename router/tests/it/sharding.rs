@@ -34,9 +34,9 @@ fn each_key_is_on_the_server_that_placement_names_and_on_no_other() {
 }
 
 #[test]
-fn auto_discovery_returns_all_servers_and_the_version_of_the_list() {
+fn auto_discovery_can_return_all_servers_and_the_version_of_the_list() {
     let nodes = Nodes::start(3);
-    let router = router(&["--sharded", &nodes.list()]);
+    let router = router(&["--sharded", &nodes.list(), "--advertise", "servers"]);
     let admin = router.admin_addr().expect("an admin side");
     let mut client = Client::of(router.addr());
     // The reply has ElastiCache's format: a line with the version, a line with `HOST|IP|PORT` for each

@@ -38,14 +38,14 @@ works!(
 );
 
 #[test]
-fn clients_that_ask_elasticache_for_its_servers_find_those_of_a_router_or_a_node() {
+fn clients_that_ask_elasticache_for_its_servers_find_the_router_or_the_node() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &[]);
-    let servers: Vec<String> = cluster
-        .servers
-        .iter()
-        .map(|node| node.addr().to_string())
-        .collect();
-    check("elasticache", cluster.addr(), &[&servers.join(",")], "a router");
+    check(
+        "elasticache",
+        cluster.addr(),
+        &[&cluster.addr().to_string()],
+        "a router",
+    );
     let node = &cluster.servers[0];
     check("elasticache", node.addr(), &[&node.addr().to_string()], "a node");
 }

@@ -114,6 +114,7 @@ impl Cluster {
                 id: format!("{name}-1"),
                 router: format!("{name}-"),
                 name,
+                addresses: coordination::records::Addresses::default(),
                 prefix: PREFIX.to_owned(),
                 first_epoch: 1000,
                 on_partition,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
     #[serde(default)]
-    range: Range,
+    pub range: Range,
 }
 
 /// The parsed query of a history request, or the parse error.

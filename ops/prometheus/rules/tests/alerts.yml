@@ -61,6 +61,26 @@ tests:
               description: "Your database gets one more read for every 100 requests and percentage point."
               runbook_url: "ops/runbook/HitRateDrop.md"
 
+  # A server fails after 80 minutes. The other one still hits every get, and the router's clients half of theirs.
+  - interval: 15s
+    input_series:
+      - series: 'memcached_commands_total{command="get", status="hit", cluster="main", instance="a:1"}'
+        values: '0+75000x400'
+      - series: 'memcached_commands_total{command="get", status="miss", cluster="main", instance="a:1"}'
+        values: '0x400'
+      - series: 'router_gets_total{result="hit", cluster="main", instance="r:1"}'
+        values: '0+150000x319 48000000+75000x80'
+      - series: 'router_gets_total{result="miss", cluster="main", instance="r:1"}'
+        values: '0x319 0+75000x80'
+    promql_expr_test:
+      - expr: ALERTS{alertname=~"HitRateDrop|BackendNearLimit"}
+        eval_time: 70m
+        exp_samples: []
+      - expr: count(ALERTS{alertname=~"HitRateDrop|BackendNearLimit", alertstate="firing"})
+        eval_time: 95m
+        exp_samples:
+          - { labels: "{}", value: 2 }
+
   # The same on a cluster that hardly anybody uses: noise.
   - interval: 15s
     input_series:

@@ -4,6 +4,9 @@ mod events;
 mod forecast;
 mod needed;
 mod recorder;
+pub(super) mod routers;
+mod summed_history;
+mod traffic;
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,7 +20,7 @@ use serde_json::{Value, json};
 pub(crate) use recorder::Recorder;
 
 use servers::limited::{self, Lack};
-use service::admin::pages::{self, HistoryQuery};
+use service::admin::pages;
 use service::charts::{Page, dashboard};
 
 use super::Admin;
@@ -43,11 +46,6 @@ pub(crate) async fn page() -> Response {
         page.html(&json!({}))
     });
     pages::html(&HTML)
-}
-
-/// Returns the chart data and events of the last hour, day or week for the status page.
-pub(crate) async fn history(Extension(recorder): Extension<Arc<Recorder>>, wanted: HistoryQuery) -> Response {
-    pages::history(wanted, &recorder.history())
 }
 
 /// The live page's current data.

@@ -27,7 +27,7 @@ const placementOf = (pool, status) => {
 };
 
 /* What is wrong: tone, a few words, and what it means. The worst news come first. */
-const problems = (status) => {
+const problems = (status, cluster) => {
   const pools = status.pools.filter((pool) => pool.servers.length), down = (pool) => pool.servers.filter(isDown), found = [];
   for (const pool of pools) {
     if (down(pool).length === pool.servers.length) found.push(["bad", `No server of pool ${pool.name} answers`, `No server of pool ${pool.name} answers. Every get is a miss, and every write fails.`]);
@@ -45,6 +45,11 @@ const problems = (status) => {
     const filling = copies.filling.length ? `${listed(copies.filling)} ${copies.filling.length === 1 ? "is" : "are"} being refilled from the other servers. ` : "";
     found.push(["warn", `${fullCopies(copies)} of pool ${name}`, `${fullCopies(copies)} of pool ${name}. ${filling}Do not restart or remove another server until all copies are full.`]);
   }
+  if (cluster.coordinator?.trouble) found.push(["warn", "The coordinator has a problem", `Changes of servers wait for the coordinator: ${cluster.coordinator.trouble}`]);
+  for (const router of cluster.routers) {
+    if (router.unready) found.push(["warn", `Router ${router.name} is not ready`, `Router ${router.name} is not ready: ${router.unready}.`]);
+    else if (!router.has_session) found.push(["warn", `Router ${router.name} is lost`, `Router ${router.name} has stopped, or does not reach the coordinator. Changes of servers wait for it.`]);
+  }
   if (status.config.last_error) found.push(["warn", "The old configuration is in use", `The new configuration has an error. Correct it, and the router uses it:\n${status.config.last_error}`]);
   if (status.change.delays.length) found.push(["warn", "A change of servers waits", `A change of servers waits: ${status.change.delays.map((delay) => delay.why).join("; ")}.`]);
   if (status.change.differing_lists.length) found.push(["warn", "Routers use different servers", `${status.change.differing_lists.join("; ")}.`]);
@@ -61,10 +66,10 @@ const allWell = (status) => {
   return ["good", servers === 1 ? "The server answers" : `All ${amount(servers)} servers answer`];
 };
 
-const drawState = (status) => {
-  const found = problems(status), [tone, words] = found[0] || allWell(status);
+const drawState = (status, cluster) => {
+  const found = problems(status, cluster), [tone, words] = found[0] || allWell(status);
   put("name", status.host);
-  put("about", `router ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")}`);
+  put("about", `router ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")} here`);
   put("state", words);
   byId("state").className = `state ${tone}`;
   put("alarm", found.map(([, , meaning]) => meaning).join("\n\n"));
@@ -119,8 +124,39 @@ const drawPools = (status, current) => {
   }));
 };
 
+/* Whose clients the figures count. */
+const scopeOf = ({ routers, unlisted_routers: unlisted }) => {
+  const known = routers.filter((router) => !router.missing).length;
+  if (unlisted) return ["warn", `This page counts the clients of this router only. ${plural(unlisted, "other router has", "other routers have")} lately used the same servers. Give all routers a --coordinator to see them together.`];
+  if (known < routers.length) return ["warn", `This page counts the clients of ${known} of ${routers.length} routers. The figures of the others are missing.`];
+  return ["dim", routers.length === 1 ? "This page counts the clients of this router. It knows of no other." : `This page counts the clients of all ${routers.length} routers.`];
+};
+
+const routerState = (router) => {
+  if (!router.has_session) return make("span", "lost", "state bad");
+  if (router.missing) return make("span", "no figures", "state dim");
+  return make("span", router.unready ? "not ready" : "ready", `state ${router.unready ? "warn" : "good"}`);
+};
+
+const drawCluster = (cluster) => {
+  const [tone, scope] = scopeOf(cluster), { coordinator, routers, traffic } = cluster;
+  put("scope", scope);
+  byId("scope").className = tone;
+  byId("cluster").hidden = !coordinator;
+  put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}` : "");
+  byId("routers").replaceChildren(tableOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], routers.map((router, i) => [
+    i ? router.name : `${router.name} (this one)`, routerState(router), amount(router.hit_rate ?? null, "percent"), amount(router.requests_per_second ?? null, "per second"),
+    amount(router.errors_per_second ?? null, "per second"), amount(router.clients ?? null), router.missing ? "–" : lasting(router.uptime_seconds),
+  ]), ["", "text"]), ...routers.filter((router) => router.missing).slice(0, 5).map((router) => make("p", `No figures of ${router.name}: ${router.missing}`, "dim")));
+  byId("prefixes").replaceChildren(traffic.prefixes.length ? tableOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic"], traffic.prefixes.slice(0, 12).map((one) => {
+    const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
+    return [one.name || "other keys", percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`];
+  })) : make("p", "There were too few requests in the last minute.", "dim"));
+  const hot = traffic.keys.slice(0, 8).map((key) => [key.name, barOf(key.requests_per_second / traffic.keys[0].requests_per_second), percent(key.requests_per_second, traffic.requests_per_second)]);
+  byId("hot").replaceChildren(hot.length ? tableOf(["Key", "", "Requests"], hot, ["", "bars"]) : make("p", "No key stands out.", "dim"));
+};
+
 const drawRest = (status, metrics) => {
-  byId("hot").replaceChildren(status.hot_keys.length ? tableOf(["Key", "", "Requests"], status.hot_keys.slice(0, 8).map((hot) => [hot.key, barOf(hot.share / status.hot_keys[0].share), amount(hot.share, "percent")]), ["", "bars"]) : make("p", "No key stands out.", "dim"));
   const lacking = status.pools.flatMap((pool) => pool.servers.flatMap((server) => server.lacks.map((lack) => [server.name, lack.what.replaceAll("_", " "), lack.cost])));
   byId("lacks").hidden = !lacking.length;
   byId("lacks-table").replaceChildren(tableOf(["Server", "Lacks", "What that means"], lacking, ["", "text", "text"]));
@@ -164,9 +200,11 @@ const drawDatabase = (changes, told) => {
 let current = () => () => null, last = null;
 const refresh = async () => {
   try {
-    const [status, metrics] = await Promise.all([fetch("status").then((reply) => reply.json()), fetch("metrics").then((reply) => reply.text())]);
+    const json = (path) => fetch(path).then((reply) => reply.json());
+    const [status, cluster, metrics] = await Promise.all([json("status"), json("cluster"), fetch("metrics").then((reply) => reply.text())]);
     last = status;
-    drawState(status);
+    drawState(status, cluster);
+    drawCluster(cluster);
     drawPools(status, current);
     drawRest(status, metrics);
     document.body.dataset.state = "yes";
@@ -184,4 +222,4 @@ dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, serve
   current = now;
   if (last) drawPools(last, current);
   drawLines(hour);
-});
+}, "cluster/history");

@@ -22,7 +22,8 @@ use tracing::warn;
 use super::events::{ServerSnapshot, Snapshot, between};
 use super::forecast;
 use super::needed::{self, Needed, Traffic};
-use crate::counters::ConnectionCounters;
+use super::traffic::{self, Reading, Readings};
+use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::stats;
@@ -63,6 +64,7 @@ pub(crate) struct Recorder {
     /// The state folder (`--state`), where the chart history is saved.
     folder: Option<PathBuf>,
     history: Mutex<History>,
+    readings: Mutex<Readings>,
     memory: Mutex<HashMap<String, ServerMemory>>,
     /// Each server's forecast of misses with more or less memory.
     estimates: Mutex<HashMap<String, forecast::Answer>>,
@@ -93,10 +95,17 @@ impl Recorder {
         let recorder = Arc::new(Self {
             folder,
             history: Mutex::new(history),
+            readings: Mutex::default(),
             memory: Mutex::default(),
             estimates: Mutex::default(),
             needed: Mutex::default(),
         });
+        let at_start = Reading {
+            at: shared.settings.started,
+            all: Counted::default(),
+            prefixes: [].into(),
+        };
+        recorder.readings.lock().add(at_start);
         tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder)), Arc::clone(shared)));
         tokio::spawn(ask_servers(Arc::clone(&recorder), Arc::clone(shared)));
         recorder
@@ -104,6 +113,12 @@ impl Recorder {
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock()
+    }
+
+    /// What clients have requested from this router in the last minute.
+    pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
+        let hot_keys = shared.registry.hot_keys(usize::MAX);
+        self.readings.lock().until(&reading(shared), &hot_keys)
     }
 
     pub(super) fn memory(&self, server: &str) -> Option<ServerMemory> {
@@ -235,6 +250,11 @@ impl Recorder {
     fn snapshot(&self, shared: &Shared, before: Option<&Snapshot>) -> Snapshot {
         let config = shared.config.load();
         let status = shared.status.lock().clone();
+        // A new connection shows a restart at once. The poll is for idle routers, and for servers that are not greeted.
+        let greeted = shared.pending().into_iter();
+        let greeted: HashMap<_, _> = greeted
+            .map(|status| (status.server, status.started_unix))
+            .collect();
         let memory = self.memory.lock();
         let server = |name: &str| ServerSnapshot {
             is_down: matches!(
@@ -242,7 +262,10 @@ impl Recorder {
                 ServerState::SoftTko | ServerState::HardTko
             ),
             failures: 0,
-            started: memory.get(name).map(|memory| memory.started),
+            started: memory
+                .get(name)
+                .map(|memory| memory.started)
+                .max(greeted.get(name).copied().flatten()),
         };
         // Hash the configuration only when its version changes, because that is too costly to do every second
         // for a large one.
@@ -326,17 +349,9 @@ impl Recorder {
             pools.push((subject, with_memory(point, &pool_memory)));
         }
         let subject = Subject::new(Group::All, "");
-        let sum = |of: fn(&crate::counters::WorkerCounters) -> u64| shared.registry.sum(of);
-        let counted = Counted {
-            requests: Op::ALL
-                .into_iter()
-                .map(|op| shared.registry.sum(|worker| worker.requests.get(op)))
-                .sum(),
-            hits: sum(|worker| worker.get_hits.get()),
-            misses: sum(|worker| worker.get_misses.get()),
-            errors: sum(|worker| worker.failures.total()),
-        };
-        let point = rates(&subject, counted, stats::totals(&all));
+        let reading = reading(shared);
+        let point = rates(&subject, reading.all, stats::totals(&all));
+        self.readings.lock().add(reading);
         let first = std::iter::once((subject, with_memory(point, &all_memory)));
         self.history
             .lock()
@@ -357,6 +372,21 @@ impl Recorder {
                 .with(Measure::Evictions, memory.evictions_per_second),
             _ => Point::default(),
         }
+    }
+}
+
+fn reading(shared: &Shared) -> Reading {
+    let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.registry.sum(of);
+    let requests = Op::ALL.map(|op| sum(&|worker| worker.requests.get(op)));
+    Reading {
+        at: clock::now(),
+        all: Counted {
+            requests: requests.iter().sum(),
+            hits: sum(&|worker| worker.get_hits.get()),
+            misses: sum(&|worker| worker.get_misses.get()),
+            errors: sum(&|worker| worker.failures.total()),
+        },
+        prefixes: shared.registry.prefixes(),
     }
 }
 
@@ -448,7 +478,9 @@ async fn ask(server: &Server, shared: &Shared) -> Answer {
     };
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
     let at = clock::unix().as_secs();
-    match (number("bytes"), number("limit_maxbytes")) {
+    // A `cache-node` reports the memory that its own page shows, with the index and free room in segments.
+    let used_bytes = number("total_malloced").or_else(|| number("bytes"));
+    match (used_bytes, number("limit_maxbytes")) {
         (Some(used_bytes), Some(limit_bytes)) if limit_bytes > 0 => {
             let memory = ServerMemory {
                 at,

@@ -248,7 +248,9 @@ impl Core {
         let to = self.awaited(id, tag, key, cost);
         let request = RequestRef::new(single, key, from);
         self.sessions.counters.requests.count(request.op, 1);
-        self.calls.worker.hot_keys.seen(key);
+        if self.calls.worker.hot_keys.seen(key) {
+            self.sessions.sample(to, request.op, key, cost);
+        }
         let root = Rc::clone(&self.root);
         walk::begin(self, &root, &request, to, false);
     }

@@ -6,19 +6,21 @@ use rustix::process::{Signal, getpid, kill_process};
 use servers::tls::ReloadMode;
 
 use super::merged_stats;
-use crate::server_lists::VersionBy;
+use crate::args::Advertise;
+use crate::server_lists::{VersionBy, advertised};
 use crate::stats;
+use crate::wire::ids::ClientId;
 use crate::worker::Core;
 
 /// Returns the reply to a command that the router answers without asking a server.
-pub(crate) fn answer(core: &Core, request: &Request<'_>) -> Vec<u8> {
+pub(crate) fn answer(core: &Core, client: ClientId, request: &Request<'_>) -> Vec<u8> {
     match request {
         // Return a single word, because clients parse the whole line as a version number.
         // `get __mcrouter__.version` identifies the router.
         Request::Version => format!("VERSION {}\r\n", core.settings.version_string).into_bytes(),
         Request::Verbosity(_) => lines::OK.to_vec(),
         Request::Stats(group) => stats(core, group),
-        Request::Admin(admin) if admin.verb == AdminVerb::Config => cluster(core, admin.args),
+        Request::Admin(admin) if admin.verb == AdminVerb::Config => cluster(core, client, admin.args),
         Request::Admin(admin) if admin.verb == AdminVerb::RefreshCerts => refresh_certs(core),
         Request::Admin(admin) if admin.verb == AdminVerb::Shutdown => shutdown(core),
         _ => lines::ERROR.to_vec(),
@@ -44,20 +46,36 @@ fn refresh_certs(core: &Core) -> Vec<u8> {
     }
 }
 
-/// Handles `config get cluster`, ElastiCache's auto discovery. It returns a version and all configured
-/// servers.
-fn cluster(core: &Core, args: &[u8]) -> Vec<u8> {
+/// Handles `config get cluster`, ElastiCache's auto discovery. It returns a version, and what `--advertise` names.
+fn cluster(core: &Core, client: ClientId, args: &[u8]) -> Vec<u8> {
     if args != b"get cluster" {
         return lines::ERROR.to_vec();
     }
     let shared = &core.shared;
+    let addresses = match &core.settings.advertise {
+        Advertise::Servers => None,
+        Advertise::Addresses(addresses) => Some(addresses.clone()),
+        Advertise::Routers => {
+            let client = core.sessions.clients.get(client);
+            let reached = client.and_then(|client| client.socket.tcp()?.local_addr().ok());
+            let view = shared.cluster.as_ref().map(|cluster| cluster.asked_view());
+            Some(advertised::routers(
+                reached,
+                &shared.terms.addresses,
+                view.as_deref(),
+            ))
+        }
+    };
     let rings = shared.cluster.as_ref().map(|cluster| cluster.rings.lock());
     let by = match (&shared.cluster, &rings) {
         (_, Some(rings)) if !rings.is_empty() => VersionBy::Cluster(rings),
         (Some(cluster), _) if cluster.may_have_rings() => VersionBy::Unknown,
         _ => VersionBy::ThisRouter,
     };
-    let (version, servers) = shared.server_lists.published(&core.config, &by);
+    let (version, servers) = match addresses {
+        Some(addresses) => shared.server_lists.advertised(addresses, &by),
+        None => shared.server_lists.published(&core.config, &by),
+    };
     let list = format!("{version}\n{servers}\n");
     format!("CONFIG cluster 0 {}\r\n{list}\r\nEND\r\n", list.len()).into_bytes()
 }

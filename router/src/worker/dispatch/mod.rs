@@ -156,7 +156,7 @@ impl Core {
                 .sessions
                 .answer_now(id, |out| out.extend_from_slice(b"MN\r\n")),
             request => {
-                let reply = local::answer(self, request);
+                let reply = local::answer(self, id, request);
                 if !request.noreply() {
                     self.sessions.answer_now(id, |out| out.extend_from_slice(&reply));
                 }
@@ -202,7 +202,9 @@ impl Core {
             self.sessions.save_set_echo(to, single);
         }
         self.sessions.counters.requests.count(request.op, 1);
-        self.calls.worker.hot_keys.seen(key);
+        if self.calls.worker.hot_keys.seen(key) {
+            self.sessions.sample(to, request.op, key, raw.len());
+        }
         // A `noreply` write has no reply target, so record its client here.
         self.serving = single.noreply().then_some(id);
         let root = Rc::clone(&self.root);

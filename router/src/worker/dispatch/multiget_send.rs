@@ -229,7 +229,10 @@ pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_
             }
             continue;
         }
-        core.calls.worker.hot_keys.seen(bytes);
+        if core.calls.worker.hot_keys.seen(bytes) {
+            core.sessions
+                .sample(ReplyTo::Key { id, key: number }, op, bytes, 0);
+        }
         let single = one_key(get, key);
         let request = RequestRef::new(&single, bytes, from);
         walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false);

@@ -8,6 +8,7 @@ pub(crate) mod flight;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
 pub(crate) mod replies;
+pub(crate) mod samples;
 pub(crate) mod session;
 mod writes;
 
@@ -21,6 +22,7 @@ use servers::server::FailureReply;
 
 use super::acks::{AckQueue, Waiter};
 use crate::counters::WorkerCounters;
+use crate::counters::prefixes::Sampled;
 use crate::route::engine::walk::ReplyTarget;
 use crate::wire::arena::Arena;
 use crate::wire::failure::UpstreamError;
@@ -30,7 +32,8 @@ use crate::wire::request::{KeyRequest, Op, ReplyFormat};
 use binary::conversation::PendingFrame;
 use binary::reply;
 use flight::Flight;
-use session::{Buffers, TypicalSize};
+use samples::{Got, Tally};
+use session::{Buffers, Sample, TypicalSize};
 
 /// One worker's clients and their outstanding replies.
 pub(crate) struct Sessions {
@@ -50,6 +53,7 @@ pub(crate) struct Sessions {
     /// Limits the large replies in flight.
     pub flight: Flight,
     pub counters: Arc<WorkerCounters>,
+    tally: Tally,
     /// The ledger of pending deletes, and the queue through which it reports that it has saved one. `None` if
     /// pending deletes would not survive this process, so that they cannot justify acknowledging a delete.
     keeps: Option<(Arc<Ledger>, Arc<AckQueue>)>,
@@ -67,6 +71,7 @@ const SPARE_MULTIGETS: usize = 64;
 impl Sessions {
     pub(crate) fn new(
         counters: Arc<WorkerCounters>,
+        tally: Tally,
         invalidations: &Arc<Ledger>,
         ack_queue: &Arc<AckQueue>,
     ) -> Self {
@@ -82,6 +87,7 @@ impl Sessions {
             first_reply: TypicalSize::UNKNOWN,
             flight: Flight::default(),
             counters,
+            tally,
             keeps: invalidations.survive().then(keeps),
             set_echoes: ahash::AHashMap::new(),
         }
@@ -94,10 +100,11 @@ impl Sessions {
     }
 
     /// Fills a slot in a client's reply queue with a reply of about `len_bytes`.
-    pub(crate) fn answer(
+    fn answer(
         &mut self,
         (id, seq): (ClientId, u32),
         len_bytes: usize,
+        got: Got<'_>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
         if !self.set_echoes.is_empty() {
@@ -110,12 +117,35 @@ impl Sessions {
             self.first_reply.learn(len_bytes);
         }
         client.usual.learn(len_bytes);
+        if client.samples.iter().any(|sample| sample.seq == seq) {
+            self.tally.count_reply(client, seq, got);
+        }
         if client.out.capacity() == 0 {
             client.out = self.buffers.take();
         }
         if client.queue.fill(seq, &mut client.out, write) {
             self.flight.end(client.queue.take_arrived());
             mark(&mut self.dirty, client, id);
+        }
+    }
+
+    /// Counts a sampled request of `bytes` by its key. A get is counted when its reply goes to `to`.
+    #[cold]
+    pub(crate) fn sample(&mut self, to: ReplyTo, op: Op, key: &[u8], bytes: usize) {
+        if !op.is_get() {
+            return self.tally.count(key, Sampled::Write { bytes });
+        }
+        let waits = match to {
+            ReplyTo::Client { id, seq } => Some((id, seq, None)),
+            ReplyTo::Frame(id) => self.awaited.get(id).map(|frame| (frame.client, frame.seq, None)),
+            ReplyTo::Key { id, key } => self.multigets.get(id).map(|all| (all.client, all.seq, Some(key))),
+            _ => None,
+        };
+        if let Some((id, seq, place)) = waits
+            && let Some(client) = self.clients.get_mut(id)
+        {
+            let key = key.into();
+            client.samples.push(Sample { seq, place, key });
         }
     }
 
@@ -175,7 +205,7 @@ impl Sessions {
             ReplyRef::Encoded { kind, bytes } => {
                 count(&self.counters, target.op, kind);
                 let hidden = target.quiet && kind.hidden_when_quiet(target.expect);
-                self.answer((id, seq), bytes.len(), |out| {
+                self.answer((id, seq), bytes.len(), reply.into(), |out| {
                     if !hidden {
                         out.extend_from_slice(bytes);
                     }
@@ -252,13 +282,13 @@ impl Sessions {
             self.counters.masked_get_errors.add(1);
             self.counters.get_misses.add(1);
             let hidden = target.quiet && Kind::Miss.hidden_when_quiet(target.expect);
-            self.answer((id, seq), target.note.len(), |out| {
+            self.answer((id, seq), target.note.len(), Got::Nothing, |out| {
                 if !hidden {
                     nothing(target.op, target.expect, target.note, out);
                 }
             });
         } else {
-            self.answer((id, seq), error.line().len(), |out| {
+            self.answer((id, seq), error.line().len(), Got::Nothing, |out| {
                 out.extend_from_slice(error.line());
             });
         }
@@ -288,7 +318,7 @@ impl Sessions {
                 }
             }
         }
-        self.answer((awaited.client, awaited.seq), len_bytes, |out| {
+        self.answer((awaited.client, awaited.seq), len_bytes, reply.into(), |out| {
             reply::answer(out, &awaited, reply);
         });
     }
@@ -369,7 +399,7 @@ impl Sessions {
             }
         }
         let whom = (retrieval.client, retrieval.seq);
-        self.answer(whom, retrieval.len_bytes(), |out| {
+        self.answer(whom, retrieval.len_bytes(), Got::Gathered(&retrieval), |out| {
             if retrieval.tags.is_empty() {
                 retrieval.write(out);
             } else {

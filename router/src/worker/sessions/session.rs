@@ -64,6 +64,8 @@ pub(crate) struct Client {
     /// The streamed reply that the client is receiving. Later requests wait until it ends.
     pub relay: Option<Relay>,
     pub queue: ReplyQueue,
+    /// The outstanding gets that are counted by prefix.
+    pub samples: Vec<Sample>,
     /// The output buffer, of which the first `sent` bytes are already written. It holds no memory when empty.
     pub out: Vec<u8>,
     pub sent: usize,
@@ -119,6 +121,7 @@ impl Client {
             rest: None,
             relay: None,
             queue: ReplyQueue::default(),
+            samples: Vec::new(),
             out: Vec::new(),
             sent: 0,
             dirty: false,
@@ -235,6 +238,16 @@ impl Client {
         }
         self.ready.queue();
     }
+}
+
+/// A sampled get that waits for its reply.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    /// The reply's place in the client's queue.
+    pub seq: u32,
+    /// The key's place in its multiget, if it is part of one.
+    pub place: Option<u32>,
+    pub key: Box<[u8]>,
 }
 
 /// A key dump or `watch` reply that is being streamed to a client. Dropping it closes its server connections.

@@ -1,0 +1,197 @@
+//! `GET /cluster`: the figures of all routers, which this router asks for at their admin addresses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use coordination::records::Router;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use service::admin::client;
+use service::admin::pages::{self, HistoryQuery};
+
+use super::Recorder;
+use super::summed_history::add_history;
+use super::traffic::Traffic;
+use crate::admin::Admin;
+
+/// The most other routers that are asked for their figures.
+const ASKED_MAX: usize = 64;
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What a router says about itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The id of the process. It shows that an address has led to the router that was meant.
+    process: String,
+    version: String,
+    uptime_seconds: u64,
+    clients: u64,
+    /// Why the router is not ready, if it is not.
+    unready: Option<String>,
+    #[serde(flatten)]
+    traffic: Traffic,
+}
+
+impl Report {
+    pub(super) fn of(admin: &Admin, recorder: &Recorder) -> Self {
+        let shared = &admin.shared;
+        Self {
+            process: shared.terms.id.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_seconds: shared.settings.started.elapsed().as_secs(),
+            clients: shared.registry.sum(|worker| worker.connections_open.get()),
+            unready: admin.why_unready().map(str::to_owned),
+            traffic: recorder.traffic(shared),
+        }
+    }
+}
+
+/// Another router of the cluster.
+struct Other {
+    process: String,
+    record: Router,
+    has_session: bool,
+}
+
+fn others(admin: &Admin) -> Vec<Other> {
+    let Some(cluster) = &admin.shared.cluster else {
+        return Vec::new();
+    };
+    let (view, own) = (cluster.asked_view(), &admin.shared.terms.router);
+    let others = view
+        .routers
+        .iter()
+        .filter(|(process, _)| !process.starts_with(own));
+    let mut others = Vec::from_iter(others.map(|(process, seen)| Other {
+        process: process.clone(),
+        record: seen.record.clone(),
+        has_session: view.is_alive(&seen.record),
+    }));
+    others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
+    others
+}
+
+impl Other {
+    /// Returns the router's answer to `GET path`, or the reason why there is none.
+    async fn ask(&self, place: usize, path: &str) -> Result<Value, String> {
+        if place >= ASKED_MAX {
+            return Err(format!("only {ASKED_MAX} routers are asked"));
+        }
+        let address = self.record.addresses.admin;
+        let address = address.ok_or("it has no --admin address, or is of an earlier release")?;
+        let body = client::send(PATIENCE, "GET", &address.to_string(), path, "", None).await;
+        let answer: Value = serde_json::from_str(&body.map_err(|why| why.to_string())?).unwrap_or_default();
+        match answer["process"] == *self.process {
+            true => Ok(answer),
+            false => Err(format!("its admin address {address} leads to another process")),
+        }
+    }
+}
+
+async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, String>> {
+    join_all(
+        others
+            .iter()
+            .enumerate()
+            .map(|(place, other)| other.ask(place, path)),
+    )
+    .await
+}
+
+/// `GET /traffic`: the figures of this router alone.
+pub(crate) async fn own(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    pages::json(StatusCode::OK, &Report::of(&admin, &recorder))
+}
+
+pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    let (others, shared) = (others(&admin), &admin.shared);
+    let reports = ask_all(&others, "/traffic").await.into_iter();
+    let reports = reports.map(|answer| serde_json::from_value(answer?).map_err(|why| why.to_string()));
+    let own = Ok(Report::of(&admin, &recorder));
+    let reports: Vec<Result<Report, String>> = std::iter::once(own).chain(reports).collect();
+    let trouble = shared
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.trouble.lock().clone());
+    let records = others
+        .iter()
+        .map(|other| (&other.record.name, &other.record.addresses, other.has_session));
+    let records = std::iter::once((&shared.terms.name, &shared.terms.addresses, true)).chain(records);
+    let routers = records
+        .zip(&reports)
+        .map(|((name, addresses, has_session), report)| {
+            let mut router = json!({"name": name, "admin": addresses.admin, "has_session": has_session});
+            match report {
+                Ok(report) => describe(report, &mut router),
+                Err(why) => router["missing"] = json!(why),
+            }
+            router
+        });
+    let known = Vec::from_iter(reports.iter().flatten().map(|report| &report.traffic));
+    let traffic = Traffic::sum(&known);
+    let unlisted = match shared.cluster {
+        Some(_) => 0,
+        None => shared.server_lists.other_routers(),
+    };
+    let coordinator = shared.cluster.as_ref();
+    let coordinator =
+        coordinator.map(|cluster| json!({"cluster": cluster.name, "at": cluster.place, "trouble": trouble}));
+    let document = json!({
+        "coordinator": coordinator,
+        "routers": routers.collect::<Vec<_>>(),
+        "unlisted_routers": unlisted,
+        "is_complete": known.len() == reports.len() && unlisted == 0,
+        "hit_rate": traffic.hit_rate(),
+        "traffic": traffic,
+    });
+    pages::json(StatusCode::OK, &document)
+}
+
+fn describe(report: &Report, router: &mut Value) {
+    router["version"] = json!(report.version);
+    router["uptime_seconds"] = json!(report.uptime_seconds);
+    router["clients"] = json!(report.clients);
+    router["unready"] = json!(report.unready);
+    router["hit_rate"] = json!(report.traffic.hit_rate());
+    router["requests_per_second"] = json!(report.traffic.requests_per_second);
+    router["errors_per_second"] = json!(report.traffic.errors_per_second);
+}
+
+/// `GET /history`: the charts of this router alone.
+pub(crate) async fn own_history(
+    State(admin): State<Admin>,
+    recorder: Extension<Arc<Recorder>>,
+    wanted: HistoryQuery,
+) -> Response {
+    let Ok(range) = wanted.as_ref().map(|wanted| wanted.range) else {
+        return pages::history(wanted, &recorder.history());
+    };
+    let mut view = json!(recorder.history().view(range));
+    view["process"] = json!(admin.shared.terms.id);
+    pages::json(StatusCode::OK, &view)
+}
+
+/// `GET /cluster/history`: the charts of all routers that answer, added up.
+pub(crate) async fn history(
+    State(admin): State<Admin>,
+    recorder: Extension<Arc<Recorder>>,
+    uri: Uri,
+    wanted: HistoryQuery,
+) -> Response {
+    let Ok(range) = wanted.as_ref().map(|wanted| wanted.range) else {
+        return pages::history(wanted, &recorder.history());
+    };
+    let path = format!("/history?{}", uri.query().unwrap_or_default());
+    let views = ask_all(&others(&admin), &path).await;
+    let mut sum = json!(recorder.history().view(range));
+    views
+        .iter()
+        .flatten()
+        .for_each(|view| add_history(&mut sum, view));
+    pages::json(StatusCode::OK, &sum)
+}

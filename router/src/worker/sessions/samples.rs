@@ -1,0 +1,93 @@
+//! Follows sampled requests to their replies, to count hits and bytes by key and by prefix.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::multiget_reply::Multiget;
+use super::session::{Client, Sample};
+use crate::counters::hot_keys::TopKeys;
+use crate::counters::prefixes::{Prefixes, Sampled};
+use crate::wire::reply::{Kind, ReplyRef};
+
+/// Where a worker counts its samples.
+pub(crate) struct Tally {
+    pub prefixes: Arc<Mutex<Prefixes>>,
+    pub keys: Arc<Mutex<TopKeys>>,
+}
+
+/// The reply to sampled gets.
+#[derive(Clone, Copy)]
+pub(super) enum Got<'r> {
+    Nothing,
+    /// A server's reply with at least one value.
+    Values(&'r [u8]),
+    Gathered(&'r Multiget),
+}
+
+impl<'r> From<ReplyRef<'r>> for Got<'r> {
+    fn from(reply: ReplyRef<'r>) -> Self {
+        match reply {
+            ReplyRef::Encoded {
+                kind: Kind::Hit,
+                bytes,
+            } => Self::Values(bytes),
+            _ => Self::Nothing,
+        }
+    }
+}
+
+impl Tally {
+    /// Counts the client's samples that waited for the reply `seq`. A get that failed counts as a miss.
+    #[cold]
+    pub(super) fn count_reply(&self, client: &mut Client, seq: u32, got: Got<'_>) {
+        for Sample { place, key, .. } in client.samples.extract_if(.., |sample| sample.seq == seq) {
+            let bytes = match (got, place) {
+                (Got::Values(reply), None) => reply.len(),
+                (Got::Values(reply), Some(_)) => block_len(reply, &key),
+                (Got::Gathered(all), Some(place)) if !all.failed() => {
+                    all.blocks().nth(place as usize).map_or(0, <[u8]>::len)
+                }
+                _ => 0,
+            };
+            let sampled = if bytes > 0 {
+                Sampled::Hit { bytes }
+            } else {
+                Sampled::Miss
+            };
+            self.count(&key, sampled);
+        }
+    }
+
+    pub(super) fn count(&self, key: &[u8], sampled: Sampled) {
+        self.prefixes.lock().count(key, sampled);
+        if let Sampled::Hit { bytes } | Sampled::Write { bytes } = sampled {
+            self.keys.lock().note_size(key, bytes);
+        }
+    }
+}
+
+/// The length of the `VALUE` block of `key` in the reply to a multiget, or 0 if it has none.
+fn block_len(reply: &[u8], key: &[u8]) -> usize {
+    let head = [b"VALUE ", key, b" "].concat();
+    let length = || {
+        let block = &reply[memchr::memmem::find(reply, &head)?..];
+        let line = &block[..memchr::memchr(b'\r', block)?];
+        let size = line.get(head.len()..)?.split(|byte| *byte == b' ').nth(1)?;
+        let size: usize = std::str::from_utf8(size).ok()?.parse().ok()?;
+        Some((line.len() + 4).saturating_add(size).min(block.len()))
+    };
+    length().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::block_len;
+
+    #[test]
+    fn a_key_is_found_among_the_values_of_a_multiget() {
+        let reply = b"VALUE ab 0 1\r\nx\r\nVALUE a 7 3 99\r\nxyz\r\nEND\r\n";
+        let lengths = ["ab", "a", "b"].map(|key| block_len(reply, key.as_bytes()));
+        assert_eq!(lengths, [17, 21, 0]);
+    }
+}
