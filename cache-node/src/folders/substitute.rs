@@ -5,6 +5,7 @@
 //! unused folder leaves a marker outside it. From then on, the marker names the contents id that was last served
 //! at this path.
 
+use std::cmp::Ordering;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -16,6 +17,7 @@ use rustix::fs::OFlags;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::stamp::Folder;
+use crate::persist;
 
 /// The mode bit of folders such as `/tmp`. They get no markers, because every user can create files there.
 const STICKY: u32 = 0o1000;
@@ -94,15 +96,33 @@ pub(super) fn find(folder: &Folder, id: Option<u64>) -> Option<PathBuf> {
 /// Returns a marker that was written after `saved_unix`. An earlier release saves no id, but after a rollback its
 /// items are newer than the marker.
 pub(super) fn find_later(folder: &Folder, saved_unix: u64) -> Option<PathBuf> {
-    let is_earlier = |found: fs::Metadata| found.mtime() <= saved_unix.cast_signed();
+    let saved_file = match folder {
+        Folder::Persist(path) => path.join(persist::SUPERBLOCK),
+        Folder::Flash(file) => flash::index_path(file),
+    };
+    // Within one second, the time of the saved file decides. It cannot decide alone, because a copy changes it.
+    let file_time = saved_file
+        .metadata()
+        .map(|file| (file.mtime(), file.mtime_nsec()));
+    let is_earlier = |marker: fs::Metadata| {
+        let time = (marker.mtime(), marker.mtime_nsec());
+        match marker.mtime().cmp(&saved_unix.cast_signed()) {
+            Ordering::Equal => file_time.as_ref().is_ok_and(|saved| time < *saved),
+            order => order.is_lt(),
+        }
+    };
     markers(folder).find(|marker| !marker.metadata().is_ok_and(is_earlier))
 }
 
-/// Writes `id` into the folder's markers, if it has any.
+/// Writes `id` into the folder's markers, if it has any. A marker that already has this id is written too, because
+/// [`find_later`] needs the time of the last start.
 pub(super) fn update(folder: &Folder, id: u64) -> io::Result<()> {
-    let outdated = markers(folder).filter(|marker| read_id(marker) != Some(id));
+    let write = |marker: PathBuf| match write_id(&marker, id) {
+        Err(_unchanged) if read_id(&marker) == Some(id) => Ok(()),
+        written => written,
+    };
     // Write all markers, even if one of them fails.
-    let results: Vec<_> = outdated.map(|marker| write_id(&marker, id)).collect();
+    let results: Vec<_> = markers(folder).map(write).collect();
     results.into_iter().collect()
 }
 

@@ -40,7 +40,7 @@ use formats::FORMAT;
 use shard_files::ShardFiles;
 use superblock::{BYTES_MAX, Superblock};
 
-const SUPERBLOCK: &str = "superblock";
+pub(crate) const SUPERBLOCK: &str = "superblock";
 const SUPERBLOCK_NEW: &str = "superblock.new";
 /// The name of the marker file that exists while a node is serving. If startup finds it without a superblock,
 /// the last stop was unclean.

@@ -45,7 +45,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub use device::Device;
 use index::Part;
 use log::Log;
-pub use open::{Locked, OpenError, SIZES_BYTES, saved_mark};
+pub use open::{Locked, OpenError, SIZES_BYTES, index_path, saved_mark};
 pub use place::Place;
 use place::UNIT_BYTES;
 pub use readers::Pending;

@@ -288,7 +288,9 @@ fn slots_of(settings: &Settings) -> u64 {
     settings.size_bytes / SEGMENT_BYTES as u64
 }
 
-fn index_path(file: &Path) -> PathBuf {
+/// Returns where an orderly stop saves the index of the flash file `file`.
+#[must_use]
+pub fn index_path(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".index");
     name.into()

@@ -9,6 +9,7 @@ mod flash;
 mod flash_history;
 mod meta;
 mod stream;
+mod substitutes;
 
 use std::path::Path;
 use std::task::Waker;
