@@ -56,6 +56,9 @@ const LOST_WITHIN: f64 = 0.25;
 ///
 /// A key that returns later would probably be evicted again before its next read.
 const RETURNS_WITHIN: f64 = 1.25;
+/// While the small queue has more than this share of the memory, most keys are read once and late. A key that
+/// returns after such a read then gets one turn in the main queue instead of two.
+const ONE_TURN_ABOVE: f64 = 0.5;
 /// If more than this share of the main queue's evicted items is read again, the policy assumes that clients
 /// loop over more keys than fit.
 const LOOP_ABOVE: f64 = 0.6;
@@ -174,7 +177,10 @@ impl Policy {
         let is_loop = self.main_missed > LOOP_ABOVE * self.main_evicted;
         match ghost {
             Some(Ghost { exit: Exit::Main, .. }) if is_loop => (Queue::Small, 0),
-            Some(ghost) if self.is_within(ghost, RETURNS_WITHIN) => (Queue::Main, 1),
+            Some(ghost) if self.is_within(ghost, RETURNS_WITHIN) => {
+                let is_late_read = ghost.exit == Exit::Unread && self.small_share > ONE_TURN_ABOVE;
+                (Queue::Main, u8::from(!is_late_read))
+            }
             _new => (Queue::Small, 0),
         }
     }
@@ -374,6 +380,18 @@ mod tests {
             [1, 3].map(|age| queue(&policy, Exit::Unread, age)),
             [Queue::Main, Queue::Small]
         );
+    }
+
+    #[test]
+    fn a_key_that_returns_after_its_first_read_gets_one_turn_while_most_keys_wait_for_theirs() {
+        let mut policy = Policy::default();
+        let reads = |policy: &Policy| {
+            [Exit::Unread, Exit::ReadOnce, Exit::Main]
+                .map(|exit| policy.place(Some(Ghost { exit, age: 0 })).1)
+        };
+        assert_eq!(reads(&policy), [1, 1, 1]);
+        teach(&mut policy, Exit::Unread);
+        assert_eq!(reads(&policy), [0, 1, 1]);
     }
 
     #[test]
