@@ -72,6 +72,7 @@ mod serve_stale;
 mod server_compatibility;
 mod server_lists;
 mod shipped;
+mod simultaneous_clients;
 mod slow_clients;
 mod spool;
 mod staleness;

@@ -139,6 +139,19 @@ impl Socket {
         }
     }
 
+    /// Records that the caller has read `length` bytes and emptied the socket, and registers the waker.
+    ///
+    /// The runtime must not have polled the sockets since that read. Otherwise this would forget new input.
+    #[inline]
+    pub(crate) fn note_drained(&mut self, cx: &mut Context<'_>, length: usize) -> io::Result<Read> {
+        if let Self::Tcp(stream) = self {
+            let _always = stream.try_io(Interest::READABLE, || {
+                Err::<(), _>(io::ErrorKind::WouldBlock.into())
+            });
+        }
+        self.after(cx, length, false)
+    }
+
     #[inline]
     fn after(&mut self, cx: &mut Context<'_>, length: usize, full: bool) -> io::Result<Read> {
         if length == 0 {

@@ -161,7 +161,7 @@ impl Core {
     /// Dispatches requests from the worker's shared read buffer, and copies any remainder to the client's own
     /// buffer.
     #[inline]
-    fn take_scratch(&mut self, id: ClientId, bytes: &[u8]) {
+    pub(super) fn take_scratch(&mut self, id: ClientId, bytes: &[u8]) {
         let consumed = self.requests(id, bytes);
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -231,6 +231,7 @@ impl Core {
     /// see [`Core::has_work`].
     pub(super) fn flush_clients(&mut self) {
         let mut dirty = std::mem::take(&mut self.sessions.dirty);
+        self.send_in_rounds(&dirty);
         let mut next = 0;
         while next < dirty.len() {
             let flushed = self.contain(|core| {

@@ -7,6 +7,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use servers::clock::Micros;
+use socket_ring::Ring;
 use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
@@ -69,6 +70,8 @@ pub(crate) struct Core {
     /// The earliest deadline of the server connections that were used in this event loop iteration.
     pub(super) nearest: Option<Micros>,
     pub(super) ready: Arc<Readiness>,
+    /// Reads and writes many clients at once, if the system allows io_uring.
+    pub(super) ring: Option<Ring>,
     /// Receives acknowledgements that pending deletes were saved.
     pub(super) ack_queue: Arc<AckQueue>,
     pub(super) inbox_waker: Arc<SocketWaker>,
@@ -126,6 +129,7 @@ impl Core {
             dirty_servers: Vec::new(),
             nearest: None,
             ready,
+            ring: None,
             ack_queue,
             inbox_waker,
             relays: JoinSet::new(),

@@ -19,6 +19,7 @@ pub(crate) mod listener;
 mod panics;
 mod request_sink;
 mod retired_routes;
+mod rounds;
 pub(crate) mod sessions;
 
 use std::future::Future;
@@ -33,6 +34,7 @@ use std::time::{Duration, Instant};
 
 use servers::clock::{self, Micros};
 use servers::stream::Stream;
+use socket_ring::Ring;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -52,6 +54,7 @@ pub(crate) use core::Core;
 use core::nearer;
 
 use listener::Listeners;
+use rounds::Readers;
 
 /// Size of the worker's shared read buffer.
 const SCRATCH_BYTES: usize = 64 * 1024;
@@ -111,6 +114,7 @@ pub(crate) struct Worker {
     /// The number of consecutive event loop iterations that ended in a panic.
     panics: u32,
     scratch: Vec<u8>,
+    readers: Readers,
     draining: bool,
 }
 
@@ -169,7 +173,17 @@ impl Worker {
             sender,
             waker: Waker::from(Arc::clone(&control_waker)),
         };
-        let core = Core::new(number, config, shared, common, ready);
+        let mut core = Core::new(number, config, shared, common, ready);
+        // A simulated worker has no listener, and so no io_uring.
+        if listeners.tcp.is_some() {
+            match Ring::new() {
+                Ok(ring) => core.ring = Some(ring),
+                Err(error) if number == 0 => {
+                    info!(%error, "io_uring is not available: single requests need a little more CPU time");
+                }
+                Err(_logged_by_the_first) => {}
+            }
+        }
         let began_unix_us = u64::try_from(clock::unix().as_micros()).unwrap_or_default();
         core.calls.worker.began_unix_us.set(began_unix_us);
         let worker = Self {
@@ -194,6 +208,7 @@ impl Worker {
             looked_at: 0,
             panics: 0,
             scratch: vec![0; SCRATCH_BYTES],
+            readers: Readers::default(),
             draining: false,
         };
         listener_waker.queue();
@@ -249,9 +264,13 @@ impl Worker {
                 Token::Timer => self.timer_waker.taken(),
                 Token::Unfinished => {}
                 Token::Invalidations => self.core.invalidations_kept(),
+                Token::Client(index) if self.core.ring.is_some() => {
+                    self.readers.add(&mut self.core, index, &mut self.scratch);
+                }
                 Token::Client(_) | Token::Server(_) => self.core.serve(token, &mut self.scratch),
             }
         }
+        self.readers.serve(&mut self.core, &mut self.scratch);
         self.on_time();
         self.core.end_turn();
         self.core.finish_reload();
