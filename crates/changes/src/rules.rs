@@ -18,6 +18,13 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// Maximum for `repeat_after`.
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(60);
 
+/// Default for `max_delay`.
+const MAX_DELAY: Duration = Duration::from_secs(30);
+/// Minimum for `max_delay`. A healthy router can measure a few seconds.
+const MAX_DELAY_MIN: Duration = Duration::from_secs(5);
+/// Default for `max_rows`. Deleting the keys of so many rows takes a few seconds.
+const MAX_ROWS: u64 = 100_000;
+
 /// The structure of the TOML rules file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -27,6 +34,8 @@ struct RulesFile {
     repeat_after: Option<String>,
     #[serde(default)]
     missed_changes: MissedChanges,
+    max_delay: Option<String>,
+    max_rows: Option<u64>,
 }
 
 /// What to do when changes of the database were missed, for example after a failover.
@@ -137,9 +146,13 @@ pub struct Rules {
     pub repeat_after: Duration,
     /// What to do when the router has missed database changes.
     pub missed_changes: MissedChanges,
+    /// While the router is further behind the database's log, keys with a rule are misses. `None` serves them.
+    pub max_delay: Option<Duration>,
+    /// If a transaction changes more rows of a table, all keys of the table are deleted instead.
+    pub max_rows: u64,
 }
 
-/// Why a row change lacks a column that a rule needs to build a key.
+/// Why a rule cannot delete some of its keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ColumnProblem {
@@ -163,6 +176,14 @@ pub enum ColumnProblem {
         table: String,
         /// The column name that the rule uses.
         column: String,
+    },
+    /// The log does not show some or all changes of the table.
+    #[error("table {table}: {why}")]
+    Table {
+        /// The name of the table, or the pattern of a rule that matches no table.
+        table: String,
+        /// What is wrong, and what the operator can do.
+        why: String,
     },
 }
 
@@ -244,8 +265,21 @@ impl Rules {
         if repeat_after > REPEAT_AFTER_MAX {
             return wrong("repeat_after: expected at most 60s".to_owned());
         }
+        let max_delay = match file.max_delay.as_deref() {
+            None => (file.missed_changes == MissedChanges::Delete).then_some(MAX_DELAY),
+            Some("off") => None,
+            Some(text) => match amount::time(text) {
+                Ok(time) if time >= MAX_DELAY_MIN => Some(time),
+                _ => return wrong("max_delay: expected \"off\", or a time of at least 5s".to_owned()),
+            },
+        };
+        if file.max_rows == Some(0) {
+            return wrong("max_rows: expected at least 1".to_owned());
+        }
         Ok(Self {
             rules,
+            max_delay,
+            max_rows: file.max_rows.unwrap_or(MAX_ROWS),
             repeat_after,
             missed_changes: file.missed_changes,
         })
@@ -260,6 +294,18 @@ impl Rules {
     pub fn of<'r>(&'r self, table: &'r Table) -> impl Iterator<Item = &'r Template> {
         let rules = self.rules.iter().filter(|rule| rule.table.matches(table));
         rules.flat_map(|rule| &rule.keys)
+    }
+
+    /// Returns a problem for each rule that matches none of `tables`, which are all tables and views of the
+    /// database.
+    #[must_use]
+    pub fn without_table(&self, tables: &[Table]) -> BTreeSet<ColumnProblem> {
+        let is_unmatched = |rule: &&Rule| !tables.iter().any(|table| rule.table.matches(table));
+        let problem = |rule: &Rule| ColumnProblem::Table {
+            table: rule.table.parts.join("."),
+            why: "no such table exists, so its rule deletes no keys. Correct the name in the rule".to_owned(),
+        };
+        self.rules.iter().filter(is_unmatched).map(problem).collect()
     }
 
     /// Returns the keys that a change invalidates.
@@ -460,6 +506,11 @@ keys = "shop-user:{id}"
             ("[[rule]]\ntable = 'a'\n", &["keys"]),
             ("[[rule]]\ntable = 'a'\nkeys = 1", &["list of keys"]),
             ("[[rule]\n", &["line 1"]),
+            (
+                "max_delay = '1s'\n[[rule]]\ntable = 'a'\nkeys = ['k']",
+                &["max_delay", "off"],
+            ),
+            ("max_rows = 0\n[[rule]]\ntable = 'a'\nkeys = ['k']", &["max_rows"]),
             (
                 "missed_changes = 'ignore'\n[[rule]]\ntable = 'a'\nkeys = ['k']",
                 &["ignore", "report"],

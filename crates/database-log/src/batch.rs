@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ahash::AHashMap;
+use changes::Table;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -27,6 +29,8 @@ pub struct Batch {
     stage: watch::Sender<Stage>,
     /// The batch's keys that are sampled for stale reads.
     samples: Mutex<Vec<Sample>>,
+    /// The number of changed rows in each table that has a rule.
+    rows: Mutex<AHashMap<Table, u64>>,
 }
 
 impl Batch {
@@ -36,7 +40,23 @@ impl Batch {
             unfinished: AtomicUsize::new(1),
             stage: watch::Sender::new(Stage::Begun),
             samples: Mutex::default(),
+            rows: Mutex::default(),
         })
+    }
+
+    /// Counts a changed row, and returns how many rows of its table were counted before.
+    pub fn count_row(&self, table: &Table) -> u64 {
+        let mut rows = self.rows.lock();
+        match rows.get_mut(table) {
+            Some(count) => std::mem::replace(count, *count + 1),
+            None => rows.insert(table.clone(), 1).unwrap_or(0),
+        }
+    }
+
+    /// Whether the transaction has changed more than `max_rows` rows of the table. All keys of the table are then
+    /// deleted, and a reader need not decode further rows.
+    pub fn exceeds(&self, table: &Table, max_rows: u64) -> bool {
+        self.rows.lock().get(table).is_some_and(|count| *count > max_rows)
     }
 
     pub fn sample(&self, key: &[u8]) {

@@ -18,14 +18,15 @@
 //! }
 //! ```
 
+mod delay;
 mod error;
-pub mod log;
 mod lsn;
 pub mod sampler;
 pub mod url;
 
 pub mod batch;
 mod connect;
+pub mod log;
 pub mod positions;
 
 pub mod sink;

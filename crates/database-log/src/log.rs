@@ -1,11 +1,14 @@
 //! The progress of applying the database log.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use servers::clock;
 use service::counter::Counter;
 use service::histogram::Histogram;
+
+use super::delay::Delay;
 
 /// This router's role in reading the database's change log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +45,7 @@ pub struct LogStatus {
     /// When reading stopped, or the commit time of the oldest unapplied transaction. 0 if the router is up to
     /// date.
     behind_since_us: AtomicU64,
+    unread: Mutex<Delay>,
     /// The error that prevents the router from reading the database log, if any.
     pub error: Mutex<Option<String>>,
     /// Whether PostgreSQL's `synchronous_standby_names` matched the router when it last read the log.
@@ -95,12 +99,36 @@ impl LogStatus {
         }
     }
 
-    /// How many seconds the router lags behind the log.
-    pub fn behind_seconds(&self) -> u64 {
-        match self.behind_since_us.load(Ordering::Relaxed) {
-            0 => 0,
-            since => now_us().saturating_sub(since) / 1_000_000,
+    /// Records where the database's log ends. A reader asks the database at least once per second, also while it
+    /// works off a large transaction.
+    pub(crate) fn log_ends_at(&self, offset: u64) {
+        self.unread.lock().log_ends_at(offset, clock::now());
+    }
+
+    /// Records that the deletes of all changes up to this offset are queued.
+    pub(crate) fn read_up_to(&self, offset: u64) {
+        self.unread.lock().read_up_to(offset);
+    }
+
+    /// For how long the log may have contained a change that the router has not read.
+    pub fn unread_for(&self) -> Duration {
+        let unread = self.unread.lock().at(clock::now());
+        match self.role() {
+            Role::Disconnected => unread.max(self.waited()),
+            Role::Standby | Role::Reader => unread,
         }
+    }
+
+    fn waited(&self) -> Duration {
+        match self.behind_since_us.load(Ordering::Relaxed) {
+            0 => Duration::ZERO,
+            since => Duration::from_micros(now_us().saturating_sub(since)),
+        }
+    }
+
+    /// The age of the oldest change that is not read, or whose keys are not deleted.
+    pub fn behind_seconds(&self) -> u64 {
+        self.unread_for().max(self.waited()).as_secs()
     }
 }
 

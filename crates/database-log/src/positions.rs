@@ -1,6 +1,10 @@
 //! Tracks how far the database log has been applied, for reads that name a log position.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use ahash::AHashMap;
+use changes::Rules;
 use changes::binlog::{Gtid, Gtids};
 use parking_lot::Mutex;
 
@@ -84,6 +88,10 @@ impl Reached {
 #[derive(Debug, Default)]
 pub struct Positions {
     state: Mutex<State>,
+    /// Whether `too_far_behind` is set. Each get reads this, so it needs no lock.
+    is_too_far_behind: AtomicBool,
+    /// The rules whose keys are misses, while the delay exceeds their `max_delay`.
+    too_far_behind: Mutex<Option<Arc<Rules>>>,
     /// Samples reads to measure how many returned values older than the database.
     pub sampler: Sampler,
 }
@@ -109,6 +117,25 @@ impl Positions {
         !state.is_unsure
             && (state.finished.is_past(position)
                 || state.applied.is_past(position) && !state.unfinished.contains_key(key))
+    }
+
+    /// Turns the keys of `rules` into misses. `None` ends that.
+    pub fn hide_keys_of(&self, rules: Option<Arc<Rules>>) {
+        self.is_too_far_behind.store(rules.is_some(), Ordering::Relaxed);
+        *self.too_far_behind.lock() = rules;
+    }
+
+    /// Whether the router is so far behind that keys with a rule are misses.
+    pub fn hides_keys(&self) -> bool {
+        self.is_too_far_behind.load(Ordering::Relaxed)
+    }
+
+    /// Whether `key` is a miss because the router is too far behind.
+    pub fn hides(&self, key: &[u8]) -> bool {
+        let rules = self.hides_keys().then(|| self.too_far_behind.lock().clone());
+        rules
+            .flatten()
+            .is_some_and(|rules| rules.all().any(|template| template.may_make(key)))
     }
 
     /// Resets all positions after missed changes, because another server's positions may not be comparable.

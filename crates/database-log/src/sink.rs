@@ -15,7 +15,10 @@ use super::positions::Positions;
 #[async_trait]
 pub trait ChangeSink: Send + Sync {
     /// Starts the deletes for `changes` and counts them in `batch`. Returns the columns that rules need and
-    /// the changes lack.
+    /// the changes lack. The changes must be visible to other sessions.
+    ///
+    /// [`Change::Truncate`] deletes all keys of a table, and does not count as a gap. Use it for every statement
+    /// that changes rows without logging them. The sink does the same above [`Rules::max_rows`].
     async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>>;
 
     /// Reports that changes of `table` are missing from the database log. `None` means all tables.
@@ -31,7 +34,8 @@ pub trait ChangeSink: Send + Sync {
     /// Reports columns that a changed row lacked.
     fn report(&self, problems: &BTreeSet<ColumnProblem>);
 
-    /// Reports all columns that rules need and that the tables or the log lack.
+    /// Reports all present problems of the rules, and replaces the last report. They reach the router's log,
+    /// `GET /changes`, the metrics and an alert.
     fn report_tables(&self, problems: BTreeSet<ColumnProblem>);
 
     /// The rules in force. The reader skips tables that have none.

@@ -232,7 +232,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Changes of the database have waited at {{ $labels.instance }} for {{ $value | humanizeDuration }}."
-          description: "The router has not deleted the keys of changed rows. Clients may read old values."
+          description: "The router has not deleted the keys of changed rows. Clients read old values, or get misses above max_delay."
           runbook_url: ops/runbook/DatabaseLogBehind.md
       - alert: DatabaseLogGrows
         expr: max by (cluster) (router_database_log_backlog_bytes) > 1e9
@@ -249,6 +249,14 @@ groups:
           summary: "The routers of {{ $labels.cluster }} have missed changes of the database."
           description: "The routers delete all keys that match a rule, unless the rules file says otherwise. The database gets more reads."
           runbook_url: ops/runbook/DatabaseLogLost.md
+      - alert: DatabaseRuleMissesChanges
+        expr: max by (cluster) (router_database_rule_warnings) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A rule of {{ $labels.cluster }} cannot delete some of its keys."
+          description: "Clients may read old values until they expire. GET /changes names the table and the remedy."
+          runbook_url: ops/runbook/DatabaseRuleMissesChanges.md
   - name: loadtest
     rules:
       - alert: StaleReads

@@ -53,6 +53,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
             "error": *log.error.lock(),
             "matches_synchronous_standby_names": log.matches_standby_names.load(std::sync::atomic::Ordering::Relaxed),
             "behind_seconds": log.behind_seconds(),
+            "keys_are_misses": database.positions.as_ref().is_some_and(|positions| positions.hides_keys()),
             "backlog_bytes": log.backlog_bytes.get(),
             "transactions": log.transactions.get(),
             "gaps": log.gaps.get(),
@@ -68,6 +69,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         "failed_deletes": counts.failures.get(),
         "waiting_deletes": counts.waiting.get(),
         "rules_error": *database.rules_error.lock(),
+        "rule_problems": database.rule_problems.lock().iter().map(ToString::to_string).collect::<Vec<_>>(),
         "log": log,
     })
 }

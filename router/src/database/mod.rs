@@ -16,6 +16,7 @@ pub(crate) mod outbox;
 pub(crate) mod sample;
 mod tables;
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
@@ -63,6 +64,9 @@ const TABLES_MAX: usize = 1000;
 const ORDERS_MAX: usize = 1000;
 /// Maximum number of distinct problems with invalidation rules, such as a missing column, that are logged.
 const PROBLEMS_MAX: usize = 1000;
+
+/// How often the delay is compared with `max_delay`.
+const DELAY_TICK: Duration = Duration::from_millis(250);
 
 /// Why the database options are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -145,6 +149,8 @@ pub(crate) struct Database {
     /// The unfinished batches that delete all keys of tables whose database changes the router has missed.
     missed: Mutex<Vec<Arc<Batch>>>,
     reported: Mutex<BTreeSet<ColumnProblem>>,
+    /// What the log reader has last found wrong with the rules.
+    pub rule_problems: Mutex<BTreeSet<ColumnProblem>>,
     pub counts: Counts,
     /// The database whose change log this router follows, if any.
     pub url: Option<DatabaseUrl>,
@@ -192,6 +198,7 @@ impl Database {
             note: Note::default(),
             missed: Mutex::default(),
             reported: Mutex::default(),
+            rule_problems: Mutex::default(),
             counts: Counts::default(),
             url: url.map_err(DatabaseError::Url)?,
             log: LogStatus::default(),
@@ -249,7 +256,7 @@ impl Database {
         };
         let beside = async {
             let forget = self.forget_tables(tables, &ledger, key_changes);
-            tokio::join!(biased; save_repeats, forget, self.watch_rules(), follow);
+            tokio::join!(biased; save_repeats, forget, self.watch_rules(), self.watch_delay(), follow);
         };
         tokio::select! {
             biased;
@@ -347,6 +354,24 @@ impl Database {
         }
     }
 
+    /// Turns the keys with a rule into misses while the log is unread for longer than `max_delay`.
+    async fn watch_delay(&self) {
+        let Some(positions) = &self.positions else { return };
+        loop {
+            sleep(DELAY_TICK).await;
+            let rules = self.rules.load_full();
+            let is_behind = rules.max_delay.is_some_and(|max| self.log.unread_for() > max);
+            match (positions.hides_keys(), is_behind) {
+                (false, true) => error!(
+                    "the router is more than max_delay behind the database: keys with a rule are misses"
+                ),
+                (true, false) => info!("keys with a rule are served again"),
+                _ => {}
+            }
+            positions.hide_keys_of(is_behind.then_some(rules));
+        }
+    }
+
     /// Queues the deletes for `changes` as part of `batch`. Returns the rule problems that it found.
     pub(crate) async fn invalidate(
         &self,
@@ -357,10 +382,21 @@ impl Database {
         let rules = self.rules.load_full();
         let mut problems = BTreeSet::new();
         for change in changes {
-            let affected = rules.affected(change);
+            let mut affected = rules.affected(change);
             let is_relevant =
                 !affected.keys.is_empty() || !affected.forms.is_empty() || !affected.problems.is_empty();
             self.counts.changes.add(u64::from(is_relevant));
+            if is_relevant && durability == Durability::Log {
+                let table = change.table();
+                match batch.count_row(table).cmp(&rules.max_rows) {
+                    Ordering::Less => {}
+                    Ordering::Equal => {
+                        warn!(%table, "a transaction has changed more than max_rows rows: deleting all keys of the table");
+                        affected = rules.affected(&Change::Truncate { table: table.clone() });
+                    }
+                    Ordering::Greater => continue,
+                }
+            }
             // Problems with changes from the log are reported by the log follower, which knows the table's
             // columns.
             if durability == Durability::Own {
@@ -469,8 +505,15 @@ impl ChangeSink for Database {
     }
 
     fn report_tables(&self, problems: BTreeSet<ColumnProblem>) {
-        self.counts.table_problems.set(problems.len() as u64);
+        let is_column = |problem: &&ColumnProblem| !matches!(problem, ColumnProblem::Table { .. });
+        let columns = problems.iter().filter(is_column).count();
+        self.counts.table_problems.set(columns as u64);
         self.log_once(&problems);
+        let before = std::mem::replace(&mut *self.rule_problems.lock(), problems.clone());
+        // A problem that was solved is logged again if it returns.
+        for solved in before.difference(&problems) {
+            self.reported.lock().remove(solved);
+        }
     }
 
     fn report(&self, problems: &BTreeSet<ColumnProblem>) {

@@ -13,10 +13,15 @@ pub(super) fn database(page: &mut Exposition, shared: &Shared) {
     let log = database
         .filter(|database| database.url.is_some())
         .map(|database| &database.log);
+    let positions = database.and_then(|database| database.positions.as_ref());
     // Always export these metrics, because alert rules refer to them.
     metrics! { page;
         gauge "router_database_log_behind_seconds" = log.map_or(0, LogStatus::behind_seconds),
-            "How long the oldest change has waited for its deletes, or for how long the log has not been read";
+            "Age of the oldest change in the log of the database whose keys are not deleted, or for how long the log has not been read";
+        gauge "router_database_rule_warnings" = database.map_or(0, |database| database.rule_problems.lock().len() as u64),
+            "Reasons why rules cannot delete some of their keys. GET /changes lists them";
+        gauge "router_database_keys_are_misses" = u8::from(positions.is_some_and(|positions| positions.hides_keys())),
+            "1 while keys with a rule are misses, because the router is more than max_delay behind the database";
         gauge "router_database_log_backlog_bytes" = log.map_or(0, |log| log.backlog_bytes.get()),
             "Size of the log that the database keeps for the routers";
         counter "router_database_log_gaps_total" = log.map_or(0, |log| log.gaps.get()),

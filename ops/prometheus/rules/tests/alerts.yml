@@ -599,7 +599,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, instance: "a:1" }
             exp_annotations:
               summary: "Changes of the database have waited at a:1 for 2m 0s."
-              description: "The router has not deleted the keys of changed rows. Clients may read old values."
+              description: "The router has not deleted the keys of changed rows. Clients read old values, or get misses above max_delay."
               runbook_url: "ops/runbook/DatabaseLogBehind.md"
 
   # Every router sees the same log.
@@ -639,6 +639,24 @@ tests:
               summary: "The routers of main have missed changes of the database."
               description: "The routers delete all keys that match a rule, unless the rules file says otherwise. The database gets more reads."
               runbook_url: "ops/runbook/DatabaseLogLost.md"
+
+  # A migration may leave a rule without its table for a moment.
+  - interval: 1m
+    input_series:
+      - series: 'router_database_rule_warnings{cluster="main", instance="a:1"}'
+        values: '0x2 2x10'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: DatabaseRuleMissesChanges
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: DatabaseRuleMissesChanges
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: main }
+            exp_annotations:
+              summary: "A rule of main cannot delete some of its keys."
+              description: "Clients may read old values until they expire. GET /changes names the table and the remedy."
+              runbook_url: "ops/runbook/DatabaseRuleMissesChanges.md"
 
   # The limit is reached for a moment, which is normal, and then for good.
   - interval: 15s

@@ -27,6 +27,31 @@ pub(crate) fn blueprint(route: Blueprint, positions: Arc<Positions>) -> Blueprin
     })
 }
 
+/// Wraps a route, so that keys with a rule are misses while the router is too far behind the log. It stands inside
+/// `--protect-database`, which limits these misses like any others.
+pub(crate) fn max_delay(route: Blueprint, positions: Arc<Positions>) -> Blueprint {
+    Blueprint::new(move |builder| {
+        Rc::new(MaxDelayRoute {
+            target: builder.once(&route),
+            positions: Arc::clone(&positions),
+        })
+    })
+}
+
+struct MaxDelayRoute {
+    target: Handle,
+    positions: Arc<Positions>,
+}
+
+impl Route for MaxDelayRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        match cx.request.op.is_get() && self.positions.hides(cx.request.key) {
+            true => Step::Nothing,
+            false => Step::Forward(&self.target),
+        }
+    }
+}
+
 struct ReadAfterRoute {
     target: Handle,
     positions: Arc<Positions>,

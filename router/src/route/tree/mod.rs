@@ -271,6 +271,9 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
         !prefixed.is_empty() || checker.defaults().unknown_prefix != UnknownPrefix::PartOfTheKey;
     let (defaults, live) = (checker.defaults(), checker.live);
     let mut route = root::blueprint(default, prefixed, defaults.unknown_prefix);
+    if let Some(positions) = &live.positions {
+        route = read_after::max_delay(route, Arc::clone(positions));
+    }
     if let Some(limit) = live.guards.of_all_routes() {
         route = lease::protect(route, limit, checker);
     }
