@@ -1,0 +1,247 @@
+//! Explores every order of misses, changes of a row, deletes and stores of one key.
+//!
+//! The marker is the router's own code. This program adds what surrounds it: the clients, the row, the key's item,
+//! and the router's steps between them. Each change of the marker is one step, because it is a compare-and-swap.
+//!
+//! ```text
+//! reader   miss ─▶ read the row ─▶ ask the marker ─▶ store ─▶ look for a delete ─▶ take back ─▶ echo
+//! writer   change the row ─▶ mark ─▶ delete
+//! ```
+//! A design fails if an old value **stays**, or if it can be **read** after its store and the delete have ended.
+
+#[allow(dead_code)]
+#[path = "../../router/src/database/marker.rs"]
+mod marker;
+
+use std::collections::{HashSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+
+use marker::{Connection, Event, Marker, Terms, Verdict};
+
+const TERMS: Terms = Terms { store_within: 60_000, refill_after: 0 };
+const NOW: u64 = 1;
+const READERS: usize = 3;
+const CHANGES: u8 = 2;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Fill {
+    Set,
+    Add,
+    /// An `add` and another get, as in Django.
+    GetOrSet,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Without {
+    Nothing,
+    /// The delete leaves no mark.
+    Mark,
+    /// The mark is set only after the delete.
+    MarkFirst,
+    /// A store does not look for a delete afterwards.
+    SecondLook,
+    /// Only the first of several readers is noted.
+    EveryMiss,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Design {
+    fill: Fill,
+    /// Whether each request may use any of two connections.
+    is_pooled: bool,
+    without: Without,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Outcome {
+    Safe,
+    Read,
+    Stays,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+enum Reader {
+    Idle,
+    Missed,
+    Has(u8),
+    Allowed { row: u8, deletes: Option<u32> },
+    Stored { deletes: u32 },
+    Deletes,
+    Echoes,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct World {
+    row: u8,
+    /// How many of its two steps the delete for the last change still has to take.
+    delete_steps: u8,
+    item: Option<u8>,
+    marker: Marker,
+    readers: [Reader; READERS],
+    /// Whether the last request of each connection was an `add`.
+    has_added: [bool; READERS],
+    misses_left: u8,
+}
+
+impl World {
+    fn get(&mut self, connection: usize, design: Design) -> bool {
+        let (follows_add, id) = (std::mem::take(&mut self.has_added[connection]), Connection(connection as u32 + 1));
+        let is_skipped = design.without == Without::EveryMiss && self.readers.iter().any(|r| *r != Reader::Idle);
+        if self.item.is_none() && !is_skipped {
+            self.marker.on(if follows_add { Event::MissAfterAdd(id) } else { Event::Miss(id) }, NOW, TERMS);
+        }
+        self.item.is_none()
+    }
+
+    /// Takes the next step of a reader. Returns false if it has none.
+    fn read(&mut self, reader: usize, connection: usize, design: Design) -> bool {
+        let end = if design.fill == Fill::GetOrSet { Reader::Echoes } else { Reader::Idle };
+        let before = self.readers[reader];
+        self.readers[reader] = match before {
+            Reader::Idle if self.misses_left == 0 => return false,
+            Reader::Idle if self.get(connection, design) => {
+                self.misses_left -= 1;
+                Reader::Missed
+            }
+            Reader::Idle => Reader::Idle,
+            Reader::Missed => Reader::Has(self.row),
+            Reader::Has(row) => {
+                let event = if design.fill == Fill::Set { Event::Set } else { Event::Add };
+                match self.marker.on(event(Connection(connection as u32 + 1), row.into()), NOW, TERMS) {
+                    Verdict::Unrelated => Reader::Allowed { row, deletes: None },
+                    Verdict::Fresh => Reader::Allowed { row, deletes: Some(self.marker.deletes()) },
+                    Verdict::Surplus => Reader::Deletes,
+                    _ if design.fill == Fill::Set => Reader::Deletes,
+                    _ => end,
+                }
+            }
+            Reader::Allowed { .. } if design.fill != Fill::Set && self.item.is_some() => end,
+            Reader::Allowed { row, deletes } => {
+                self.item = Some(row);
+                let deletes = deletes.filter(|_| design.without != Without::SecondLook);
+                deletes.map_or(end, |deletes| Reader::Stored { deletes })
+            }
+            Reader::Stored { deletes } if deletes == self.marker.deletes() => end,
+            Reader::Stored { .. } => Reader::Deletes,
+            Reader::Deletes => {
+                self.item = None;
+                end
+            }
+            Reader::Echoes => {
+                self.get(connection, design);
+                Reader::Idle
+            }
+        };
+        let was_storing = before >= Reader::Has(0) && before != Reader::Echoes;
+        self.has_added[connection] |= design.fill != Fill::Set && was_storing && self.readers[reader] == end;
+        true
+    }
+
+    /// Takes the next step of the writer. Returns its name, or `None` if it has none.
+    fn write(&mut self, design: Design) -> Option<&'static str> {
+        if self.delete_steps == 0 {
+            (self.row, self.delete_steps) = (self.row + 1, 2);
+            return (self.row <= CHANGES).then_some("the row changes");
+        }
+        self.delete_steps -= 1;
+        if (self.delete_steps == 1) == (design.without == Without::MarkFirst) {
+            self.item = None;
+            return Some("the key is deleted");
+        }
+        if design.without != Without::Mark {
+            self.marker.on(Event::Delete, NOW, TERMS);
+        }
+        Some("the delete is marked")
+    }
+
+    fn outcome(&self) -> Outcome {
+        let is_storing = |reader: &Reader| matches!(reader, Reader::Stored { .. } | Reader::Deletes);
+        match self.item.is_some_and(|item| item < self.row) && self.delete_steps == 0 {
+            true if self.readers == [Reader::Idle; READERS] => Outcome::Stays,
+            true if !self.readers.iter().any(is_storing) => Outcome::Read,
+            _ => Outcome::Safe,
+        }
+    }
+}
+
+/// Returns the worst outcome, and the shortest order of events that leads to it.
+fn explore(design: Design, misses: u8, traces: bool) -> (Outcome, Vec<String>) {
+    let start = World {
+        row: 0,
+        delete_steps: 0,
+        item: None,
+        marker: Marker::default(),
+        readers: [Reader::Idle; READERS],
+        has_added: [false; READERS],
+        misses_left: misses,
+    };
+    let hasher = RandomState::new();
+    let (mut seen, mut queue) = (HashSet::from([hasher.hash_one(&start)]), VecDeque::from([(start, 0)]));
+    let (mut steps, mut worst) = (vec![(0, String::new())], (Outcome::Safe, 0));
+    while let Some((world, at)) = queue.pop_front().filter(|_| worst.0 != Outcome::Stays) {
+        let mut visit = |next: World, what: &dyn Fn() -> String| {
+            if seen.insert(hasher.hash_one(&next)) {
+                steps.push((at, if traces { what() } else { String::new() }));
+                if next.outcome() > worst.0 {
+                    worst = (next.outcome(), steps.len() - 1);
+                }
+                queue.push_back((next, steps.len() - 1));
+            }
+        };
+        let mut next = world.clone();
+        if let Some(what) = next.write(design) {
+            visit(next, &|| what.to_owned());
+        }
+        for reader in 0..READERS {
+            for connection in if design.is_pooled { 0..2 } else { reader..reader + 1 } {
+                let mut next = world.clone();
+                if next.read(reader, connection, design) {
+                    let state = next.readers[reader];
+                    if design.is_pooled {
+                        next.readers.sort();
+                    }
+                    let before = world.readers[reader];
+                    visit(next, &|| format!("connection {connection}: {before:?} -> {state:?}"));
+                }
+            }
+            if world.readers[reader] == Reader::Missed {
+                let mut next = world.clone();
+                next.readers[reader] = Reader::Idle;
+                visit(next, &|| "a reader gives up".to_owned());
+            }
+        }
+    }
+    let path = std::iter::successors(Some(worst.1), |at| Some(steps[*at].0)).take_while(|at| *at != 0);
+    let mut trace: Vec<String> = path.map(|at| steps[at].1.clone()).collect();
+    trace.reverse();
+    (worst.0, trace)
+}
+
+fn main() {
+    let words: Vec<String> = std::env::args().collect();
+    let misses = words.iter().skip_while(|word| *word != "--ops").nth(1);
+    let misses = misses.map_or(3, |misses| misses.parse().expect("--ops takes the number of misses"));
+    let traces = words.iter().any(|word| word == "--trace");
+    let (own, pool) = (false, true);
+    for (fill, is_pooled, without, expected) in [
+        (Fill::Set, own, Without::Nothing, Outcome::Safe),
+        (Fill::Add, own, Without::Nothing, Outcome::Safe),
+        (Fill::GetOrSet, own, Without::Nothing, Outcome::Safe),
+        (Fill::Set, pool, Without::Nothing, Outcome::Safe),
+        // On a shared connection, a real miss can be taken for the echo of another client.
+        (Fill::Add, pool, Without::Nothing, Outcome::Stays),
+        (Fill::GetOrSet, pool, Without::Nothing, Outcome::Stays),
+        (Fill::Set, own, Without::Mark, Outcome::Stays),
+        (Fill::Set, own, Without::MarkFirst, Outcome::Stays),
+        (Fill::Set, own, Without::SecondLook, Outcome::Stays),
+        (Fill::Set, own, Without::EveryMiss, Outcome::Stays),
+    ] {
+        let design = Design { fill, is_pooled, without };
+        let (outcome, trace) = explore(design, misses, traces);
+        let note = if outcome == expected { "" } else { " NOT AS EXPECTED" };
+        println!("{design:?}: {outcome:?}{note}");
+        if traces {
+            trace.iter().for_each(|step| println!("    {step}"));
+        }
+    }
+}
