@@ -191,7 +191,7 @@ fn check_places(options: &Options) -> Result<(), String> {
             Token::new(file).map_err(|error| format!("{flag}: {error}"))?;
         }
     }
-    Database::new(options, None).map_err(|error| error.to_string())?;
+    Database::new(options, None, Default::default()).map_err(|error| error.to_string())?;
     if let Some(file) = &options.coordinator_login {
         Login::read(file).map_err(|error| format!("--coordinator-login {}: {error}", file.display()))?;
     }

@@ -126,8 +126,8 @@ fn a_request_to_one_server_allocates_nothing() {
         let router = router::embedded::start(options.expect("flags")).expect(route);
         let mut client = TcpStream::connect(router.addr()).expect("connected");
         for request in ["get key\r\n", "set key 0 0 5\r\nvalue\r\n", "delete key\r\n"] {
-            // A delete through `LeaseRoute` first checks whether the item is more than a lease.
-            if route.contains("LeaseRoute") && request.starts_with("delete") {
+            // A write through `LeaseRoute` first asks the marker of its key.
+            if route.contains("LeaseRoute") && !request.starts_with("get") {
                 continue;
             }
             assert_eq!(

@@ -24,8 +24,9 @@ use tests::{
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 const ROWS: u32 = 200;
 const UPDATES: u32 = 10_000;
+/// Readers store `mail:…` without a miss of that key, so only `refill_after` protects it.
 const RULES: &str =
-    "repeat_after = '300ms'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']\n";
+    "refill_after = '300ms'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']\n";
 
 /// A client of the cache that survives restarts of the router.
 pub(crate) struct Cache {
@@ -90,7 +91,10 @@ impl Cache {
 
     pub(crate) fn set(&mut self, key: &str, value: &str) -> io::Result<()> {
         let request = format!("set {key} 0 0 {}\r\n{value}\r\n", value.len());
-        self.ask(&request, |_| true).map(drop)
+        match self.ask(&request, |_| true)?.concat() {
+            reply if reply.contains("ERROR") => Err(io::Error::other(reply)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn delete(&mut self, key: &str) -> io::Result<String> {

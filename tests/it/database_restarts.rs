@@ -35,10 +35,9 @@ const READERS: u64 = 3;
 /// The maximum number of row updates between two restarts.
 const UPDATES_MAX: u64 = 150;
 
-/// The delay after which the router repeats each delete, as set in the rules file. A stale value that is
-/// stored later than this may stay in the cache.
-const REPEAT_AFTER: Duration = Duration::from_secs(3);
-const RULES: &str = "repeat_after = '3s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']\n";
+/// A fill that takes longer may have met a timeout between the router and a server.
+const QUICK_FILL: Duration = Duration::from_millis(250);
+const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']\n";
 
 #[derive(Clone, Copy, Debug)]
 enum Restart {
@@ -70,6 +69,8 @@ struct Applications {
     are_over: AtomicBool,
     updates: AtomicU64,
     hits: AtomicU64,
+    /// Counts the beginnings and the ends of the outages of cache servers.
+    outages: AtomicU64,
     /// Every mail address that any row may have had.
     mails: Mutex<BTreeSet<String>>,
 }
@@ -99,16 +100,47 @@ impl Applications {
         let mut sql = database.connected(PATIENCE);
         while !self.are_over() {
             let id = random.random_range(0..ROWS);
-            match cache.get(&format!("user:{id}")) {
-                Ok(None) => {
-                    if fill(&mut cache, &mut sql, id).is_none() {
-                        sql = database.connected(PATIENCE);
-                    }
-                }
-                Ok(Some(_)) => _ = self.hits.fetch_add(1, Ordering::Relaxed),
-                Err(_) => {}
+            let by_id = format!("SELECT mail FROM shop.users WHERE id = {id}");
+            let done = self.fetch(&mut cache, &mut sql, &format!("user:{id}"), &by_id);
+            let done = done.and_then(|mail| {
+                let Some(mail) = mail else { return Some(None) };
+                let by_mail = format!("SELECT id FROM shop.users WHERE mail = '{mail}'");
+                self.fetch(&mut cache, &mut sql, &format!("mail:{mail}"), &by_mail)
+            });
+            if done.is_none() {
+                sql = database.connected(PATIENCE);
             }
         }
+    }
+
+    /// Returns the value of a key, and fills it if it is missing. `None` if the database does not answer.
+    fn fetch(&self, cache: &mut Cache, sql: &mut Sql, key: &str, query: &str) -> Option<Option<String>> {
+        let (began, outages) = (now(), self.outages.load(Ordering::SeqCst));
+        match cache.get(key) {
+            Ok(None) => {}
+            Ok(value) => {
+                self.hits.fetch_add(1, Ordering::Relaxed);
+                return Some(value);
+            }
+            Err(_) => return Some(None),
+        }
+        let Some(value) = sql.try_query(query)?.pop() else {
+            return Some(None);
+        };
+        let has_failed = cache.set(key, &value).is_err();
+        // A marker does not protect a fill during which its server or the router fails. The application then
+        // deletes the value itself.
+        let was_calm = outages % 2 == 0 && outages == self.outages.load(Ordering::SeqCst);
+        if has_failed || !was_calm || began.elapsed() > QUICK_FILL {
+            eventually(PATIENCE, "a late value is taken back", || {
+                let deleted = cache.delete(key).map_err(|error| error.to_string())?;
+                match deleted.contains("ERROR") {
+                    true => Err(deleted),
+                    false => Ok(()),
+                }
+            });
+        }
+        Some(Some(value))
     }
 
     /// Waits until the simulated applications have changed `updates` more rows.
@@ -133,32 +165,6 @@ impl Drop for End<'_> {
     fn drop(&mut self) {
         self.0.are_over.store(true, Ordering::Relaxed);
     }
-}
-
-/// Stores a row under its keys. `None` if the database does not answer.
-fn fill(cache: &mut Cache, sql: &mut Sql, id: u32) -> Option<()> {
-    let began = now();
-    let rows = sql.try_query(&format!("SELECT mail FROM shop.users WHERE id = {id}"))?;
-    let mail = rows.first().expect("the row exists");
-    for (key, value) in [
-        (format!("user:{id}"), mail.clone()),
-        (format!("mail:{mail}"), id.to_string()),
-    ] {
-        let _ = cache.set(&key, &value);
-        // On a busy machine, this fill may arrive after the router's repeated delete. In that case the
-        // application deletes the value itself.
-        if began.elapsed() > REPEAT_AFTER / 2 {
-            eventually(PATIENCE, "a late value is taken back", || {
-                let deleted = cache.delete(&key).map_err(|error| error.to_string())?;
-                if deleted.contains("ERROR") {
-                    Err(deleted)
-                } else {
-                    Ok(())
-                }
-            });
-        }
-    }
-    Some(())
 }
 
 struct Cluster {
@@ -229,6 +235,8 @@ impl Cluster {
         let more = [
             self.layout,
             &servers.join(","),
+            "--get-errors",
+            "error",
             "--server-timeout",
             "300ms",
             "--connect-timeout",
@@ -250,6 +258,8 @@ impl Cluster {
             process.signal(signal);
             process.wait(PATIENCE);
         };
+        let is_outage = matches!(restart, Restart::Server(..) | Restart::Freeze(_));
+        applications.outages.fetch_add(is_outage.into(), Ordering::SeqCst);
         match restart {
             Restart::Database => self.database.restart(),
             Restart::Router(number, signal) => {
@@ -269,6 +279,7 @@ impl Cluster {
                 self.servers[number].signal(Signal::CONT);
             }
         }
+        applications.outages.fetch_add(is_outage.into(), Ordering::SeqCst);
     }
 
     /// Finds a value on any cache server that differs from the database.

@@ -1,43 +1,244 @@
-//! `LeaseRoute` drops a set whose value was read before a delete, even if the delete went through another
-//! router.
+//! A value that was read before a delete is not stored after it, over whichever connection and router it comes.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::{fs, thread, time::Duration};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::{
     client::Client,
+    eventually,
     process::{Process, Program},
+    scrape,
 };
 
-#[test]
-fn what_was_read_before_a_delete_is_not_stored_after_it() {
-    for program in [Program::CacheNode, Program::Memcached] {
-        let server = Process::start(program, &["-m", "64", "-t", "1"]);
-        let config = format!(
-            r#"{{"pools": {{"main": {{"servers": ["{}"]}}}}, "route": {{"type": "LeaseRoute", "target": "PoolRoute|main"}}}}"#,
-            server.addr()
-        );
+const PATIENCE: Duration = Duration::from_secs(30);
+const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
+
+/// Two servers behind two routers that have a rule for `user:…`.
+struct Cluster {
+    servers: [Process; 2],
+    routers: [Process; 2],
+    folder: TempDir,
+}
+
+impl Cluster {
+    fn start(program: Program, copies: usize, route: &Value, flags: &[&str]) -> Self {
+        let servers = [(); 2].map(|()| Process::start(program, &["-m", "64", "-t", "1"]));
+        let addresses = servers.each_ref().map(|server| server.addr().to_string());
+        let config = json!({"pools": {"main": {"servers": addresses, "copies": copies}}, "route": route});
         let folder = TempDir::new().expect("a scratch folder");
-        let routers = [(); 2].map(|()| Process::start_router(folder.path(), &config, &["-t", "1"]));
-        let [mut slow, mut quick] = routers.each_ref().map(|router| Client::connect(router.addr()));
-
-        assert_eq!(slow.get("k"), None);
-        // Meanwhile, another client changes the database row and deletes the key.
-        quick.exchange("delete k\r\n", "DELETED\r\n");
-        slow.exchange("set k 0 0 3\r\nold\r\n", "STORED\r\n");
-        assert_eq!(
-            quick.get("k"),
-            None,
-            "{program:?}: what is older than the delete came back"
-        );
-
-        quick.exchange("set k 0 0 3\r\nnew\r\n", "STORED\r\n");
-        for client in [&mut slow, &mut quick] {
-            assert_eq!(client.get("k"), Some(b"new".to_vec()), "{program:?}");
+        let path = |name: &str| folder.path().join(name).display().to_string();
+        // Without the repeat, only a marker can stop a store after a TRUNCATE.
+        fs::write(path("rules.toml"), format!("repeat_after = '0s'\n{RULES}")).expect("written");
+        let routers = ["a", "b"].map(|name| {
+            let (config, rules, state) = (config.to_string(), path("rules.toml"), path(name));
+            let args = [
+                "-t",
+                "1",
+                "-c",
+                &config,
+                "--invalidation-rules",
+                &rules,
+                "--state",
+                &state,
+            ];
+            Process::start(Program::Router, &[&args[..], flags].concat())
+        });
+        Self {
+            servers,
+            routers,
+            folder,
         }
-        slow.exchange("set k 0 0 4\r\nmore\r\n", "STORED\r\n");
-        assert_eq!(
-            quick.get("k"),
-            Some(b"more".to_vec()),
-            "a set without a miss is stored as ever"
-        );
+    }
+
+    fn clients(&self) -> [Client; 2] {
+        self.routers
+            .each_ref()
+            .map(|router| Client::connect(router.addr()))
+    }
+
+    /// Reports a change of the row `id` to the first router, or a `TRUNCATE`.
+    fn change(&self, id: Option<&str>) {
+        let (op, after) = id.map_or(("t", Value::Null), |id| ("c", json!({"id": id})));
+        let event = json!({"op": op, "after": after, "source": {"table": "users"}});
+        let (status, why) = scrape::post(self.routers[0].admin(), "/changes", &event.to_string());
+        assert_eq!(status, 200, "{why}");
+    }
+}
+
+const PATIENT: [&str; 4] = ["--server-timeout", "30s", "--connect-timeout", "30s"];
+
+fn lease_route() -> Value {
+    json!({"type": "LeaseRoute", "target": "PoolRoute|main"})
+}
+
+#[test]
+fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
+    let pool = json!("PoolRoute|main");
+    let renamed = json!({"type": "ModifyKeyRoute", "target": pool, "ensure_key_prefix": "app:"});
+    let near = json!({"type": "NearCacheRoute", "target": pool, "ttl_ms": 1});
+    for (program, copies, route, flag) in [
+        (Program::CacheNode, 1, &pool, None),
+        (Program::Memcached, 1, &renamed, None),
+        (Program::Memcached, 2, &pool, None),
+        (Program::CacheNode, 1, &lease_route(), None),
+        (Program::CacheNode, 1, &near, Some("--protect-database=miss")),
+    ] {
+        let flags: Vec<&str> = PATIENT.into_iter().chain(flag).collect();
+        let cluster = Cluster::start(program, copies, route, &flags);
+        let [mut first, mut second] = cluster.clients();
+        first.set("user:hit", "x");
+        let long = "x".repeat(230);
+        for (id, get, miss, store, answer) in [
+            ("1", "get K", "END", "set K 0 0 3", "STORED"),
+            ("2", "gets K", "END", "add K 0 0 3", "NOT_STORED"),
+            ("3", "mg K v", "EN", "ms K 3 O7", "HD O7"),
+            ("4", "gat 60 K", "END", "ms K 3 ME", "NS"),
+            (
+                "5",
+                "get a K user:hit b",
+                "VALUE user:hit 0 1\r\nx\r\nEND",
+                "set K 0 0 3",
+                "STORED",
+            ),
+            (&long, "get K", "END", "set K 0 0 3", "STORED"),
+        ] {
+            let key = format!("user:{id}");
+            let what = format!("{program:?}, {copies} copies, {route}: {get}, {store}");
+            second.exchange(format!("{}\r\n", get.replace('K', &key)), format!("{miss}\r\n"));
+            cluster.change(Some(id));
+            assert_eq!(
+                first.ask(&format!("{}\r\nold", store.replace('K', &key))),
+                answer,
+                "{what}"
+            );
+            assert_eq!(second.get(&key), None, "{what}");
+            second.set(&key, "new");
+            assert_eq!(first.get(&key), Some(b"new".to_vec()), "{what}");
+        }
+        assert_eq!(first.get("user:1|#|hearth.misses"), None, "clients see no marker");
+
+        assert_eq!(second.get("user:6"), None);
+        cluster.change(None);
+        first.set("user:6", "old");
+        assert_eq!(first.get("user:6"), None, "{program:?}, {route}: after TRUNCATE");
+    }
+}
+
+#[test]
+fn a_slow_reader_costs_a_popular_key_one_more_read_for_each_change() {
+    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &PATIENT);
+    let [mut slow, mut quick] = cluster.clients();
+    assert_eq!(slow.get("user:1"), None);
+    for version in 0..10 {
+        cluster.change(Some("1"));
+        // This is Django's `get_or_set`. If its second get counted, each round would cost more than the one before.
+        let mut reads = 0;
+        while quick.get("user:1").is_none() {
+            reads += 1;
+            quick.send(format!("add user:1 0 0 1\r\n{version}\r\nget user:1\r\n"));
+            quick.read_line();
+            while quick.read_line() != "END" {}
+        }
+        assert_eq!(reads, 2, "change {version}");
+    }
+    slow.set("user:1", "old");
+    assert_eq!(slow.get("user:1"), None);
+}
+
+#[test]
+fn a_lease_route_drops_the_stores_of_all_readers_from_before_a_delete() {
+    for program in [Program::CacheNode, Program::Memcached] {
+        let cluster = Cluster::start(program, 1, &lease_route(), &PATIENT);
+        let [mut first, mut second] = cluster.clients();
+        assert_eq!([first.get("k"), second.get("k")], [None, None]);
+        first.set("k", "old");
+        first.exchange("delete k\r\n", "DELETED\r\n");
+        second.set("k", "old");
+        assert_eq!(first.get("k"), None, "{program:?}");
+        first.set("k", "new");
+        assert_eq!(second.get("k"), Some(b"new".to_vec()), "{program:?}");
+        for value in ["one", "two"] {
+            first.exchange("delete k\r\n", "DELETED\r\n");
+            second.set("k", value);
+            assert_eq!(
+                first.get("k"),
+                Some(value.into()),
+                "a set without a miss is stored"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lock_by_add_has_one_holder_also_if_clients_read_it_first() {
+    let route = json!({"type": "LeaseRoute", "target": "PoolRoute|main", "wait": "1ms"});
+    let cluster = Cluster::start(Program::CacheNode, 1, &route, &PATIENT);
+    let (is_held, taken) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    thread::scope(|threads| {
+        for (number, mut client) in [cluster.clients(), cluster.clients()]
+            .into_iter()
+            .flatten()
+            .enumerate()
+        {
+            threads.spawn(move || {
+                for _ in 0..100 {
+                    let is_free = number == 0 || client.get("lock").is_none();
+                    if is_free && client.ask(&format!("add lock 0 0 1\r\n{number}")) == "STORED" {
+                        assert!(!is_held.swap(true, Ordering::SeqCst), "the lock was given twice");
+                        assert_eq!(client.get("lock"), Some(number.to_string().into()));
+                        is_held.store(false, Ordering::SeqCst);
+                        taken.fetch_add(1, Ordering::Relaxed);
+                        client.exchange("delete lock\r\n", "DELETED\r\n");
+                    }
+                }
+            });
+        }
+    });
+    assert!(taken.load(Ordering::Relaxed) > 0);
+    let [mut client, _] = cluster.clients();
+    let is_taken = |_| client.ask("add lock 0 0 1\r\nx") == "STORED";
+    assert!((0..100).any(is_taken), "the lock can be taken again");
+}
+
+#[test]
+fn a_change_during_an_outage_of_the_server_still_removes_a_late_store() {
+    let flags = ["--server-timeout", "500ms"];
+    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &flags);
+    let [_, mut other] = cluster.clients();
+    assert_eq!(other.get("user:1"), None);
+    cluster.servers.iter().for_each(Process::freeze);
+    cluster.change(Some("1"));
+    cluster
+        .servers
+        .iter()
+        .for_each(|server| server.signal(Signal::CONT));
+    other.ask("set user:1 0 0 3\r\nold");
+    eventually(PATIENCE, "the old value is gone", || {
+        other
+            .get("user:1")
+            .map_or(Ok(()), |_| Err("still there".to_owned()))
+    });
+}
+
+#[test]
+fn a_reload_of_the_rules_changes_which_keys_are_protected() {
+    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &PATIENT);
+    let [mut client, _] = cluster.clients();
+    let mut keys = (0..).map(|number| format!("post:{number}"));
+    for (settings, is_dropped) in [("", true), ("store_within = 'off'\n", false)] {
+        let rules = format!("{settings}{}", RULES.replace("user:", "post:"));
+        fs::write(cluster.folder.path().join("rules.toml"), rules).expect("written");
+        eventually(PATIENCE, "the rules are read", || {
+            let key = keys.next().expect("endless");
+            client.get(&key);
+            client.ask(&format!("delete {key}"));
+            client.set(&key, "old");
+            (client.get(&key).is_none() == is_dropped)
+                .then_some(())
+                .ok_or(key)
+        });
     }
 }

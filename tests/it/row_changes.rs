@@ -101,31 +101,6 @@ fn the_keys_of_a_changed_row_are_deleted_and_others_stay() {
 }
 
 #[test]
-fn a_value_that_was_read_before_the_change_does_not_survive() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let node = Process::start(Program::CacheNode, &["-t", "1"]);
-    let rules = rules(&folder, &format!("repeat_after = '500ms'\n{RULES}"));
-    let servers = node.addr().to_string();
-    let router = Process::start(
-        Program::Router,
-        &["--sharded", &servers, "--invalidation-rules", &rules],
-    );
-    let mut slow = Client::connect(router.addr());
-    assert_eq!(slow.get("user:7"), None);
-    let (status, why) = scrape::post(
-        router.admin(),
-        "/changes",
-        &event("c", "null", r#"{"id": 7, "mail": null}"#),
-    );
-    assert_eq!(status, 200, "{why}");
-    store(&mut slow, &["user:7"]);
-    eventually(PATIENCE, "the late value is deleted", || {
-        slow.get("user:7")
-            .map_or(Ok(()), |_| Err("still there".to_owned()))
-    });
-}
-
-#[test]
 fn changes_wait_for_a_server_that_is_down_or_are_stored() {
     let folder = TempDir::new().expect("a scratch folder");
     let rules = rules(&folder, RULES);

@@ -13,10 +13,12 @@ use crate::template::Template;
 /// Maximum number of rules in a file.
 const RULES_MAX: usize = 10_000;
 
-/// Default for `repeat_after`: the time that a client may take between reading a row and caching its value.
+/// Default for `repeat_after`.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// Maximum for `repeat_after`.
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(60);
+/// Maximum for `store_within` and `refill_after`.
+const LATE_MAX: Duration = Duration::from_secs(3600);
 
 /// Default for `max_delay`.
 const MAX_DELAY: Duration = Duration::from_secs(30);
@@ -31,6 +33,8 @@ const MAX_ROWS: u64 = 100_000;
 struct RulesFile {
     #[serde(default, alias = "rules")]
     rule: Vec<RuleText>,
+    store_within: Option<String>,
+    refill_after: Option<String>,
     repeat_after: Option<String>,
     #[serde(default)]
     missed_changes: MissedChanges,
@@ -141,8 +145,12 @@ struct Rule {
 #[derive(Debug, Clone)]
 pub struct Rules {
     rules: Vec<Rule>,
-    /// Delay after which each delete is repeated. A client that read the row before the change may store its
-    /// old value after the first delete. Zero turns the repeat off.
+    /// The longest time from a client's miss to its store. Until then, a store that may carry a row from before
+    /// a change is dropped. Zero turns this off.
+    pub store_within: Duration,
+    /// How long after the delete of a key all its stores are dropped, whether they answer a miss or not.
+    pub refill_after: Duration,
+    /// Delay after which the delete of all keys of a table is repeated. Zero turns the repeat off.
     pub repeat_after: Duration,
     /// What to do when the router has missed database changes.
     pub missed_changes: MissedChanges,
@@ -207,6 +215,9 @@ pub struct Affected<'r> {
 }
 
 impl Rules {
+    /// The default of [`Rules::store_within`](#structfield.store_within).
+    pub const STORE_WITHIN: Duration = Duration::from_secs(60);
+
     /// Reads and parses a rules file.
     ///
     /// # Errors
@@ -257,6 +268,17 @@ impl Rules {
                 keys: keys.map_err(at)?,
             });
         }
+        let late = |name: &str, text: Option<&str>, default| match text.map(|text| (text, amount::time(text)))
+        {
+            None => Ok(default),
+            Some(("off", _)) => Ok(Duration::ZERO),
+            Some((_, Ok(time))) if time <= LATE_MAX => Ok(time),
+            Some(_) => Err(RulesError::Text(format!(
+                "{name}: expected \"off\", or a time of at most 1h, such as \"20s\""
+            ))),
+        };
+        let store_within = late("store_within", file.store_within.as_deref(), Self::STORE_WITHIN)?;
+        let refill_after = late("refill_after", file.refill_after.as_deref(), Duration::ZERO)?;
         let repeat_after = file
             .repeat_after
             .as_deref()
@@ -280,6 +302,8 @@ impl Rules {
             rules,
             max_delay,
             max_rows: file.max_rows.unwrap_or(MAX_ROWS),
+            store_within,
+            refill_after,
             repeat_after,
             missed_changes: file.missed_changes,
         })
@@ -505,6 +529,10 @@ keys = "shop-user:{id}"
             ),
             ("[[rule]]\ntable = 'a'\n", &["keys"]),
             ("[[rule]]\ntable = 'a'\nkeys = 1", &["list of keys"]),
+            (
+                "store_within = '2h'\n[[rule]]\ntable = 'a'\nkeys = ['k']",
+                &["store_within"],
+            ),
             ("[[rule]\n", &["line 1"]),
             (
                 "max_delay = '1s'\n[[rule]]\ntable = 'a'\nkeys = ['k']",

@@ -16,7 +16,7 @@ pub enum Stage {
     Begun,
     /// All keys have been deleted once, or their deletes are stored durably.
     Applied,
-    /// All deletes of the batch have also been sent a second time, after `repeat_after`.
+    /// The deletes of whole tables have also been repeated, after `repeat_after`.
     Finished,
 }
 
@@ -92,7 +92,7 @@ impl Batch {
         }
     }
 
-    /// Records that the delete of one key was repeated.
+    /// Records that one delete needs no further work.
     pub fn one_finished(&self) {
         if self.unfinished.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.stage.send_replace(Stage::Finished);

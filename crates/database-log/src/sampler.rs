@@ -1,10 +1,12 @@
 //! Measures stale reads by comparing a sample of the reads with the database log.
 //!
 //! Keys are sampled by their hash, so all reads of a sampled key count. A hit is stale if it came after the
-//! commit of a change and before the router deleted the key.
+//! commit of a change and before the router deleted the key. It is also stale if its value was stored later, but
+//! comes from before the commit.
 
 use std::collections::VecDeque;
 
+use ahash::AHashMap;
 use parking_lot::Mutex;
 use servers::clock;
 use service::counter::Counter;
@@ -14,9 +16,11 @@ use service::histogram::Histogram;
 const KEYS_PER_SAMPLE: u32 = 16;
 /// Maximum number of recent reads that are kept.
 const READS_MAX: usize = 16_384;
+/// Maximum number of sampled keys whose values are remembered.
+const KEYS_MAX: usize = 65_536;
 
 /// The hash of a key whose reads are sampled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Sample(u32);
 
 impl Sample {
@@ -31,6 +35,29 @@ fn now_us() -> u64 {
     u64::try_from(clock::unix().as_micros()).unwrap_or(u64::MAX)
 }
 
+/// What a stored value answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// A miss that came after the last delete of the key.
+    FreshMiss,
+    /// Possibly a miss from before that delete.
+    OldMiss,
+    /// No miss that a router has noted.
+    NoMiss,
+}
+
+/// What is known about the values of a sampled key. Values are kept as checksums.
+#[derive(Debug, Default)]
+struct Values {
+    /// The value that was last read or stored.
+    last: Option<u32>,
+    /// The value that the key had before the last change of its row.
+    replaced: Option<u32>,
+    committed_us: Option<u64>,
+    /// A value from before the commit that was stored again, and since when it is outdated.
+    old: Option<(u32, u64)>,
+}
+
 /// Records sampled reads and counts the stale ones.
 #[derive(Debug, Default)]
 pub struct Sampler(Mutex<State>);
@@ -39,7 +66,20 @@ pub struct Sampler(Mutex<State>);
 struct State {
     /// The recent reads of sampled keys with their times, oldest first.
     reads: VecDeque<(Sample, u64)>,
+    values: AHashMap<Sample, Values>,
     counts: Counts,
+}
+
+impl State {
+    fn values(&mut self, sample: Sample) -> &mut Values {
+        if self.values.len() >= KEYS_MAX {
+            self.values.retain(|_, values| values.old.is_some());
+            if self.values.len() >= KEYS_MAX / 2 {
+                self.values.clear();
+            }
+        }
+        self.values.entry(sample).or_default()
+    }
 }
 
 /// Counts of sampled and stale reads.
@@ -57,6 +97,51 @@ impl Sampler {
         self.read_at(sample, now_us());
     }
 
+    /// Like [`Sampler::read`], and also counts the hit as stale if its value is from before a commit.
+    pub fn hit(&self, sample: Sample, value: Option<&[u8]>) {
+        let (value, now) = (value.map(crc32fast::hash), now_us());
+        let mut state = self.0.lock();
+        let values = state.values(sample);
+        values.last = value.or(values.last);
+        match values
+            .old
+            .filter(|(old, _)| value.is_none_or(|value| value == *old))
+        {
+            Some((_, since_us)) => {
+                state.counts.reads.add(1);
+                state.counts.old.add(1);
+                state.counts.age_us.record(now.saturating_sub(since_us));
+            }
+            None => {
+                drop(state);
+                self.read_at(sample, now);
+            }
+        }
+    }
+
+    /// Records that a sampled key holds no value.
+    pub fn missed(&self, sample: Sample) {
+        if let Some(values) = self.0.lock().values.get_mut(&sample) {
+            values.old = None;
+        }
+    }
+
+    /// Records that a client has stored `value` under a sampled key.
+    pub fn stored(&self, sample: Sample, value: &[u8], origin: Origin) {
+        let value = crc32fast::hash(value);
+        let mut state = self.0.lock();
+        let values = state.values(sample);
+        let is_old = match origin {
+            // A change of other columns leaves the value as it was.
+            Origin::FreshMiss => false,
+            Origin::OldMiss => true,
+            Origin::NoMiss => values.replaced == Some(value),
+        };
+        values.old = is_old.then(|| (value, values.committed_us.unwrap_or_else(now_us)));
+        values.replaced = values.replaced.filter(|replaced| is_old || *replaced != value);
+        values.last = Some(value);
+    }
+
     fn read_at(&self, sample: Sample, at_us: u64) {
         let mut state = self.0.lock();
         if state.reads.len() >= READS_MAX {
@@ -70,7 +155,9 @@ impl Sampler {
     /// commit count as stale.
     pub(crate) fn deleted(&self, sample: Sample, committed_us: u64) {
         let mut state = self.0.lock();
-        let State { reads, counts } = &mut *state;
+        let values = state.values(sample);
+        (values.replaced, values.committed_us) = (values.last.take().or(values.replaced), Some(committed_us));
+        let State { reads, counts, .. } = &mut *state;
         // Each stale read counts only once, even if the row changes again.
         reads.retain(|(read, at_us)| {
             let is_old = *read == sample && *at_us > committed_us;
@@ -93,7 +180,7 @@ impl Sampler {
 
 #[cfg(test)]
 mod tests {
-    use super::{Sample, Sampler};
+    use super::{Origin, Sample, Sampler};
 
     #[test]
     fn a_read_between_the_commit_and_the_delete_was_old() {
@@ -105,6 +192,29 @@ mod tests {
         sampler.deleted(changed, 100);
         sampler.deleted(changed, 100);
         assert_eq!(sampler.with_figures(|reads, old, _| (reads, old)), (3, 1));
+    }
+
+    #[test]
+    fn a_value_from_before_the_commit_is_old_whenever_it_is_read() {
+        for (value, origin, old) in [
+            (b"any", Origin::OldMiss, 2),
+            (b"old", Origin::NoMiss, 2),
+            (b"new", Origin::NoMiss, 0),
+            (b"old", Origin::FreshMiss, 0),
+        ] {
+            let (sampler, key) = (Sampler::default(), Sample(1));
+            sampler.stored(key, b"old", Origin::FreshMiss);
+            sampler.deleted(key, 100);
+            sampler.stored(key, value, origin);
+            for value in [value, value, b"2nd"] {
+                sampler.hit(key, Some(value));
+            }
+            assert_eq!(
+                sampler.with_figures(|reads, old, _| (reads, old)),
+                (3, old),
+                "{origin:?}"
+            );
+        }
     }
 
     #[test]

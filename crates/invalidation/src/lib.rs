@@ -73,7 +73,7 @@ pub use ledger::{
     BacklogConfig, Entries, Hold, Ledger, LedgerConfig, Marks, NotSaved, Peers, PendingStatus, Recipients,
     ReplicatedPool, Saved,
 };
-pub use scope::{OwnKeys, Pattern, Rings, Scope, is_routers_item};
+pub use scope::{MARKER_SUFFIX, OwnKeys, Pattern, Rings, Scope, is_routers_item};
 pub use spool::{SpoolError, SyncPolicy};
 pub use stale_flags::is_reserved;
 pub use sweep::{Pace, SweepOrder, Swept};

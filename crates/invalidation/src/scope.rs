@@ -19,7 +19,11 @@ pub enum Scope {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pattern(pub Vec<Vec<u8>>);
 
+/// Follows a key in the name of the item in which routers note its open misses. That item holds no value of a client.
+pub const MARKER_SUFFIX: &[u8] = b"|#|hearth.misses";
+
 impl Pattern {
+    /// Whether the pattern covers the key. It never covers a marker, which must outlast the delete of its key.
     pub fn matches(&self, key: &[u8]) -> bool {
         let (prefix, middle, suffix) = match self.0.as_slice() {
             [] => return false,
@@ -33,7 +37,7 @@ impl Pattern {
             let rest = rest?;
             Some(&rest[memchr::memmem::find(rest, part)? + part.len()..])
         });
-        rest.is_some()
+        rest.is_some() && memchr::memmem::find(key, MARKER_SUFFIX).is_none()
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
     });
     json!({
         "changes": counts.changes.get(),
-        "deletes": counts.deletes.get(),
+        "deletes": database.deletes(),
         "failed_deletes": counts.failures.get(),
         "waiting_deletes": counts.waiting.get(),
         "rules_error": *database.rules_error.lock(),

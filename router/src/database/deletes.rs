@@ -2,18 +2,16 @@
 //! recognise them as the router's own, and take them to every server from which a client could read the key.
 //!
 //! A delete that fails only because a server is down is left to the ledger of pending deletes. After any
-//! other failure, the delete is sent again.
+//! other failure, the change waits until the delete has been sent again.
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use ahash::AHashSet;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
-use invalidation::key_file::{KeyFile, Keys};
 use invalidation::{Ack, AckOutcome, Ledger};
 use servers::clock;
 use servers::stream::Stream;
@@ -21,8 +19,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use super::Database;
 use super::outbox::{Delete, Key, Outbox, Outcome};
-use super::{Database, Durability};
 use crate::wire::failure::UpstreamError;
 
 /// Maximum number of deletes awaiting a reply.
@@ -94,10 +92,6 @@ type Kept = (Vec<Key>, AckOutcome);
 pub(super) struct Sender<'d> {
     database: &'d Database,
     ledger: &'d Ledger,
-    /// The file that keeps keys from `POST /changes` until their second, delayed delete. Unlike changes from
-    /// the database log, they are not delivered again after a restart.
-    repeats: Option<&'d KeyFile>,
-    saved_repeats: AHashSet<Key>,
     outbox: Outbox,
     /// The keys that wait for a reply, in the order of their requests.
     sent: VecDeque<Key>,
@@ -108,26 +102,11 @@ pub(super) struct Sender<'d> {
 }
 
 impl<'d> Sender<'d> {
-    /// Creates the sender of deletes. `left` holds the keys that an earlier process saved in `repeats` and did
-    /// not finish deleting.
-    pub(super) fn new(
-        database: &'d Database,
-        ledger: &'d Ledger,
-        repeats: Option<&'d KeyFile>,
-        left: Keys,
-    ) -> Self {
-        let (mut outbox, mut saved_repeats) = (Outbox::default(), AHashSet::new());
-        let repeat_at = clock::now() + database.rules.load().repeat_after;
-        for key in left.into_iter().map(Key::from) {
-            saved_repeats.insert(Arc::clone(&key));
-            outbox.add(Delete::new(key, Weak::new(), repeat_at, None));
-        }
+    pub(super) fn new(database: &'d Database, ledger: &'d Ledger) -> Self {
         Self {
             database,
             ledger,
-            repeats,
-            saved_repeats,
-            outbox,
+            outbox: Outbox::default(),
             sent: VecDeque::new(),
             kept: mpsc::unbounded_channel(),
             was_refused: false,
@@ -135,7 +114,7 @@ impl<'d> Sender<'d> {
     }
 
     /// Sends deletes until the router accepts no more requests.
-    pub(super) async fn run(mut self, open: &Connect, mut orders: mpsc::Receiver<(Delete, Durability)>) {
+    pub(super) async fn run(mut self, open: &Connect, mut orders: mpsc::Receiver<Delete>) {
         loop {
             match open() {
                 Ok(stream) => {
@@ -160,7 +139,7 @@ impl<'d> Sender<'d> {
     async fn send(
         &mut self,
         stream: impl AsyncRead + AsyncWrite,
-        orders: &mut mpsc::Receiver<(Delete, Durability)>,
+        orders: &mut mpsc::Receiver<Delete>,
     ) -> io::Result<()> {
         let (mut read, mut write) = tokio::io::split(stream);
         let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
@@ -186,33 +165,18 @@ impl<'d> Sender<'d> {
                     length?;
                 }
                 Some((keys, kept)) = self.kept.1.recv() => {
-                    let outcome = if kept == AckOutcome::Durable { Outcome::Done } else { Outcome::Failed };
+                    let until = clock::now() + self.database.rules.load().store_within;
+                    let outcome = if kept == AckOutcome::Durable { Outcome::Pending { until } } else { Outcome::Failed };
                     keys.iter().for_each(|key| self.answered(key, outcome));
                 }
                 order = orders.recv() => {
                     let Some(order) = order else { return Ok(()) };
                     let more = std::iter::from_fn(|| orders.try_recv().ok()).take(IN_FLIGHT_MAX);
-                    [order].into_iter().chain(more).for_each(|order| self.add(order));
+                    [order].into_iter().chain(more).for_each(|order| self.outbox.add(order));
                 }
                 () = until(wakeup), if wakeup.is_some() => {}
             }
         }
-    }
-
-    fn add(&mut self, (delete, durability): (Delete, Durability)) {
-        if let (Durability::Own, Some(repeats)) = (durability, self.repeats) {
-            self.saved_repeats.insert(Arc::clone(&delete.key));
-            let batch = delete.batch.upgrade().inspect(|batch| batch.expect(1));
-            // Ignore a failure to save the key. Its second, delayed delete is then lost only if the router
-            // restarts.
-            repeats.insert(&delete.key, move |_is_saved| {
-                if let Some(batch) = batch {
-                    batch.one_applied();
-                    batch.one_finished();
-                }
-            });
-        }
-        self.outbox.add(delete);
     }
 
     fn read_replies(&mut self, input: &mut BytesMut) {
@@ -244,14 +208,12 @@ impl<'d> Sender<'d> {
 
     fn answered(&mut self, key: &Key, outcome: Outcome) {
         match outcome {
-            Outcome::Done => self.database.counts.deletes.add(1),
+            _ if self.outbox.is_unmarked(key) => {}
+            Outcome::Done | Outcome::Pending { .. } => self.database.counts.deletes.add(1),
             Outcome::Failed => self.database.counts.failures.add(1),
         }
         if self.outbox.answered(key, outcome, clock::now()) {
             self.was_refused &= self.outbox.len() > 0;
-            if let (true, Some(repeats)) = (self.saved_repeats.remove(key), self.repeats) {
-                repeats.remove(key);
-            }
         }
     }
 }

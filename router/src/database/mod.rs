@@ -7,11 +7,13 @@
 //!
 //! - A change counts as applied when all its keys have been deleted, or when the ledger has saved what the
 //!   servers have missed.
-//! - Each delete is repeated after `repeat_after`. A client that read the row before the change may have
-//!   stored its old value after the first delete.
+//! - A client that read the row before the change may store it after the delete. The route handle `late_stores`
+//!   drops that store.
 
 mod deletes;
 pub(crate) mod key_changes;
+pub(crate) mod marker;
+pub(crate) mod markers;
 pub(crate) mod outbox;
 pub(crate) mod sample;
 mod tables;
@@ -20,6 +22,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,7 +35,6 @@ use host::disk::Survives;
 use invalidation::Ledger;
 use invalidation::key_file::{EVERY_KEY, KeyFile, Keys};
 use parking_lot::Mutex;
-use servers::clock;
 use servers::tls::Tls;
 use service::counter::Counter;
 use tokio::sync::{Semaphore, mpsc};
@@ -52,6 +54,7 @@ use database_log::{mysql, postgres};
 
 use deletes::Sender;
 use key_changes::KeyChanges;
+use markers::Markers;
 use outbox::Delete;
 use tables::{ALL, Forgetting, Note, Noted};
 
@@ -91,8 +94,7 @@ pub(crate) enum InvalidateError {
 pub(crate) enum Durability {
     /// The database delivers the change again from its log.
     Log,
-    /// The change is not delivered again, so the router saves its keys in the state folder, if it has one,
-    /// until their second, delayed delete.
+    /// The sender of the change sends it again, because it got no answer.
     Own,
 }
 
@@ -125,7 +127,7 @@ impl Waiting {
 }
 
 struct Orders {
-    deletes: mpsc::Receiver<(Delete, Durability)>,
+    deletes: mpsc::Receiver<Delete>,
     tables: mpsc::Receiver<Forgetting>,
 }
 
@@ -133,6 +135,8 @@ struct Orders {
 pub(crate) struct Database {
     rules_file: PathBuf,
     rules: ArcSwap<Rules>,
+    /// Gets the rules too, because they select the keys whose late stores are dropped.
+    markers: Arc<Markers>,
     /// Why the rules file was rejected, if it has an error.
     pub rules_error: Mutex<Option<String>>,
     poll: Option<Duration>,
@@ -141,7 +145,7 @@ pub(crate) struct Database {
     folder: OnceLock<Option<Folder>>,
     survives: Survives,
     room: Arc<Semaphore>,
-    orders: mpsc::Sender<(Delete, Durability)>,
+    orders: mpsc::Sender<Delete>,
     ordered: Mutex<Option<Orders>>,
     table_room: Arc<Semaphore>,
     table_orders: mpsc::Sender<Forgetting>,
@@ -164,6 +168,7 @@ impl Database {
     pub(crate) fn new(
         options: &Options,
         positions: Option<Arc<Positions>>,
+        markers: Arc<Markers>,
     ) -> Result<Option<Arc<Self>>, DatabaseError> {
         let Some(path) = options.invalidation_rules.clone() else {
             return Ok(None);
@@ -182,9 +187,12 @@ impl Database {
         let url = options.database.as_ref().map(parse).transpose();
         let (orders, deletes) = mpsc::channel(ORDERS_MAX);
         let (table_orders, tables) = mpsc::channel(TABLES_MAX);
+        let rules = Arc::new(rules);
+        markers.rules.store(Some(Arc::clone(&rules)));
         Ok(Some(Arc::new(Self {
             rules_file: path,
-            rules: ArcSwap::from_pointee(rules),
+            rules: ArcSwap::new(rules),
+            markers,
             rules_error: Mutex::default(),
             poll: (!options.disable_reload_configs).then_some(options.config_poll),
             state: options.spool.clone(),
@@ -222,8 +230,11 @@ impl Database {
             let (path, disk) = (self.state.clone()?, ledger.state_disk()?.clone());
             Some(Folder { path, disk })
         });
-        let (repeats, mut left, mut noted) = match folder {
-            Some(folder) => self.open_files(folder).await,
+        let (mut left, mut noted) = match folder {
+            Some(folder) => (
+                self.left_keys(folder).await,
+                Note::read(&folder.path, &folder.disk).await,
+            ),
             None => Default::default(),
         };
         let is_damaged = left.remove(EVERY_KEY);
@@ -235,9 +246,10 @@ impl Database {
             for table in noted {
                 self.forget_missed(table).await;
             }
-            if let (true, Some(repeats)) = (is_damaged, &repeats) {
-                repeats.remove(EVERY_KEY);
-            }
+            let batch = Batch::new();
+            let _stopping = self
+                .delete(left.into_iter().map(Vec::from), &batch, Durability::Own)
+                .await;
             let sink = Arc::clone(&self) as _;
             match self.url.clone() {
                 Some(url) if url.kind == Kind::Postgres => {
@@ -249,33 +261,32 @@ impl Database {
                 None => {}
             }
         };
-        let save_repeats = async {
-            if let Some(repeats) = &repeats {
-                repeats.run().await;
-            }
-        };
         let beside = async {
             let forget = self.forget_tables(tables, &ledger, key_changes);
-            tokio::join!(biased; save_repeats, forget, self.watch_rules(), self.watch_delay(), follow);
+            tokio::join!(biased; forget, self.watch_rules(), self.watch_delay(), follow);
         };
         tokio::select! {
             biased;
-            () = Sender::new(&self, &ledger, repeats.as_ref(), left).run(&open, deletes) => {}
+            () = Sender::new(&self, &ledger).run(&open, deletes) => {}
             () = beside => {}
         }
     }
 
-    /// Opens the file of keys that await their second delete. Also returns the keys and tables whose deletes an
-    /// earlier process left unfinished.
-    async fn open_files(&self, Folder { path, disk }: &Folder) -> (Option<KeyFile>, Keys, Vec<String>) {
-        let tables = Note::read(path, disk).await;
-        match KeyFile::open(path, "database", self.survives, disk).await {
-            Ok((file, keys)) => (Some(file), keys, tables),
-            Err(error) => {
-                error!(%error, "cannot keep deletes for changes of the database in the --state folder");
-                (None, Keys::new(), tables)
-            }
+    /// Takes the keys whose second delete a router of an earlier release has left in the state folder.
+    async fn left_keys(&self, Folder { path, disk }: &Folder) -> Keys {
+        let file = path.join("database.keys");
+        let wanted = file.clone();
+        if disk.run(move |files| files.read(&wanted)).await.is_err() {
+            return Keys::new();
         }
+        let opened = KeyFile::open(path, "database", self.survives, disk).await;
+        let _kept = disk.run(move |files| files.remove(&file)).await;
+        opened.map(|(_, keys)| keys).unwrap_or_default()
+    }
+
+    /// The number of deletes that the router has carried out for changes.
+    pub(crate) fn deletes(&self) -> u64 {
+        self.counts.deletes.get() + self.markers.second_deletes.load(Relaxed)
     }
 
     async fn save_note(&self) {
@@ -345,6 +356,7 @@ impl Database {
                 Ok(rules) => {
                     info!(%path, "invalidation rules read again");
                     self.rules.store(Arc::new(rules));
+                    self.markers.rules.store(Some(self.rules.load_full()));
                     self.reported.lock().clear();
                 }
                 Err(error) => {
@@ -426,13 +438,12 @@ impl Database {
             if durability == Durability::Log {
                 batch.sample(&key);
             }
-            let repeat_at = clock::now() + self.rules.load().repeat_after;
-            let delete = Delete::new(key.into(), Arc::downgrade(batch), repeat_at, Some(room));
+            let delete = Delete::new(key.into(), Arc::downgrade(batch), room);
             let delete = match durability {
                 Durability::Log => delete.of_log(self.positions.as_ref()),
                 Durability::Own => delete,
             };
-            let ordered = self.orders.send((delete, durability)).await;
+            let ordered = self.orders.send(delete).await;
             ordered.map_err(|_closed| InvalidateError::Stopping)?;
         }
         Ok(())

@@ -1,7 +1,7 @@
-//! The keys to delete, with retries and repeats. It does no I/O.
+//! The keys to delete, with retries. It does no I/O.
 //!
 //! ```text
-//! add ─▶ ready ─▶ sent ─┬─ done ───▶ wait for `repeat_after` ─▶ ready ─▶ sent ─▶ finished
+//! add ─▶ ready ─▶ sent ─┬─ done ───▶ finished
 //!          ▲            └─ failed ─▶ wait, longer each time ─┐
 //!          └─────────────────────────────────────────────────┘
 //! ```
@@ -21,6 +21,8 @@ use tokio::sync::OwnedSemaphorePermit;
 /// Initial and maximum backoff after a failed delete.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// With more keys than this, none is retried only for its marker.
+const UNMARKED_MAX: usize = 10_000;
 
 pub(crate) type Key = Arc<[u8]>;
 
@@ -34,29 +36,19 @@ pub(crate) struct Delete {
     /// Keeps the batch of this delete alive if the change came from the database log, where no caller waits
     /// for it.
     _of_log: Option<Arc<Batch>>,
-    /// When the second, delayed delete is due. A successful request sent at or after this time finishes the
-    /// delete.
-    repeat_at: Instant,
     /// The tracker that lists this key as not yet deleted. Gets that require a database log position consult
     /// it.
     positions: Option<Arc<Positions>>,
-    /// This delete's permit under the limit on queued deletes. `None` for deletes recovered from an earlier
-    /// process.
-    _room: Option<OwnedSemaphorePermit>,
+    /// This delete's permit under the limit on queued deletes.
+    _room: OwnedSemaphorePermit,
 }
 
 impl Delete {
-    pub(crate) fn new(
-        key: Key,
-        batch: Weak<Batch>,
-        repeat_at: Instant,
-        room: Option<OwnedSemaphorePermit>,
-    ) -> Self {
+    pub(crate) fn new(key: Key, batch: Weak<Batch>, room: OwnedSemaphorePermit) -> Self {
         Self {
             key,
             batch,
             _of_log: None,
-            repeat_at,
             positions: None,
             _room: room,
         }
@@ -70,8 +62,13 @@ impl Delete {
         self
     }
 
-    fn report(&self, report: fn(&Batch)) {
-        self.batch.upgrade().as_deref().map(report);
+    fn finish(self) {
+        if let Some(batch) = self.batch.upgrade() {
+            // The key must be readable by its position before anybody learns that the batch is applied.
+            drop(self);
+            batch.one_applied();
+            batch.one_finished();
+        }
     }
 }
 
@@ -86,8 +83,12 @@ impl Drop for Delete {
 /// The result of one attempt to delete a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The key is deleted, or a pending delete is saved on disk for each server that missed the request.
     Done,
+    /// A pending delete is saved on disk for each server that missed the request, so the change is applied. The
+    /// key's marker has missed it too, so the request is still retried until `until`, while late stores may come.
+    Pending {
+        until: Instant,
+    },
     /// The delete failed and must be retried.
     Failed,
 }
@@ -97,7 +98,6 @@ enum State {
     Ready,
     /// A delete request for the key is in flight. It covers the key's first `covers` queued deletes.
     Sent {
-        at: Instant,
         covers: usize,
     },
     Waiting {
@@ -108,10 +108,10 @@ enum State {
 /// The unfinished deletes of one key, oldest first.
 struct Entry {
     deletes: VecDeque<Delete>,
-    /// How many of the key's deletes have succeeded once and now wait only for their second, delayed delete.
-    applied: usize,
     state: State,
     failures: u32,
+    /// Until when the request is retried even if no delete waits for it.
+    unmarked_until: Option<Instant>,
 }
 
 /// The unfinished deletes, by key.
@@ -120,28 +120,31 @@ pub(crate) struct Outbox {
     entries: AHashMap<Key, Entry>,
     ready: VecDeque<Key>,
     waiting: BTreeSet<(Instant, Key)>,
+    /// The number of entries without deletes.
+    unmarked: usize,
 }
 
 impl Outbox {
     pub(crate) fn add(&mut self, delete: Delete) {
         let key = &delete.key;
+        self.unmarked -= usize::from(self.is_unmarked(key));
         let entry = self.entries.entry(Arc::clone(key)).or_insert_with(|| {
             self.ready.push_back(Arc::clone(key));
             Entry {
                 deletes: VecDeque::with_capacity(1),
-                applied: 0,
                 state: State::Ready,
                 failures: 0,
+                unmarked_until: None,
             }
         });
         let settled = match entry.state {
             State::Sent { covers, .. } => covers,
-            State::Ready => entry.applied,
+            State::Ready => 0,
             State::Waiting { until } => {
                 self.waiting.remove(&(until, Arc::clone(key)));
                 self.ready.push_back(Arc::clone(key));
                 entry.state = State::Ready;
-                entry.applied
+                0
             }
         };
         // The new delete replaces unsent deletes of the same key that belong to the same batch, or to a batch
@@ -152,15 +155,21 @@ impl Outbox {
             && entry.deletes.back().is_some_and(is_replaced)
             && let Some(earlier) = entry.deletes.pop_back()
         {
-            earlier.report(Batch::one_applied);
-            earlier.report(Batch::one_finished);
+            earlier.finish();
         }
         entry.deletes.push_back(delete);
     }
 
     /// The number of keys with unfinished deletes.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() - self.unmarked
+    }
+
+    /// Whether the key is only retried for its marker.
+    pub(crate) fn is_unmarked(&self, key: &Key) -> bool {
+        self.entries
+            .get(key)
+            .is_some_and(|entry| entry.deletes.is_empty())
     }
 
     /// Returns the next key whose delete is due. The caller must report the result to [`Outbox::answered`].
@@ -171,11 +180,11 @@ impl Outbox {
         };
         let entry = self.entries.get_mut(&key)?;
         let covers = entry.deletes.len();
-        entry.state = State::Sent { at: now, covers };
+        entry.state = State::Sent { covers };
         Some(key)
     }
 
-    /// When the next delete is due to be retried or repeated.
+    /// When the next delete is due to be retried.
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
         self.waiting.first().map(|(due, _)| *due)
     }
@@ -185,32 +194,30 @@ impl Outbox {
         let Some(entry) = self.entries.get_mut(key) else {
             return false;
         };
-        let State::Sent { at, covers } = entry.state else {
+        let State::Sent { covers } = entry.state else {
             return false;
         };
-        let until = match outcome {
-            Outcome::Failed => {
-                let wait = RETRY_MIN.saturating_mul(1 << entry.failures.min(10));
-                entry.failures = entry.failures.saturating_add(1);
-                now + wait.min(RETRY_MAX)
+        self.unmarked -= usize::from(entry.deletes.is_empty());
+        match outcome {
+            Outcome::Done => (entry.failures, entry.unmarked_until) = (0, None),
+            Outcome::Pending { until } if covers > 0 => entry.unmarked_until = Some(until),
+            Outcome::Pending { .. } | Outcome::Failed => {}
+        }
+        if outcome != Outcome::Failed {
+            entry.deletes.drain(..covers).for_each(Delete::finish);
+        }
+        if entry.deletes.is_empty() {
+            if self.unmarked >= UNMARKED_MAX || entry.unmarked_until.is_none_or(|until| until <= now) {
+                return self.entries.remove(key).is_some();
             }
-            Outcome::Done => {
-                let newly = entry.deletes.range(entry.applied..covers);
-                newly.for_each(|delete| delete.report(Batch::one_applied));
-                (entry.applied, entry.failures) = (covers, 0);
-                while entry.applied > 0
-                    && entry.deletes[0].repeat_at <= at
-                    && let Some(delete) = entry.deletes.pop_front()
-                {
-                    entry.applied -= 1;
-                    delete.report(Batch::one_finished);
-                }
-                match entry.deletes.front() {
-                    None => return self.entries.remove(key).is_some(),
-                    Some(_) if entry.applied < entry.deletes.len() => now,
-                    Some(oldest) => oldest.repeat_at,
-                }
-            }
+            self.unmarked += 1;
+        }
+        let until = if outcome == Outcome::Failed || entry.deletes.is_empty() {
+            let wait = RETRY_MIN.saturating_mul(1 << entry.failures.min(10));
+            entry.failures = entry.failures.saturating_add(1);
+            now + wait.min(RETRY_MAX)
+        } else {
+            now
         };
         entry.state = State::Waiting { until };
         self.waiting.insert((until, Arc::clone(key)));
@@ -225,21 +232,18 @@ mod tests {
 
     use database_log::batch::{Batch, Stage};
     use servers::clock;
+    use tokio::sync::Semaphore;
 
     use super::{Delete, Outbox, Outcome};
 
-    const REPEAT: Duration = Duration::from_secs(1);
+    const PAUSE: Duration = Duration::from_secs(5);
 
-    fn batch(outbox: &mut Outbox, keys: &[&str], now: Instant) -> Arc<Batch> {
+    fn batch(outbox: &mut Outbox, keys: &[&str]) -> Arc<Batch> {
         let batch = Batch::new();
         batch.expect(keys.len());
         for key in keys {
-            outbox.add(Delete::new(
-                key.as_bytes().into(),
-                Arc::downgrade(&batch),
-                now + REPEAT,
-                None,
-            ));
+            let room = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("room");
+            outbox.add(Delete::new(key.as_bytes().into(), Arc::downgrade(&batch), room));
         }
         batch.seal();
         batch
@@ -259,50 +263,53 @@ mod tests {
     }
 
     #[test]
-    fn each_delete_is_repeated_once() {
+    fn each_key_is_deleted_once() {
         let (mut outbox, now) = (Outbox::default(), clock::now());
-        let batch = batch(&mut outbox, &["a", "b", "a"], now);
+        let batch = batch(&mut outbox, &["a", "b", "a"]);
         assert_eq!(stage(&batch), Stage::Begun);
         assert_eq!(send(&mut outbox, Outcome::Done, now), 2);
-        assert_eq!(stage(&batch), Stage::Applied);
-        assert_eq!(send(&mut outbox, Outcome::Done, now + REPEAT / 2), 0);
-        assert_eq!(outbox.next_wakeup(), Some(now + REPEAT));
-        assert_eq!(send(&mut outbox, Outcome::Done, now + REPEAT), 2);
         assert_eq!((stage(&batch), outbox.len()), (Stage::Finished, 0));
     }
 
     #[test]
     fn a_request_serves_only_the_changes_that_came_before_it() {
         let (mut outbox, now) = (Outbox::default(), clock::now());
-        let first = batch(&mut outbox, &["a"], now);
+        let first = batch(&mut outbox, &["a"]);
         let key = outbox.next(now).expect("a key");
-        let later = now + REPEAT / 2;
-        let second = batch(&mut outbox, &["a"], later);
-        outbox.answered(&key, Outcome::Done, later);
-        assert_eq!([stage(&first), stage(&second)], [Stage::Applied, Stage::Begun]);
-        for (at, stages) in [
-            (later, [Stage::Applied, Stage::Applied]),
-            (now + REPEAT, [Stage::Finished, Stage::Applied]),
-            (later + REPEAT, [Stage::Finished, Stage::Finished]),
-        ] {
-            assert_eq!(send(&mut outbox, Outcome::Done, at), 1);
-            assert_eq!([stage(&first), stage(&second)], stages);
+        let second = batch(&mut outbox, &["a"]);
+        outbox.answered(&key, Outcome::Done, now);
+        assert_eq!([stage(&first), stage(&second)], [Stage::Finished, Stage::Begun]);
+        assert_eq!(send(&mut outbox, Outcome::Done, now), 1);
+        assert_eq!(stage(&second), Stage::Finished);
+    }
+
+    #[test]
+    fn a_pending_delete_ends_its_batch_and_is_retried_while_late_stores_may_come() {
+        for last in [Outcome::Done, Outcome::Failed] {
+            let (mut outbox, now) = (Outbox::default(), clock::now());
+            let (batch, until) = (batch(&mut outbox, &["a"]), now + PAUSE * 2);
+            assert_eq!(send(&mut outbox, Outcome::Pending { until }, now), 1);
+            assert_eq!((stage(&batch), outbox.len()), (Stage::Finished, 0));
+            let later = Outcome::Pending { until: until + PAUSE };
+            assert_eq!(send(&mut outbox, later, now + PAUSE), 1);
+            assert_eq!(send(&mut outbox, last, until), 1);
+            assert_eq!((outbox.next_wakeup(), outbox.len()), (None, 0));
         }
     }
 
     #[test]
     fn a_key_that_keeps_failing_holds_up_its_batch_and_does_not_grow() {
         let (mut outbox, mut now) = (Outbox::default(), clock::now());
-        let awaited = batch(&mut outbox, &["a"], now);
+        let awaited = batch(&mut outbox, &["a"]);
         for _ in 0..100 {
-            drop(batch(&mut outbox, &["a", "a"], now));
+            drop(batch(&mut outbox, &["a", "a"]));
             assert_eq!(send(&mut outbox, Outcome::Failed, now), 1);
-            now += REPEAT * 5;
+            now += PAUSE;
             assert_eq!(send(&mut outbox, Outcome::Failed, now), 1, "it is tried again");
         }
         assert_eq!(outbox.entries[&b"a"[..]].deletes.len(), 2);
         assert_eq!(stage(&awaited), Stage::Begun);
-        send(&mut outbox, Outcome::Done, now + REPEAT * 5);
+        send(&mut outbox, Outcome::Done, now + PAUSE);
         assert_eq!((stage(&awaited), outbox.len()), (Stage::Finished, 0));
     }
 }

@@ -31,7 +31,8 @@ pub(super) fn database(page: &mut Exposition, shared: &Shared) {
     let counts = &database.counts;
     metrics! { page;
         counter "router_database_changes_total" = counts.changes.get(), "Changes of database rows that a rule concerns";
-        counter "router_database_deletes_total" = counts.deletes.get(), "Keys deleted for changes of the database. Each is deleted twice";
+        counter "router_database_deletes_total" = database.deletes(),
+            "Keys deleted for changes of the database. A key that clients are filling is deleted twice";
         counter "router_database_deletes_failed_total" = counts.failures.get(),
             "Deletes for changes of the database that failed. The router tries them again";
         counter "router_database_rule_problems_total" = counts.problems.get(),

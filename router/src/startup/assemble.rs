@@ -64,7 +64,7 @@ impl Checked {
     ) -> Result<Self, StartError> {
         let settings = Arc::new(Settings::new(options, threads, options.load_tls()?));
         let live = LiveState::new(options, &settings.tls);
-        let database = Database::new(options, live.positions.clone())?;
+        let database = Database::new(options, live.positions.clone(), Arc::clone(&live.markers))?;
         let users = users(options)?;
         let etcd = cluster::etcd(options, &settings.tls)?;
         let names = cluster::resolver(options, &live, etcd.clone())?;

@@ -81,13 +81,11 @@ fn a_near_cache_keeps_no_value_that_a_write_of_the_former_configuration_replaces
 }
 
 #[test]
-fn a_lease_from_before_a_reload_still_stops_a_late_set() {
+fn a_miss_from_before_a_reload_still_stops_a_late_set() {
     let server = node(0);
     let route = json!({"type": "LeaseRoute", "target": "PoolRoute|A"});
     let reloading = Reloading::start(json!({"A": {"servers": [server.addr()]}}), &route);
     let [mut filler, mut deleter] = [(); 2].map(|()| Client::of(reloading.router.addr()));
-    // A new connection to the server would end the lease too.
-    deleter.set("other", b"v");
     assert_eq!(filler.get("k"), None);
     reloading.reload(&route);
     assert!(matches!(&*deleter.ask("delete k"), "NOT_FOUND" | "DELETED"));

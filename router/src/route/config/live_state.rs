@@ -11,6 +11,7 @@ use servers::health::eject::Ejected;
 use servers::tls::Tls;
 
 use crate::args::Options;
+use crate::database::markers::Markers;
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::copies::filling::Filling;
 use crate::route::pool::transition::moving::Transitions;
@@ -37,6 +38,8 @@ pub(crate) struct LiveState {
     pub leases: Arc<Leases>,
     /// The limiters that cap how many cache misses clients may fill from the database at a time.
     pub guards: Arc<Guards>,
+    /// What the handles that drop late stores share.
+    pub markers: Arc<Markers>,
     /// The caches of the NearCacheRoutes that are in use.
     pub near_caches: Arc<NearCaches>,
     /// Round-trip times to servers, for pools that read from the nearest replica.

@@ -5,18 +5,10 @@
 //! It sees only this router's requests. With `serve_stale`, clients get the [last value](crate::route::state::last_values) instead
 //! of waiting.
 //!
-//! A value computed from data read before a delete is not stored after that delete, unless `old_values`
-//! allows it. To enforce this, a miss gives the client connection a lease, backed by a [claim](crate::route::pool::copy)
-//! for 10 s. The next set on that connection stores only if the claim still exists, and any write to the key
-//! removes it. The client gets "stored" either way. If another router's client holds the lease, a get waits
-//! briefly for its value. A set without a lease is always stored.
-//!
-//! Clients never see a claim as an item. On a server that cannot hold claims there are no leases, and all
-//! sets are stored.
+//! Unless `old_values` allows them, a LeaseRoute also drops [late stores](super::late_stores).
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,19 +16,17 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use ahash::AHashMap;
 use bytes::Bytes;
-use protocol::encode::response::STORED;
 use refill::Outcome;
-use servers::clock::{self, Micros};
+use servers::clock;
 use servers::server::FailureReply;
 
+use super::late_stores;
 use crate::route::config::check::{Checker, Pool};
 use crate::route::engine::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
 };
-use crate::route::pool::copy::{Claim, Place, claim, claim_missing, past_claims, read_key_state};
 use crate::route::state::last_values::{LastValues, Now};
 use crate::route::state::lease_settings::{Lease, MissLimit, OldValues};
 use crate::route::state::miss_guard::{Guard, Lacking, Wait};
@@ -44,13 +34,6 @@ use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// How long a lease lasts, from the miss to the client's set.
-const LEASE: Duration = Duration::from_secs(10);
-/// How long a get waits for another router's client to fill the key, and the poll interval.
-const PATIENCE: Duration = Duration::from_millis(20);
-const LOOK: Duration = Duration::from_millis(4);
-/// Maximum number of leases per worker. Further misses get no lease.
-const LEASES_MAX: usize = 65_536;
 /// Maximum number of timer wakeups during one client's wait. Each sleep lasts at least the wait limit divided
 /// by this number.
 const WAIT_POLLS: u32 = 8;
@@ -66,14 +49,20 @@ pub(crate) fn build(settings: Lease, checker: &mut Checker<'_>) -> Built {
     let Lease {
         target,
         old_values,
+        store_within,
         limit,
     } = settings;
-    Ok(blueprint(target, old_values, limit, checker.path(), checker))
+    let limited = blueprint(target.clone(), limit, checker.path(), checker);
+    let store_within = store_within.map_or(changes::Rules::STORE_WITHIN, |time| time.0);
+    Ok(match old_values {
+        OldValues::Refuse => late_stores::of_lease_route(limited, target, store_within, checker),
+        OldValues::Store => limited,
+    })
 }
 
 /// Wraps `target` so that concurrent fills are limited to what the database can handle.
 pub(crate) fn protect(target: Blueprint, limit: MissLimit, checker: &Checker<'_>) -> Blueprint {
-    blueprint(target, OldValues::Store, limit, checker.path(), checker)
+    blueprint(target, limit, checker.path(), checker)
 }
 
 /// Wraps the route to a pool if the pool sets `serve_stale`. All routes to one pool share its last values.
@@ -82,53 +71,33 @@ pub(crate) fn of_pool(route: Blueprint, pool: &Pool, checker: &Checker<'_>) -> B
         return route;
     }
     let limit = MissLimit::with(FailureReply::Miss, pool.serve_stale);
-    blueprint(
-        route,
-        OldValues::Store,
-        limit,
-        &format!("pool {}", pool.name),
-        checker,
-    )
+    blueprint(route, limit, &format!("pool {}", pool.name), checker)
 }
 
 /// Builds a LeaseRoute. Handles with the same `name` share their state, also across configuration changes.
-fn blueprint(
-    target: Blueprint,
-    old_values: OldValues,
-    limit: MissLimit,
-    name: &str,
-    checker: &Checker<'_>,
-) -> Blueprint {
+fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<'_>) -> Blueprint {
     let guard = checker.live.guards.at(name, limit.settings());
-    let name = name.to_owned();
     let is_outermost = matches!(checker.path(), "" | ".route");
     let last_values = limit.serve_stale().map(|_| guard.last_values());
     let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
     Blueprint::new(move |builder| {
         let target = builder.once(&target);
-        let past_leases = match old_values {
-            OldValues::Refuse => past_claims(&target),
-            OldValues::Store => Rc::clone(&target),
-        };
         if let Some(values) = &last_values {
             let quiet = clock::unix() + write_time;
             values.used_by(epoch, u64::try_from(quiet.as_micros()).unwrap_or(u64::MAX));
         }
         let route = Rc::new(LeaseRoute {
             last_values: last_values.clone(),
-            past_leases,
             target,
-            old_values,
             is_outermost,
             limit: limit.clone(),
             guard: Arc::clone(&guard),
-            leases: builder.worker.inherit(&name),
             waits: Cell::default(),
             worker: Rc::clone(&builder.worker),
             watcher: Cell::default(),
         });
         let handle: Handle = Rc::<LeaseRoute>::clone(&route);
-        if old_values == OldValues::Store && last_values.is_none() {
+        if last_values.is_none() {
             route.watcher.set(builder.worker.watch(&handle));
         }
         handle
@@ -137,10 +106,6 @@ fn blueprint(
 
 struct LeaseRoute {
     target: Handle,
-    /// The route for writes whose client holds no lease. It treats another client's placeholder item as a
-    /// missing key.
-    past_leases: Handle,
-    old_values: OldValues,
     /// Whether this is the top handle. No parent can fail over, so a failure reaches the client, possibly as
     /// a miss.
     is_outermost: bool,
@@ -148,9 +113,6 @@ struct LeaseRoute {
     guard: Arc<Guard>,
     /// The last known values that are served while a key is refilled, if `serve_stale` is set.
     last_values: Option<Arc<LastValues>>,
-    /// The leases that clients hold. They survive a configuration reload, because a set whose lease was
-    /// forgotten could store an old value after a delete.
-    leases: Rc<RefCell<Leases>>,
     /// The wait of a client whose miss is held back. `missed` puts it here, and the task that starts
     /// immediately afterwards takes it.
     waits: Cell<Option<Arc<Wait>>>,
@@ -158,34 +120,6 @@ struct LeaseRoute {
     /// The id under which this handle is notified of misses. It is set if the handle needs to see plain gets
     /// only when they miss.
     watcher: Cell<Watcher>,
-}
-
-/// The leases that clients currently hold, by client and key.
-#[derive(Debug, Default)]
-struct Leases {
-    of: AHashMap<(ClientId, Bytes), (Claim, Micros)>,
-    /// The expiry of each lease, oldest first. It can include leases that were already used.
-    ends: VecDeque<(Micros, (ClientId, Bytes))>,
-}
-
-impl Leases {
-    /// Removes expired leases.
-    fn on_time(&mut self, now: Micros) {
-        while let Some((end, _)) = self.ends.front()
-            && *end <= now
-        {
-            if let Some((end, of)) = self.ends.pop_front()
-                && self.of.get(&of).is_some_and(|(_, known)| *known == end)
-            {
-                self.of.remove(&of);
-            }
-        }
-    }
-
-    fn add(&mut self, of: (ClientId, Bytes), claim: Claim, end: Micros) {
-        self.of.insert(of.clone(), (claim, end));
-        self.ends.push_back((end, of));
-    }
 }
 
 impl LeaseRoute {
@@ -323,12 +257,12 @@ impl LeaseRoute {
         value.map_or_else(|| Reply::server_error(OVERLOADED), |value| self.stale(value))
     }
 
-    /// Forwards a request that neither fills a key nor holds a lease. With `serve_stale`, this handle must
+    /// Forwards a request that fills no key. With `serve_stale`, this handle must
     /// also see its reply.
     fn pass_on(&self) -> Step<'_> {
         match self.last_values {
-            Some(_) => Step::Try(&self.past_leases),
-            None => Step::Forward(&self.past_leases),
+            Some(_) => Step::Try(&self.target),
+            None => Step::Forward(&self.target),
         }
     }
 
@@ -361,78 +295,7 @@ impl LeaseRoute {
                 }
             }
         }
-        match self.old_values {
-            OldValues::Refuse if is_plain(request.op, request.expect) => self.lease(request, cx).await,
-            _ => Reply::nothing(&request),
-        }
-    }
-
-    /// Gives the client a lease to fill a missing key, or waits briefly for the value if another client holds
-    /// the lease.
-    async fn lease(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
-        self.leases.borrow_mut().on_time(cx.now());
-        let has_room = self.leases.borrow().ends.len() < LEASES_MAX;
-        let client = cx.client.filter(|_| has_room);
-        let deadline = cx.now().after(PATIENCE);
-        let mut first = match client {
-            Some(_) => claim_missing(&self.target, &request, LEASE, &cx).await,
-            None => None,
-        };
-        loop {
-            let place = match (first.take(), client) {
-                (Some(place), _) => place,
-                (None, Some(_)) => claim(&self.target, &request, LEASE, &cx).await,
-                (None, None) => match read_key_state(&self.target, &request, &cx).await {
-                    Ok(place) => place.unwrap_or(Place::Unclaimable),
-                    Err(failed) => Place::Failed(failed),
-                },
-            };
-            match (place, client) {
-                (Place::Item(_), _) => return cx.ask(&self.target, &request).await,
-                (Place::Ours(claim), Some(client)) => {
-                    let (of, end) = ((client, request.key.clone()), cx.now().after(LEASE));
-                    self.leases.borrow_mut().add(of, claim, end);
-                }
-                (Place::Theirs(_), _) if cx.now() < deadline => {
-                    cx.sleep(LOOK).await;
-                    continue;
-                }
-                _ => {}
-            }
-            return Reply::nothing(&request);
-        }
-    }
-
-    async fn write(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
-        let reply = Rc::clone(&self).store(&request, &cx).await;
-        if let Some(values) = &self.last_values {
-            values.forget(&request.key);
-        }
-        if is_store(request.op) {
-            self.guard.stored(self.worker.unix_us(), &request.key);
-        }
-        reply
-    }
-
-    async fn store(self: Rc<Self>, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-        let of = cx.client.map(|client| (client, request.key.clone()));
-        let lease = of.and_then(|of| self.leases.borrow_mut().of.remove(&of));
-        // Only a set can use the lease. Any other write discards it, because a later set is then not the fill
-        // for that miss.
-        let lease = lease.filter(|(_, end)| request.op == Op::Set && cx.now() < *end);
-        let lease = lease.and_then(|(claim, _)| Some((claim, Rc::new(claim.set(request)?))));
-        let Some((claim, set)) = lease else {
-            return cx.ask(&self.past_leases, request).await;
-        };
-        let reply = match claim.is_good(cx) {
-            true => cx.ask(&self.target, &set).await,
-            false => Reply::nothing(&set),
-        };
-        match (reply.kind(), request.expect) {
-            (Kind::Exists | Kind::NotFound, ReplyFormat::Store) => Reply::said(Kind::Stored, STORED),
-            (Kind::Exists | Kind::NotFound | Kind::NotStored, _) => Reply::said(Kind::Stored, b"HD\r\n"),
-            _ => reply,
-        }
+        Reply::nothing(&request)
     }
 
     /// Decides the step for all requests that the fast path of [`Route::step`] does not cover. It is not
@@ -452,25 +315,21 @@ impl LeaseRoute {
             }
             return Step::Accept;
         }
-        if !self.leases.borrow().of.is_empty() {
-            return Step::Task;
-        }
         if cx.explains {
-            return Step::Forward(&self.past_leases);
+            return Step::Forward(&self.target);
         }
         if op == Op::Delete {
             self.guard.deleted(key);
         }
         if is_store(op) && self.guard.stores(self.worker.unix_us(), key) {
             cx.memo = AWAITED;
-            return Step::Try(&self.past_leases);
+            return Step::Try(&self.target);
         }
         self.pass_on()
     }
 
     fn step_get<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        let (op, expect) = (cx.request.op, cx.request.expect);
-        let fills = match expect {
+        let fills = match cx.request.expect {
             ReplyFormat::Retrieval => true,
             // A meta get that asks the server for a lease (flag `N`) needs none from the router. The server
             // tells that client whether to fill the key.
@@ -480,8 +339,7 @@ impl LeaseRoute {
         match cx.last {
             None if !fills => self.pass_on(),
             Some(_) if !fills => Step::Accept,
-            None if is_plain(op, expect) => Step::Try(&self.target),
-            None => Step::Try(&self.past_leases),
+            None => Step::Try(&self.target),
             Some(reply) if reply.is_miss() || self.looks_like_a_miss(reply) => {
                 self.waits.take();
                 Step::Task
@@ -519,7 +377,6 @@ impl Route for LeaseRoute {
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let wait = self.waits.take();
         match tried.last.filter(Reply::failed) {
-            _ if !request.op.is_get() => Box::pin(self.write(request, cx)),
             Some(failure) => Box::pin(self.read_without_server(failure, request, cx)),
             None => Box::pin(self.read(wait, request, cx)),
         }
@@ -542,85 +399,5 @@ impl Route for LeaseRoute {
 
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::route::tree::testing::tree;
-
-    #[test]
-    fn a_miss_leaves_a_lease_and_others_wait_for_its_value() {
-        let tree = tree(r#"{"type": "LeaseRoute", "target": "PoolRoute|A"}"#);
-        assert_eq!(tree.goes("get k~"), "a?");
-        assert_eq!(tree.goes("set k 0 0 1~x~"), "a", "nobody has a lease");
-        let play = |says: &[&str]| tree.play("get k~", &[("a", says)]);
-        let hit = "VALUE k 0 1~x~END~";
-        assert_eq!(play(&[hit]), format!("a: get k~\n=> {hit}"));
-        const CLAIM: &str = "a: get k~\na: ms k 0 ME F1213355080 T10 c~~\n";
-        assert_eq!(play(&["END~", "HD c92~"]), format!("{CLAIM}=> END~"));
-        assert_eq!(
-            play(&[
-                "END~",
-                "NS~",
-                "VA 0 t9 f1213355080 c92~~",
-                "VA 1 t9 f0 c93~x~",
-                hit
-            ]),
-            format!("{CLAIM}a: mg k t f c v~\n(time passes)\na: mg k t f c v~\na: get k~\n=> {hit}")
-        );
-        let empty = "VALUE k 0 0~~END~";
-        assert_eq!(
-            play(&[empty]),
-            format!("a: get k~\n=> {empty}"),
-            "a value without a byte is one"
-        );
-        assert_eq!(
-            tree.play("set k 0 0 1~x~", &[("a", &["EXISTS~"])]),
-            "a: cas k 0 0 1 92~x~\n=> STORED~",
-            "somebody has written it since"
-        );
-        assert_eq!(tree.goes("set k 0 0 1~x~"), "a", "a lease is good for one set");
-    }
-
-    #[test]
-    fn writes_treat_a_lease_as_a_missing_key() {
-        let tree = tree(r#"{"type": "LeaseRoute", "target": "PoolRoute|A"}"#);
-        let lease = "HD c92 f1213355080 s0~";
-        let ended = "a: mg k c f s~\na: md k C92~\n";
-        for (line, says, story) in [
-            (
-                "append k 0 0 1~x~",
-                &[lease, "HD~", "NOT_STORED~"][..],
-                format!("{ended}a: append k 0 0 1~x~\n=> NOT_STORED~"),
-            ),
-            (
-                "touch k 9~",
-                &[lease, "HD~", "NOT_FOUND~"],
-                format!("{ended}a: touch k 9~\n=> NOT_FOUND~"),
-            ),
-            (
-                "add k 0 0 1~x~",
-                &["NOT_STORED~", lease, "HD~", "STORED~"],
-                format!("a: add k 0 0 1~x~\n{ended}a: add k 0 0 1~x~\n=> STORED~"),
-            ),
-            (
-                "incr k 1~",
-                &["CLIENT_ERROR cannot increment~", lease, "HD~", "NOT_FOUND~"],
-                format!("a: incr k 1~\n{ended}a: incr k 1~\n=> NOT_FOUND~"),
-            ),
-            (
-                "delete k~",
-                &[lease, "DELETED~"],
-                "a: mg k c f s~\na: delete k~\n=> NOT_FOUND~".to_owned(),
-            ),
-            (
-                "append k 0 0 1~x~",
-                &["HD c9 f0 s4~", "STORED~"],
-                "a: mg k c f s~\na: append k 0 0 1~x~\n=> STORED~".to_owned(),
-            ),
-        ] {
-            assert_eq!(tree.play(line, &[("a", says)]), story, "{line}");
-        }
     }
 }

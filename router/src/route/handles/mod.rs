@@ -13,6 +13,7 @@ pub(crate) mod key_parse;
 pub(crate) mod key_split;
 pub(crate) mod l1l2_cache;
 pub(crate) mod l1l2_size_split;
+pub(crate) mod late_stores;
 pub(crate) mod latency_injection;
 pub(crate) mod latest;
 pub(crate) mod lease;
@@ -134,8 +135,8 @@ pub(crate) const HANDLES: &[HandleKind] = handles! {
     "LatencyInjectionRoute" => latency_injection::build,
     /// Uses one child for each router host, and tries others after an error.
     "LatestRoute" => latest::build,
-    /// Lets one client fill a missing key. A value is not stored if the key was written or deleted after the client
-    /// missed it. mcrouter does not have this handle.
+    /// Lets one client fill a missing key. A value is not stored if the key was deleted after the client missed it.
+    /// mcrouter does not have this handle.
     "LeaseRoute" => lease::build,
     /// Distributes requests over the children by load.
     "LoadBalancerRoute" => load_balancer::build,

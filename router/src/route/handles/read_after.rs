@@ -50,6 +50,11 @@ impl Route for MaxDelayRoute {
             false => Step::Forward(&self.target),
         }
     }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let is_hidden = request.op.is_get() && self.positions.hides(request.key);
+        is_hidden.then(|| "a miss: the router is more than max_delay behind the database".into())
+    }
 }
 
 struct ReadAfterRoute {
@@ -62,6 +67,12 @@ fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = memchr::memrchr(MARK[0], key)?;
     let position = key[at..].strip_prefix(MARK)?;
     (at > 0).then_some((&key[..at], position))
+}
+
+/// Returns the key without a valid log position at its end.
+pub(crate) fn without_position(key: &[u8]) -> &[u8] {
+    let valid = split(key).filter(|(_, position)| Position::parse(position).is_some());
+    valid.map_or(key, |(key, _)| key)
 }
 
 /// Returns the database log position from a meta get's `P` flag.
@@ -83,7 +94,7 @@ impl Route for ReadAfterRoute {
         // A get that was sampled for the statistics of stale reads has its reply. Record it if it was a hit.
         if let Some(reply) = cx.last {
             if let Some(sample) = Sample::of(request.key).filter(|_| reply.is_hit() && !cx.explains) {
-                self.positions.sampler.read(sample);
+                self.positions.sampler.hit(sample, reply.value());
             }
             return Step::Accept;
         }

@@ -34,7 +34,7 @@ const TRIES: usize = 4;
 pub(crate) enum Place {
     Item(CopiedItem),
     /// The key has no item, and this request has stored a claim (placeholder item) for it. The caller must
-    /// call [`Claim::end`] or [`Claim::set`].
+    /// call [`Claim::end`].
     Ours(Claim),
     /// Another request has stored a claim (placeholder item) for the key. Holds the claim's cas unique.
     Theirs(u64),
@@ -171,11 +171,6 @@ impl Claim {
     /// commands.
     pub(crate) fn add(self, request: &OwnedRequest) -> Option<OwnedRequest> {
         request.add_under(self.lease)
-    }
-
-    /// Rewrites a `set` so that it succeeds only while the claim exists. Returns `None` for other commands.
-    pub(crate) fn set(self, request: &OwnedRequest) -> Option<OwnedRequest> {
-        request.set_under(self.lease)
     }
 
     /// Whether no server connection has closed since the claim was made, so that its cas unique is still

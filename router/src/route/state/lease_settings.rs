@@ -16,10 +16,13 @@ const VERY_POPULAR: f64 = 0.001;
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Lease {
     pub(crate) target: Blueprint,
-    /// What happens with a value if its key was written or deleted after the client missed it: `refuse` or `store`. `refuse`
-    /// costs one more request for each miss and each delete, and needs servers with meta commands. Default: `refuse`.
+    /// What happens with a value if its key was deleted after the client missed it: `refuse` or `store`. `refuse` costs
+    /// more requests for each miss, store and delete, and needs servers with meta commands. Default: `refuse`.
     #[serde(default)]
     pub(crate) old_values: OldValues,
+    /// The longest time from a miss to its store. An old value that comes later is not refused. Milliseconds, or a text
+    /// with a unit. Default: 60 s. Example: `"20s"`
+    pub(crate) store_within: Option<Timeout>,
     #[serde(rename = "...")]
     #[schemars(flatten)]
     pub(crate) limit: MissLimit,

@@ -57,6 +57,11 @@ impl Guards {
         guard
     }
 
+    /// Whether no route limits misses.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all().is_empty()
+    }
+
     fn all(&self) -> Vec<Arc<Guard>> {
         self.known.lock().values().filter_map(Weak::upgrade).collect()
     }

@@ -24,7 +24,7 @@ use super::config::defaults::{Defaults, UnknownPrefix};
 use super::config::definition::{Definition, ServerList};
 use super::config::live_state::LiveState;
 use super::engine::Blueprint;
-use super::handles::{TABLE, big_value, lease, logging, operation, read_after, root};
+use super::handles::{TABLE, big_value, late_stores, lease, logging, operation, read_after, root};
 use super::pool::checked::PoolView;
 use super::pool::hash::ring::KeyRing;
 use crate::args::Options;
@@ -271,6 +271,7 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
         !prefixed.is_empty() || checker.defaults().unknown_prefix != UnknownPrefix::PartOfTheKey;
     let (defaults, live) = (checker.defaults(), checker.live);
     let mut route = root::blueprint(default, prefixed, defaults.unknown_prefix);
+    let plain = route.clone();
     if let Some(positions) = &live.positions {
         route = read_after::max_delay(route, Arc::clone(positions));
     }
@@ -285,6 +286,9 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     }
     if let Some(positions) = &live.positions {
         route = read_after::blueprint(route, Arc::clone(positions));
+    }
+    if live.has_invalidation_rules {
+        route = late_stores::of_rules(route, plain, checker);
     }
     if defaults.log_requests {
         route = logging::blueprint(route);

@@ -12,7 +12,19 @@ fn is_claim(meta: &meta::Response<'_>) -> bool {
     meta.data.is_none_or(<[u8]>::is_empty) && (has(b'W') || has(b'Z')) && !has(b'X')
 }
 
-impl ReplyRef<'_> {
+impl<'a> ReplyRef<'a> {
+    /// The value of a hit, if the reply contains it.
+    pub(crate) fn value(self) -> Option<&'a [u8]> {
+        let Self::Encoded { bytes, .. } = self else {
+            return None;
+        };
+        match responses(bytes).next()? {
+            Response::Value { data, .. } => Some(data),
+            Response::Meta(meta) => meta.data,
+            _ => None,
+        }
+    }
+
     /// Whether the reply is a hit with an empty value.
     pub(crate) fn is_empty_value(self) -> bool {
         let is_empty = |bytes: &[u8]| {

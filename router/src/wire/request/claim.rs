@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 pub(crate) use client::PLACEHOLDER_FLAGS as CLAIM_FLAGS;
 use cluster::transition::LEASE;
 use protocol::meta::{Base64Scratch, Flags};
-use protocol::{Expiry, Store, StoreVerb, UnixSeconds, encode, meta};
+use protocol::{Expiry, Exptime, Store, StoreVerb, UnixSeconds, encode, meta};
 
 use super::rewrite::flags_with;
 use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
@@ -80,6 +80,26 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Cas, ReplyFormat::MetaSet, wire))
     }
 
+    /// Builds a request that stores the marker of late stores under this key. It replaces the item with the cas
+    /// unique `cas`, or else is stored only if the key is missing.
+    pub(crate) fn store_marker(&self, cas: Option<u64>, lasts: Duration, data: &[u8]) -> Option<Self> {
+        let mut wire = BytesMut::with_capacity(self.key.len() + data.len() + AROUND_BYTES);
+        let mut scratch = Base64Scratch::new();
+        encode::meta::begin_set(&mut wire, self.sendable(&mut scratch)?, data.len());
+        match cas {
+            Some(cas) => encode::meta::flag_number(&mut wire, b'C', cas),
+            None => encode::meta::flag_bytes(&mut wire, b'M', b"E"),
+        }
+        encode::meta::flag_number(&mut wire, b'T', lasts.as_secs());
+        encode::meta::end_with_data(&mut wire, data);
+        Some(self.with_meta(cas.map_or(Op::Add, |_| Op::Cas), ReplyFormat::MetaSet, wire))
+    }
+
+    /// Builds a store of this key that always fails, because no item has its cas unique.
+    pub(crate) fn store_nothing(&self) -> Option<Self> {
+        self.store_under(u64::MAX, &(0, Exptime(-1), Bytes::new()))
+    }
+
     /// Builds a request that removes the key's placeholder if it still has the cas unique `lease`.
     pub(crate) fn give_back(&self, lease: u64) -> Option<Self> {
         let mut wire = BytesMut::new();
@@ -115,26 +135,6 @@ impl OwnedRequest {
                 let wire = kept.join(&b' ');
                 let flags = Flags::parse(&wire).ok()?;
                 Some(self.like(&KeyRequest::MetaSet(meta::Set { flags, ..set })))
-            }
-            _ => None,
-        })
-        .flatten()
-    }
-
-    /// Rewrites a set so that it succeeds only while the key holds the placeholder with the cas unique
-    /// `lease`. Returns `None` for other commands, and for an `ms` that requests its key or opaque back.
-    pub(crate) fn set_under(&self, lease: u64) -> Option<Self> {
-        self.read(|single| match single {
-            KeyRequest::Store(store) if store.verb == StoreVerb::Set => {
-                Some(self.like(&KeyRequest::Store(Store {
-                    verb: StoreVerb::Cas(lease),
-                    ..store
-                })))
-            }
-            KeyRequest::MetaSet(set)
-                if self.op == Op::Set && !set.flags.has(b'k') && !set.flags.has(b'O') =>
-            {
-                self.with_cas_compared(lease)
             }
             _ => None,
         })

@@ -1,0 +1,269 @@
+//! Reads and changes the markers on the servers.
+//!
+//! ```text
+//! mg KEY|#|hearth.misses f c v       the hash stop `|#|` keeps the marker on the servers of its key
+//! ms KEY|#|hearth.misses … C92       or ME, if there was none. After a conflict, both steps are repeated
+//! ```
+//! A worker changes each marker with one request at a time, and combines the events that arrive meanwhile. However
+//! popular a key is, only as many requests compete as there are workers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use ahash::AHashMap;
+use bytes::Bytes;
+use invalidation::MARKER_SUFFIX;
+
+use crate::database::marker::{Event, Marker, Millis, Terms, Verdict};
+use crate::database::markers::Markers;
+use crate::route::engine::task::TaskWaker;
+use crate::route::engine::{Handle, TaskContext, WorkerContext};
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest};
+
+/// A longer key is shortened in the name of its marker, so that routes can still add a prefix.
+const KEY_MAX_BYTES: usize = 160;
+/// How often a change is tried while other workers change the marker, and after how many tries it pauses.
+const TRIES: usize = 64;
+const QUICK_TRIES: usize = 4;
+const PAUSE_MAX_MS: usize = 4;
+
+/// The result of recording an event.
+#[derive(Debug, Clone)]
+pub(super) enum Noted {
+    /// The marker has the event. `deletes` is its count of deletes at that moment.
+    Marked { verdict: Verdict, deletes: u32 },
+    /// The key has no marker and needs none, or its servers cannot keep one.
+    NoMarker,
+    /// The state of the marker is unknown.
+    Failed(Reply),
+}
+
+/// An event that waits to be recorded.
+struct Turn {
+    event: Event,
+    noted: Cell<Option<Noted>>,
+    waker: TaskWaker,
+}
+
+/// One worker's access to the markers of one handle.
+pub(super) struct Notes {
+    route: Handle,
+    /// Keeps the markers of handles apart that a key passes one after the other.
+    infix: &'static [u8],
+    shared: Arc<Markers>,
+    worker: Rc<WorkerContext>,
+    /// The waiting events by the name of their marker. The task of the first one records them all.
+    queues: RefCell<AHashMap<Bytes, VecDeque<Rc<Turn>>>>,
+}
+
+/// Takes a turn out of its queue and wakes the next one, also after a panic.
+struct Queued<'n> {
+    notes: &'n Notes,
+    name: &'n Bytes,
+    turn: Rc<Turn>,
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        let mut queues = self.notes.queues.borrow_mut();
+        let Some(queue) = queues.get_mut(self.name) else {
+            return;
+        };
+        if let Some(place) = queue.iter().position(|turn| Rc::ptr_eq(turn, &self.turn)) {
+            queue.remove(place);
+        }
+        match queue.front() {
+            Some(next) => next.waker.wake(),
+            None => drop(queues.remove(self.name)),
+        }
+    }
+}
+
+/// A marker as it was read from a server.
+#[derive(Default)]
+struct Read {
+    marker: Marker,
+    cas: Option<u64>,
+    /// The random number that the last writer has put in front of the marker.
+    writer: u64,
+}
+
+impl Notes {
+    pub(super) fn new(
+        route: Handle,
+        infix: &'static [u8],
+        shared: &Arc<Markers>,
+        worker: &Rc<WorkerContext>,
+    ) -> Self {
+        Self {
+            route,
+            infix,
+            shared: Arc::clone(shared),
+            worker: Rc::clone(worker),
+            queues: RefCell::default(),
+        }
+    }
+
+    pub(super) fn now(&self) -> Millis {
+        self.worker.unix_us() / 1000
+    }
+
+    /// Builds the request that reads the marker of `key` for the client with the address hash `from`.
+    pub(super) fn look(&self, key: &[u8], from: u64) -> Option<Rc<OwnedRequest>> {
+        let text = key.iter().take_while(|byte| **byte > b' ' && **byte != 0x7F);
+        let mut name: Vec<u8> = text.take(KEY_MAX_BYTES).copied().collect();
+        if name.len() < key.len() {
+            name.extend_from_slice(format!("~{:016x}", cluster::spooky64(key)).as_bytes());
+        }
+        name.extend_from_slice(self.infix);
+        name.extend_from_slice(MARKER_SUFFIX);
+        Some(Rc::new(OwnedRequest {
+            // In a pool with copies, only the leader's cas unique counts.
+            op: Op::Gets,
+            from,
+            ..OwnedRequest::sample(Op::Get, &name).read_with_cas()?
+        }))
+    }
+
+    /// Records an event in the marker that `look` reads.
+    pub(super) async fn note(
+        &self,
+        look: &Rc<OwnedRequest>,
+        event: Event,
+        terms: Terms,
+        cx: &TaskContext,
+    ) -> Noted {
+        let (name, noted, waker) = (&look.key, Cell::default(), cx.waker());
+        let turn = Rc::new(Turn { event, noted, waker });
+        let enter = |queue: &mut VecDeque<_>| queue.push_back(Rc::clone(&turn));
+        enter(self.queues.borrow_mut().entry(name.clone()).or_default());
+        let queued = Queued {
+            notes: self,
+            name,
+            turn,
+        };
+        let is_first = || {
+            let queues = self.queues.borrow();
+            let first = queues.get(name).and_then(VecDeque::front);
+            first.is_none_or(|first| Rc::ptr_eq(first, &queued.turn))
+        };
+        let by_another = std::future::poll_fn(|_| match queued.turn.noted.take() {
+            None if !is_first() => Poll::Pending,
+            noted => Poll::Ready(noted),
+        });
+        if let Some(noted) = by_another.await {
+            return noted;
+        }
+        let events: Vec<Event> = self.queues.borrow()[name].iter().map(|turn| turn.event).collect();
+        let all = match self.change(look, &events, terms, cx).await {
+            Ok(all) => all,
+            Err(noted) => vec![noted; events.len()],
+        };
+        if matches!(all[0], Noted::Failed(_)) {
+            self.worker.counters.marker_failures.add(1);
+            if events.contains(&Event::Delete) {
+                self.shared.miss_delete(name, self.now());
+            }
+        }
+        if let Some(queue) = self.queues.borrow_mut().get_mut(name) {
+            for (turn, noted) in queue.drain(..events.len()).zip(all) {
+                turn.noted.set(Some(noted));
+                turn.waker.wake();
+            }
+        }
+        queued.turn.noted.take().unwrap_or(Noted::NoMarker)
+    }
+
+    /// Whether the key may have been deleted since its marker counted `deletes`.
+    pub(super) async fn was_deleted(
+        &self,
+        look: &Rc<OwnedRequest>,
+        (deletes, since): (u32, Millis),
+        cx: &TaskContext,
+    ) -> bool {
+        match self.read(look, cx).await {
+            Ok(read) if read.cas.is_some() && read.marker.deletes() != deletes => true,
+            Err(Noted::Failed(_)) => true,
+            _ => self.missed_delete(look) > since,
+        }
+    }
+
+    pub(super) fn missed_delete(&self, look: &OwnedRequest) -> Millis {
+        let flushes = self.worker.flushes.load(Ordering::Acquire);
+        self.shared.missed_delete(&look.key, flushes, self.now())
+    }
+
+    async fn read(&self, look: &Rc<OwnedRequest>, cx: &TaskContext) -> Result<Read, Noted> {
+        let reply = cx.ask(&self.route, look).await;
+        let Some(item) = reply.item() else {
+            return match reply {
+                Reply::Failed { .. } => Err(Noted::Failed(reply)),
+                _ if matches!(reply.kind(), Kind::Miss | Kind::Hit) => Ok(Read::default()),
+                _ => Err(Noted::NoMarker),
+            };
+        };
+        let (writer, marker) = item.data.split_first_chunk().unwrap_or((&[0; 8], &[]));
+        let cas = reply.meta_flag(b'c').filter(|cas| *cas != 0);
+        Ok(Read {
+            marker: Marker::decode(marker).unwrap_or_default(),
+            cas: Some(cas.ok_or(Noted::NoMarker)?),
+            writer: u64::from_le_bytes(*writer),
+        })
+    }
+
+    /// Applies `events` to the marker in one step. Returns a result for each, or one for all.
+    async fn change(
+        &self,
+        look: &Rc<OwnedRequest>,
+        events: &[Event],
+        terms: Terms,
+        cx: &TaskContext,
+    ) -> Result<Vec<Noted>, Noted> {
+        let writer = host::random::u64();
+        let (mut all, mut refused) = (Vec::new(), Vec::new());
+        for tried in 0..TRIES {
+            if tried >= QUICK_TRIES {
+                let pause = host::random::below(PAUSE_MAX_MS + 1) as u64;
+                cx.sleep(Duration::from_millis(pause)).await;
+            }
+            let mut read = self.read(look, cx).await?;
+            // A route to several pools can report a conflict although the pool that is read took the change.
+            if read.writer == writer {
+                return Ok(all);
+            }
+            // Nobody else has changed the marker, so a route refuses the change or sends it elsewhere.
+            if refused.ends_with(&[read.cas; 2]) {
+                return Err(Noted::NoMarker);
+            }
+            refused.push(read.cas);
+            let (marker, now) = (&mut read.marker, self.now());
+            marker.catch_up(self.missed_delete(look), terms);
+            let apply = |event: &Event| Noted::Marked {
+                verdict: marker.on(*event, now, terms),
+                deletes: marker.deletes(),
+            };
+            all = events.iter().map(apply).collect();
+            if read.cas.is_none() && events.len() == 1 && !marker.is_needed(terms) {
+                return Err(Noted::NoMarker);
+            }
+            let data = [&writer.to_le_bytes()[..], &marker.encode()].concat();
+            let lasts = Duration::from_millis(marker.lasts(terms));
+            let store = look.store_marker(read.cas, lasts, &data).ok_or(Noted::NoMarker)?;
+            let reply = cx.ask(&self.route, &Rc::new(store)).await;
+            match reply.kind() {
+                Kind::Stored => return Ok(all),
+                Kind::Exists | Kind::NotFound | Kind::NotStored => {}
+                _ if reply.failed() => return Err(Noted::Failed(reply)),
+                _ => return Err(Noted::NoMarker),
+            }
+        }
+        let busy = Reply::server_error("the key is written too often: try again");
+        Err(Noted::Failed(busy))
+    }
+}
