@@ -50,6 +50,11 @@ impl Route for MaxDelayRoute {
             false => Step::Forward(&self.target),
         }
     }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let is_hidden = request.op.is_get() && self.positions.hides(request.key);
+        is_hidden.then(|| "a miss: the router is more than max_delay behind the database".into())
+    }
 }
 
 struct ReadAfterRoute {
