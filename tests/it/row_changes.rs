@@ -223,3 +223,30 @@ fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
     let none = Process::start(Program::Router, &["--sharded", &servers]);
     assert_eq!(scrape::post(none.admin(), "/changes", &change).0, 409);
 }
+
+#[test]
+fn an_update_without_old_values_gets_a_warning_and_a_large_list_needs_little_memory() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let (servers, rules) = (node.addr().to_string(), rules(&folder, RULES));
+    let router = Process::start(
+        Program::Router,
+        &["--sharded", &servers, "--invalidation-rules", &rules],
+    );
+    let update = event("u", "null", r#"{"id": 7, "mail": "b@x"}"#);
+    let (status, reply) = scrape::post(router.admin(), "/changes", &update);
+    assert!(
+        status == 200 && reply.contains("REPLICA IDENTITY FULL"),
+        "{reply}"
+    );
+    let metrics = scrape::metrics(router.admin());
+    assert!(scrape::sum(&metrics, "router_database_rule_problems_total", &[]) > 0.0);
+
+    // Parsed as a whole, this body takes over 70 MiB.
+    let numbers = format!(r#"{{"ddl": [{}0]}}"#, "0,".repeat(1000));
+    let before = router.memory("VmHWM");
+    let body = format!("[{}]", vec![numbers; 1000].join(","));
+    assert_eq!(scrape::post(router.admin(), "/changes", &body).0, 200);
+    let grown = router.memory("VmHWM") - before;
+    assert!(grown < 24 << 20, "{grown} bytes");
+}

@@ -3,11 +3,15 @@
 //! A body holds one event, a list of events, or one event on each line. An event may stand inside `payload` (with a schema) or inside
 //! the `data` of a CloudEvent. See "Change events" and "CloudEvents" in Debezium's manual.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value as Json};
 
+use crate::json_stream::Splitter;
 use crate::row::{Change, Row, Table, Value};
+use crate::rules::{ColumnProblem, Rules};
 
 /// Debezium's text for a large value that did not change and is not in the log.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
@@ -37,22 +41,97 @@ pub enum DebeziumError {
 /// # Errors
 /// Returns an error for the first event that cannot be parsed.
 pub fn changes(body: &[u8]) -> Result<Vec<Change>, DebeziumError> {
-    let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
-    let mut changes = Vec::new();
-    let mut number = 0;
-    for value in serde_json::Deserializer::from_slice(body).into_iter::<Json>() {
-        let value = value.map_err(|error| DebeziumError::Json(error.to_string()))?;
-        let events = match value {
-            Json::Array(events) => events,
-            event => vec![event],
-        };
-        for event in &events {
-            number += 1;
-            let change = change(event).map_err(|why| DebeziumError::Event { number, why })?;
-            changes.extend(change);
-        }
-    }
+    let mut reader = Reader::default();
+    let mut changes = reader.read(body)?;
+    changes.extend(reader.finish()?);
     Ok(changes)
+}
+
+/// Parses a request body piece by piece. It keeps only the event that is not complete yet.
+#[derive(Debug, Default)]
+pub struct Reader {
+    splitter: Splitter,
+    events: usize,
+}
+
+impl Reader {
+    /// Returns the changes of the events that end in the next piece of the body.
+    ///
+    /// # Errors
+    /// Returns an error for the first event that cannot be parsed.
+    pub fn read(&mut self, mut piece: &[u8]) -> Result<Vec<Change>, DebeziumError> {
+        let mut changes = Vec::new();
+        while let Some(event) = self.splitter.next(&mut piece).map_err(|why| self.invalid(why))? {
+            changes.extend(self.parse(event)?);
+        }
+        Ok(changes)
+    }
+
+    /// Ends the body, and returns the change of its last event if that had not ended before.
+    ///
+    /// # Errors
+    /// Returns an error if the body ends inside an event or a list.
+    pub fn finish(mut self) -> Result<Option<Change>, DebeziumError> {
+        let event = self.splitter.finish().map_err(|why| self.invalid(why))?;
+        event.map_or(Ok(None), |event| self.parse(event))
+    }
+
+    fn parse(&mut self, text: Vec<u8>) -> Result<Option<Change>, DebeziumError> {
+        let event: Json = serde_json::from_slice(&text).map_err(|error| self.invalid(error))?;
+        drop(text);
+        self.events += 1;
+        let number = self.events;
+        change(&event).map_err(|why| DebeziumError::Event { number, why })
+    }
+
+    fn invalid(&self, why: impl std::fmt::Display) -> DebeziumError {
+        DebeziumError::Json(format!("event {}: {why}", self.events + 1))
+    }
+}
+
+/// Returns the columns that a rule needs and whose old values a change from Debezium lacks. Keys with the old
+/// values of these columns are not deleted.
+///
+/// Debezium sends a changed primary key as a delete and an insert, so its old value is never needed. An event
+/// does not name the primary key, so a column called `id` or `_id` is taken for it.
+#[must_use]
+pub fn lacking_old_values(rules: &Rules, change: &Change) -> BTreeSet<ColumnProblem> {
+    let Change::Row {
+        table,
+        old: Some(old),
+        new,
+    } = change
+    else {
+        return BTreeSet::new();
+    };
+    let is_lacking = |column: &&str| match old.get(column) {
+        Some(value) => !old.is_whole && is_blank(value),
+        None => new.as_ref().is_some_and(|new| new.get(column).is_some()),
+    };
+    let is_key = |column: &str| column.trim_start_matches('_').eq_ignore_ascii_case("id");
+    let columns = rules.of(table).flat_map(|template| template.columns());
+    let columns = columns.filter(|column| !is_key(column)).filter(is_lacking);
+    columns
+        .map(|column| ColumnProblem::NotLogged {
+            table: table.to_string(),
+            column: column.to_owned(),
+        })
+        .collect()
+}
+
+/// Whether a value is one that Debezium puts in place of a column that PostgreSQL has not logged.
+fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Text(text) => matches!(&text[..], b"" | b"0" | b"0.0" | b"false" | b"1970-01-01"),
+        Value::Null => true,
+        _ => false,
+    }
+}
+
+/// Whether an old row looks like a primary key that is padded with blank columns.
+fn is_only_a_key(row: &Row) -> bool {
+    let filled = || row.columns.iter().filter(|(_, value)| !is_blank(value));
+    filled().count() <= 1 || filled().all(|(name, _)| name.to_ascii_lowercase().ends_with("id"))
 }
 
 /// Returns the change that an event describes, or `None` if it changes no row.
@@ -157,11 +236,17 @@ fn envelope(object: &Map<String, Json>, op: &Json, schema: &Json) -> Result<Opti
     if op == "t" {
         return Ok(Some(Change::Truncate { table }));
     }
-    let (old, new) = (row("before")?, row("after")?);
+    let (mut old, new) = (row("before")?, row("after")?);
     if old.is_none() && new.is_none() {
         return Err(format!(
             "op {op}: before and after are both empty. Give the table a primary key or REPLICA IDENTITY FULL"
         ));
+    }
+    if let Some(old) = &mut old {
+        // Only PostgreSQL's connector pads old rows.
+        old.is_whole = !(matches!(part("connector"), "postgresql" | "") && is_only_a_key(old));
+    } else if op == "u" || op == "d" {
+        old = Some(Row::default());
     }
     Ok(Some(Change::Row { table, old, new }))
 }
@@ -181,12 +266,16 @@ fn flattened(object: &Map<String, Json>) -> Result<Option<Change>, String> {
     let columns: Map<String, Json> = columns
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
-    let new = Some(row(&columns, &Json::Null));
-    Ok(Some(Change::Row {
-        table,
-        old: None,
-        new,
-    }))
+    let mut row = row(&columns, &Json::Null);
+    let (old, new) = match part("__op") {
+        "c" | "r" => (None, Some(row)),
+        "d" => {
+            row.is_whole = !is_only_a_key(&row);
+            (Some(row), None)
+        }
+        _ => (Some(Row::default()), Some(row)),
+    };
+    Ok(Some(Change::Row { table, old, new }))
 }
 
 /// Returns the column types that an event's schema lists for `before` or `after`.
@@ -274,7 +363,7 @@ fn date(days: i64) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{changes, date};
+    use super::{Reader, changes, date, lacking_old_values};
     use crate::row::{Change, Row, Value};
     use crate::rules::Rules;
 
@@ -363,6 +452,56 @@ mod tests {
         }
         let flat = r#"{"id": 7, "mail": "a@x", "__op": "u", "__table": "users", "__schema": "public"}"#;
         assert_eq!(keys(flat), ["mail:a@x", "user:7"]);
+    }
+
+    #[test]
+    fn a_body_may_arrive_in_pieces_of_any_size() {
+        let event = format!(r#"{{"op": "c", "after": {{"id": 7, "mail": "]}}\"\\"}}, {SOURCE}}}"#);
+        let body = format!("\u{feff} [{event} , null,{event}] []\n{event}{event} null");
+        let whole = changes(body.as_bytes()).expect("valid");
+        assert_eq!(whole.len(), 4);
+        for size in 1..20 {
+            let mut reader = Reader::default();
+            let pieces = body.as_bytes().chunks(size);
+            let found: Vec<_> = pieces
+                .flat_map(|piece| reader.read(piece).expect("valid"))
+                .collect();
+            assert_eq!((found, reader.finish()), (whole.clone(), Ok(None)));
+        }
+        for cut in ["[E", "[E,", "[E,]", "[E E]", "[,E]", "E,E", "E]", "[E}", "nul"] {
+            assert!(changes(cut.replace('E', &event).as_bytes()).is_err(), "{cut}");
+        }
+    }
+
+    #[test]
+    fn an_event_without_old_values_is_noticed() {
+        let rules = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']";
+        let rules = Rules::parse(rules).expect("valid");
+        let row = r#"{"id": 7, "mail": "b@x", "name": "B"}"#;
+        let event = |op, old, new| format!(r#"{{"op": "{op}", "before": {old}, "after": {new}, {SOURCE}}}"#);
+        for (event, is_lacking) in [
+            (event("c", "null", row), false),
+            (event("u", row, row), false),
+            (
+                event("d", r#"{"id": 7, "mail": null, "name": "B"}"#, "null"),
+                false,
+            ),
+            (event("u", "null", row), true),
+            (event("u", r#"{"id": 7}"#, row), true),
+            (event("d", r#"{"id": 7, "mail": "", "name": null}"#, "null"), true),
+            (
+                r#"{"id": 7, "mail": "b@x", "__op": "u", "__table": "users"}"#.to_owned(),
+                true,
+            ),
+        ] {
+            let problems = lacking_old_values(&rules, &changes(event.as_bytes()).expect("valid")[0]);
+            assert_eq!(problems.len(), usize::from(is_lacking), "{event}");
+            assert!(
+                problems
+                    .iter()
+                    .all(|problem| problem.to_string().contains("\"mail\""))
+            );
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A database writes every change to a log. [`debezium`] and [`test_decoding`] parse two formats of that log,
 //! and [`Rules`] map a row to its cache keys. This crate uses no sockets or clocks.
 
+mod json_stream;
 mod row;
 
 mod template;
