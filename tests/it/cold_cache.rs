@@ -21,11 +21,15 @@ struct Cluster {
 
 impl Cluster {
     fn start(reply: &str) -> Self {
+        Self::with(reply, &[])
+    }
+
+    fn with(reply: &str, more: &[&str]) -> Self {
         let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
         let servers = server_list(std::slice::from_ref(&server));
         let args = ["--sharded", &servers, "-t", "2", "--protect-database", reply];
         Self {
-            router: Process::start(Program::Router, &args),
+            router: Process::start(Program::Router, &[&args, more].concat()),
             server,
         }
     }
@@ -49,17 +53,28 @@ impl Cluster {
         assert!(self.metric("router_misses_in_flight_limit") > 0.0);
     }
 
-    /// Uses up the limit on misses in flight with gets that are never followed by a set.
-    fn take_all(&self, round: usize) {
+    /// Makes the router see an outage of the database: clients miss the keys that they used to store.
+    fn lose_database(&self) {
+        self.teach();
+        Client::connect(self.server.addr()).exchange("flush_all\r\n", "OK\r\n");
         let mut client = self.client();
-        let limit = self.metric("router_misses_in_flight_limit");
-        let keys = (0..1000).take_while(|key| f64::from(*key) < limit);
-        // Send all gets in one write. If a client sends a request after a miss, the router assumes that it
-        // has finished with that miss.
-        client.send(
-            keys.map(|key| format!("get taken{round}.{key}\r\n"))
-                .collect::<String>(),
-        );
+        for key in 0..40 {
+            client.ask(&format!("get taught{key}"));
+        }
+        eventually(PATIENCE, "the router sees the outage", || {
+            client.ask("get taught0");
+            let limit = self.metric("router_misses_in_flight_limit");
+            (limit < 5.0).then_some(()).ok_or(format!("the limit is {limit}"))
+        });
+    }
+
+    /// Returns a key that a client has missed and stored, and that the server has lost since.
+    fn lost_key(&self, key: String) -> String {
+        let mut client = self.client();
+        assert_eq!(client.get(&key), None);
+        client.set(&key, "x");
+        Client::connect(self.server.addr()).exchange(format!("delete {key}\r\n"), "DELETED\r\n");
+        key
     }
 }
 
@@ -78,7 +93,7 @@ fn one_client_fills_a_key_and_the_others_get_its_value() {
         // take longer, so retry.
         eventually(PATIENCE, ask, || {
             round += 1;
-            let key = format!("{}{round}", ask.replace(' ', ""));
+            let key = cluster.lost_key(format!("{}{round}", ask.replace(' ', "")));
             let text = |text: &str| format!("{}\r\n", text.replace("KEY", &key));
             let mut first = cluster.client();
             let mut others = [(); 4].map(|()| cluster.client());
@@ -131,14 +146,16 @@ fn the_limit_outlives_a_long_outage_of_the_database() {
 
 #[test]
 fn misses_beyond_the_limit_get_the_configured_reply() {
+    let clusters = ["miss", "error"].map(Cluster::start);
+    clusters.iter().for_each(Cluster::lose_database);
     for (reply, refuses, ask, miss) in [
-        ("error", true, "get KEY", "END"),
-        ("error", true, "gat 100 KEY", "END"),
-        ("error", true, "mg KEY v", "EN"),
+        ("error", true, "get aKEY", "END"),
+        ("error", true, "get bKEY cKEY", "END"),
+        ("error", true, "gat 100 dKEY", "END"),
+        ("error", true, "mg eKEY v", "EN"),
         ("miss", false, "get KEY", "END"),
     ] {
-        let cluster = Cluster::start(reply);
-        cluster.teach();
+        let cluster = &clusters[usize::from(refuses)];
         // The client stores nothing, so the router allows only a few misses per database response time. That
         // is far fewer than 2,000 in the 200 ms wait.
         let mut client = cluster.client();
@@ -147,21 +164,46 @@ fn misses_beyond_the_limit_get_the_configured_reply() {
             .collect();
         client.send(all);
         let replies: Vec<String> = (0..2000).map(|_| client.read_line()).collect();
-        assert!(replies[0].starts_with(miss), "{reply}: {:?}", replies[0]);
+        let misses = replies.iter().filter(|line| line.starts_with(miss)).count();
         let refused = replies
             .iter()
             .filter(|line| line.starts_with("SERVER_ERROR the database"))
             .count();
         assert_eq!(refused > 0, refuses, "{reply}, {ask}: {refused} refused");
+        assert_eq!(misses + refused, replies.len(), "{reply}, {ask}");
     }
 }
 
 #[test]
+fn nothing_is_refused_before_the_database_is_shown_to_be_slow() {
+    let cluster = Cluster::start("error");
+    cluster.teach();
+    let mut client = cluster.client();
+    client.send(
+        (0..2000)
+            .map(|key| format!("get absent{key}\r\n"))
+            .collect::<String>(),
+    );
+    client.expect("END\r\n".repeat(2000));
+}
+
+#[test]
+fn a_client_does_not_wait_for_its_own_miss() {
+    let cluster = Cluster::start("miss");
+    cluster.teach();
+    let mut client = cluster.client();
+    for _ in 0..5 {
+        client.exchange("get page\r\nmn\r\n", "END\r\nMN\r\n");
+    }
+    assert!(cluster.metric("router_misses_waited_total") < 1.0);
+}
+
+#[test]
 fn the_misses_of_a_lost_server_are_limited_too() {
-    for ask in ["get lostKEY\r\n", "get lost\r\n", "gets lostKEY\r\n"] {
-        let mut cluster = Cluster::start("error");
-        cluster.teach();
-        cluster.server.kill();
+    let mut cluster = Cluster::start("error");
+    cluster.lose_database();
+    cluster.server.kill();
+    for ask in ["get lostKEY\r\n", "gets goneKEY\r\n", "get aKEY bKEY\r\n"] {
         let mut client = cluster.client();
         eventually(PATIENCE, "the router knows that the server is down", || {
             let reply = client.ask("get taught0");
@@ -174,10 +216,7 @@ fn the_misses_of_a_lost_server_are_limited_too() {
         let replies: Vec<String> = (0..2000).map(|_| client.read_line()).collect();
         let count = |start: &str| replies.iter().filter(|line| line.starts_with(start)).count();
         let (misses, refused) = (count("END"), count("SERVER_ERROR the database"));
-        assert!(
-            misses > 0 && refused > 0,
-            "{ask:?}: {misses} misses, {refused} refused"
-        );
+        assert!(refused > 0, "{ask:?}: {misses} misses, {refused} refused");
         assert_eq!(misses + refused, replies.len(), "{ask:?}");
     }
 }
@@ -190,7 +229,7 @@ fn a_client_of_the_binary_protocol_gets_the_value_that_another_fills() {
     let mut round = 1000;
     eventually(PATIENCE, "a binary get that waits", || {
         round += 1;
-        let key = format!("{round}");
+        let key = cluster.lost_key(format!("{round}"));
         let (mut first, mut other) = (cluster.client(), cluster.client());
         assert_eq!(first.get(&key), None);
         let before = cluster.metric("router_misses_waited_total");
@@ -210,25 +249,41 @@ fn a_client_of_the_binary_protocol_gets_the_value_that_another_fills() {
 }
 
 #[test]
-fn a_request_for_many_missing_keys_waits_once() {
+fn a_request_for_many_keys_is_one_read_and_keeps_its_hits() {
+    // With `--serve-stale`, the keys of a request reach the limiter one by one.
+    for more in [&[][..], &["--serve-stale", "1s"]] {
+        let cluster = Cluster::with("error", more);
+        cluster.lose_database();
+        cluster.client().set("there", "x");
+        let hit = "VALUE there 0 1\r\nx\r\nEND\r\n";
+        // The long request is sent to the server in portions.
+        for (round, (count, is_first)) in [(5, true), (600, true), (600, false)].into_iter().enumerate() {
+            let before = cluster.metric("router_misses_waited_total");
+            let mut keys: Vec<String> = (0..count).map(|key| format!("missing{round}.{key}")).collect();
+            keys.insert(if is_first { 0 } else { count }, "there".to_owned());
+            cluster
+                .client()
+                .exchange(format!("get {}\r\n", keys.join(" ")), hit);
+            let waited = cluster.metric("router_misses_waited_total") - before;
+            assert!(waited <= 1.0, "{more:?}: {count} keys waited {waited} times");
+        }
+        let mut client = cluster.client();
+        client.send(
+            (0..300)
+                .map(|key| format!("get a{key} there b{key}\r\n"))
+                .collect::<String>(),
+        );
+        client.expect(hit.repeat(300));
+    }
+}
+
+#[test]
+fn a_multiget_keeps_its_hits_while_another_client_fills_its_missing_key() {
     let cluster = Cluster::start("error");
     cluster.teach();
-    let missing: Vec<String> = (0..60).map(|key| format!("missing{key}")).collect();
-    let line = format!("get taught0 {} taught1\r\n", missing.join(" "));
-    let mut round = 0;
-    eventually(PATIENCE, "a request for many keys beyond the limit", || {
-        round += 1;
-        cluster.take_all(round);
-        let before = cluster.metric("router_misses_waited_total");
-        cluster.client().exchange(
-            &line,
-            "VALUE taught0 0 1\r\nx\r\nVALUE taught1 0 1\r\nx\r\nEND\r\n",
-        );
-        match cluster.metric("router_misses_waited_total") - before {
-            1.0 => Ok(()),
-            waited => Err(format!("{waited} waited")),
-        }
-    });
+    let (mut first, mut other) = (cluster.client(), cluster.client());
+    assert_eq!(first.get("filled"), None);
+    other.exchange("get taught0 filled\r\n", "VALUE taught0 0 1\r\nx\r\nEND\r\n");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! storing keys that they used to store.
 
 use super::Micros;
+use super::reads::Read;
 
 /// Whether clients store their misses is remembered for three periods of this length. Time during a database
 /// outage does not count.
@@ -21,9 +22,13 @@ const NEARLY_ALL: u32 = 20;
 /// Connections count as shared if, for at least one in this many stores, another request used the connection
 /// between the miss and the store.
 const SHARED_SHARE: u32 = 100;
+/// Waiting for another client's value pays if values that came outnumber those that did not by this factor.
+const WAITING_PAYS: u32 = 9;
 /// The database counts as down after this many formerly stored keys in a row are missed and not stored, each
 /// within `DOUBTS_GAP` of the last.
 const DOUBTS: u32 = 4;
+/// After this many, the outage is certain enough to refuse misses.
+const DOUBTS_CERTAIN: u32 = 32;
 const DOUBTS_GAP: Micros = 30_000_000;
 /// After this long without a store, assume that the clients have changed and that there is no outage.
 const OUTAGE_MAX: Micros = 3_600_000_000;
@@ -55,13 +60,16 @@ impl Past {
     const ALL: [Self; 4] = [Self::Nothing, Self::Stored, Self::NotStored, Self::NeverStored];
 }
 
-/// Counts the misses of one period by whether the client stored the key afterwards.
+/// Counts the database reads of one period by whether the client stored a key afterwards.
 #[derive(Debug, Clone, Copy, Default)]
 struct Outcomes {
     stored: u32,
     not_stored: u32,
     /// The number of stores before which another request had used the connection on which the key missed.
     went_on: u32,
+    /// The same counts for the reads whose key another client missed meanwhile.
+    shared_stored: u32,
+    shared_not_stored: u32,
 }
 
 #[derive(Debug)]
@@ -132,12 +140,33 @@ impl Clients {
         self.past(key) == Past::NeverStored
     }
 
-    /// Records that a key was stored after a miss. `went_on` says that the connection of the miss sent
-    /// another request before the store.
-    pub(super) fn stored(&mut self, now: Micros, key: u64, went_on: bool) {
-        self.outcomes[0].stored += 1;
-        self.outcomes[0].went_on += u32::from(went_on);
+    /// Whether a client that is reading this key is likely to store it.
+    pub(super) fn will_store(&self, key: u64) -> bool {
+        match self.past(key) {
+            Past::Stored => true,
+            Past::Nothing => {
+                self.sum(|of| of.shared_stored) >= WAITING_PAYS * self.sum(|of| of.shared_not_stored)
+            }
+            Past::NotStored | Past::NeverStored => false,
+        }
+    }
+
+    /// Whether clients have stopped storing many keys that they used to store, and have stored nothing for the
+    /// time `silence`.
+    pub(super) fn show_an_outage(&self, now: Micros, silence: Micros) -> bool {
+        self.away_since.is_some() && self.doubts.0 >= DOUBTS_CERTAIN && now >= self.stored_at + silence
+    }
+
+    /// Records that a key was stored after a miss.
+    pub(super) fn stored(&mut self, key: u64) {
         self.set_past(key, Past::Stored);
+    }
+
+    /// Records the first store of a read.
+    pub(super) fn answered(&mut self, now: Micros, read: &Read) {
+        self.outcomes[0].stored += 1;
+        self.outcomes[0].went_on += u32::from(read.went_on);
+        self.outcomes[0].shared_stored += u32::from(read.is_shared);
         self.stored_at = now;
         self.doubts = (0, now);
         if self.away_since.take().is_some() {
@@ -145,12 +174,12 @@ impl Clients {
         }
     }
 
-    /// Records that a key missed at `began` was not stored in time.
-    pub(super) fn not_stored(&mut self, now: Micros, key: u64, began: Micros) {
-        let past = self.past(key);
-        if past == Past::Stored && self.stored_at < began && self.habit() == Habit::Store {
-            // Clear the key's history, so that each key counts only once as a sign of a database outage.
-            self.set_past(key, Past::Nothing);
+    /// Records that a read has not stored `keys` in time.
+    pub(super) fn not_stored(&mut self, now: Micros, read: &Read, keys: &[u64]) {
+        let is_silent = self.stored_at < read.began && self.habit() == Habit::Store;
+        if is_silent && keys.iter().any(|key| self.past(*key) == Past::Stored) {
+            // Clear the history of the keys, so that each counts only once as a sign of a database outage.
+            keys.iter().for_each(|key| self.deleted(*key));
             let (count, last) = self.doubts;
             let goes_on = now < last + DOUBTS_GAP;
             self.doubts = (if goes_on { count + 1 } else { 1 }, now);
@@ -168,12 +197,15 @@ impl Clients {
         if self.away_since.is_some() {
             return;
         }
-        self.outcomes[0].not_stored += 1;
-        let past = match past {
-            Past::Nothing | Past::Stored => Past::NotStored,
-            Past::NotStored | Past::NeverStored => Past::NeverStored,
-        };
-        self.set_past(key, past);
+        self.outcomes[0].not_stored += u32::from(!read.is_answered);
+        self.outcomes[0].shared_not_stored += u32::from(read.is_shared && !read.is_answered);
+        for key in keys {
+            let past = match self.past(*key) {
+                Past::Nothing | Past::Stored => Past::NotStored,
+                Past::NotStored | Past::NeverStored => Past::NeverStored,
+            };
+            self.set_past(*key, past);
+        }
     }
 
     /// Forgets that clients store this key after a miss, because a deleted key may be gone from the database

@@ -1,38 +1,32 @@
 //! Decides whether a client gets its miss now, waits for another client's value, or queues for its turn at
 //! the database.
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::collections::VecDeque;
 
+use super::Micros;
 use super::clients::{Clients, Habit};
-use super::repeated_reads::{ReadState, RepeatedReads};
-use super::{Limit, Micros};
+use super::hashed::Map;
+use super::health::Health;
+use super::reads::{Read, Reads};
+use super::request::Request;
 
 /// The number of priority levels for waiting clients. Level 0 is the lowest priority.
 pub const LEVELS: usize = 9;
 
-/// Maximum number of misses tracked to measure response times. Additional misses are returned but not
-/// measured.
-const TRACKED_MAX: usize = 32_768;
-/// A miss stops counting as a database read in progress after this many of the database's response times,
-/// because its client may never store a value.
-const HOLD_RESPONSES: f64 = 4.0;
-const HOLD_MIN: Micros = 20_000;
-const HOLD_MAX: Micros = 1_000_000;
-/// How long a miss counts as a read in progress while the response time is unknown.
-const HOLD_UNKNOWN: Micros = 200_000;
-/// A store later than this after a miss is not attributed to that miss.
-const LATE: Micros = 10_000_000;
+/// How often a connection may repeat a miss while the database is slow. A connection that asks more often
+/// carries the requests of several clients.
+const REPEATS_MAX: u32 = 3;
 /// The limit on concurrent database reads shrinks when clients are waiting and no read has finished for this
 /// long.
 const SILENCE: Micros = 1_000_000;
+
 /// The settings of the gate, which limits how many cache misses reach the database at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The maximum time that the reply to a miss is delayed.
     pub wait_us: Micros,
-    /// What a client gets when its miss has been held back for the whole `wait_us`: an error if true, a miss if
-    /// false.
+    /// What a client gets when its miss has been held back for the whole `wait_us` while the database is slow:
+    /// an error if true, a miss if false.
     pub refuses: bool,
     /// The maximum number of clients that wait at the same time.
     pub waiting_max: usize,
@@ -80,7 +74,7 @@ pub enum Outcome {
 /// Metrics of the limit for misses, as [`Gate::figures`] reports them.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Figures {
-    /// The number of misses whose values clients are now reading from the database.
+    /// The number of database reads that clients are now doing. The misses of one request are one read.
     pub in_flight: usize,
     /// The limit for misses in flight. `None` while no limit applies.
     pub limit: Option<usize>,
@@ -113,35 +107,16 @@ impl Figures {
     }
 }
 
-/// A miss that was returned to a client, which is expected to read the database and store the value.
-#[derive(Debug, Clone, Copy)]
-struct Fill {
-    began: Micros,
-    client: Option<u64>,
-    /// Whether the client is still expected to store the missed key. If so, the miss counts as a database
-    /// read in progress.
-    counts: bool,
-    /// Whether the client's connection has sent another request since the miss.
-    went_on: bool,
-    /// Whether the client has sent its next request, so that its database read is over. It may still store the
-    /// value.
-    is_read: bool,
-    /// Whether the key was deleted after the miss, so that the value being read may be stale.
-    is_old: bool,
-}
-
-impl Fill {
-    fn is_in_flight(&self) -> bool {
-        self.counts && !self.is_read
-    }
-}
-
 #[derive(Debug)]
 struct Waiter<T> {
-    ticket: T,
+    /// One ticket for each call that has reported misses of the request.
+    tickets: Vec<T>,
     since: Micros,
     keys: Vec<u64>,
-    client: Option<u64>,
+    /// The request without its keys.
+    request: Request<'static>,
+    /// The key whose value ends the wait, if there is one.
+    awaited: Option<u64>,
     level: usize,
     /// True if the client waits for its turn to read the database. False if it waits for another client's
     /// value.
@@ -152,27 +127,22 @@ struct Waiter<T> {
 #[derive(Debug)]
 pub struct Gate<T> {
     settings: Settings,
-    limit: Limit,
-    in_flight: usize,
-    fills: HashMap<u64, Fill, Hashed>,
-    /// The last key missed by each client that sends one request at a time. Its next request shows that this
-    /// database read has ended.
-    reads: HashMap<u64, u64, Hashed>,
-    /// The misses that still count as database reads in progress, and all tracked misses, oldest first. Both
-    /// queues may contain entries that have ended.
-    counting: VecDeque<(Micros, u64)>,
-    tracked: VecDeque<(Micros, u64)>,
+    health: Health,
+    reads: Reads,
     /// Waiting clients, by arrival number.
-    waiters: HashMap<u64, Waiter<T>, Hashed>,
+    waiters: Map<Waiter<T>>,
+    /// The number of tickets that the waiting clients hold.
+    tickets: usize,
     arrivals: u64,
-    /// The arrival numbers of the waiting clients, in three indexes: all of them, by key, and by priority
-    /// level. These may contain clients that no longer wait.
+    /// The arrival numbers of the waiting clients: all of them, and by priority level. Both may contain clients
+    /// that no longer wait.
     waiting: VecDeque<u64>,
-    of_key: HashMap<u64, Vec<u64>, Hashed>,
     queues: [VecDeque<u64>; LEVELS],
+    /// The arrival numbers by awaited key, and by [`Request::part_of`].
+    of_key: Map<Vec<u64>>,
+    of_request: Map<u64>,
     decided: Vec<(T, Outcome)>,
     clients: Clients,
-    repeated: RepeatedReads,
     answered_at: Micros,
     waited: u64,
     refused: u64,
@@ -183,20 +153,17 @@ impl<T> Gate<T> {
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
-            limit: Limit::default(),
-            in_flight: 0,
-            fills: HashMap::default(),
-            reads: HashMap::default(),
-            counting: VecDeque::new(),
-            tracked: VecDeque::new(),
-            waiters: HashMap::default(),
+            health: Health::default(),
+            reads: Reads::default(),
+            waiters: Map::default(),
+            tickets: 0,
             arrivals: 0,
             waiting: VecDeque::new(),
-            of_key: HashMap::default(),
             queues: Default::default(),
+            of_key: Map::default(),
+            of_request: Map::default(),
             decided: Vec::new(),
             clients: Clients::default(),
-            repeated: RepeatedReads::default(),
             answered_at: 0,
             waited: 0,
             refused: 0,
@@ -210,50 +177,67 @@ impl<T> Gate<T> {
 
     /// Decides a request whose keys missed. If the client must wait, `ticket` supplies its ticket and its
     /// priority level, which is less than [`LEVELS`].
+    pub fn ask(
+        &mut self,
+        now: Micros,
+        request: Request<'_>,
+        ticket: impl FnOnce() -> (T, usize),
+    ) -> Decision {
+        self.health.check(now, request.kind);
+        self.on_time(now);
+        if request.keys.is_empty() || self.continues_a_read(now, &request) {
+            return Decision::Miss;
+        }
+        let number = request.part_of.and_then(|id| self.of_request.get(&id));
+        if let Some(waiter) = number.and_then(|number| self.waiters.get_mut(number)) {
+            waiter.keys.extend(request.keys);
+            waiter.request.may_refuse &= request.may_refuse;
+            waiter.tickets.push(ticket().0);
+            self.tickets += 1;
+            self.make_room(now);
+            return Decision::Wait;
+        }
+        if request.is_in_turn
+            && let Some(previous) = self.reads.went_on(&request)
+            && self.clients.go_on_when_done()
+        {
+            self.reads.land(previous);
+        }
+        if let Some(key) = request.only_key() {
+            self.reads.share(key);
+        }
+        let is_full = self.is_full() && self.counts(&request);
+        if is_full {
+            self.health.reached(now);
+        }
+        let joins = self.joins(&request);
+        if request.may_wait && (joins || is_full) {
+            self.wait(now, &request, ticket(), !joins);
+        } else if is_full && self.refuses(&request) {
+            self.decided.push((ticket().0, Outcome::Refused));
+        } else {
+            self.give(now, &request);
+            return Decision::Miss;
+        }
+        Decision::Wait
+    }
+
+    /// Calls [`Gate::ask`] for a request of which only the keys and the connection are known.
     pub fn missed(
         &mut self,
         now: Micros,
         request: Missed<'_>,
         ticket: impl FnOnce() -> (T, usize),
     ) -> Decision {
-        self.on_time(now);
-        self.has_read(request.client);
-        let joins = self.clients.habit() == Habit::Store && self.waits_for_another(&request);
-        let is_full = self.is_full() && request.keys.iter().any(|key| !self.clients.never_store(*key));
-        if !joins && !is_full {
-            self.give(now, request.keys, request.client);
-            return Decision::Miss;
-        }
-        self.waited += 1;
-        let number = self.arrivals;
-        self.arrivals += 1;
-        let (ticket, level) = ticket();
-        let waiter = Waiter {
-            ticket,
-            since: now,
-            keys: request.keys.to_vec(),
-            client: request.client,
-            level: level.min(LEVELS - 1),
-            is_queued: !joins,
+        let request = Request {
+            connection: request.client,
+            is_in_turn: true,
+            ..Request::new(request.keys)
         };
-        if self.waiters.is_empty() {
-            self.answered_at = now;
-        }
-        if let [key] = *request.keys {
-            self.of_key.entry(key).or_default().push(number);
-        }
-        if !joins {
-            self.queues[waiter.level].push_back(number);
-        }
-        self.waiting.push_back(number);
-        self.waiters.insert(number, waiter);
-        if self.waiters.len() > self.settings.waiting_max {
-            self.make_room(now);
-        }
-        Decision::Wait
+        self.ask(now, request, ticket)
     }
 
-    /// Decides a request for a key whose server is down. The client waits only for the limit of database
+    /// Calls [`Gate::ask`] for a key whose server is down. The client waits only for the limit of database
     /// reads, because no other client can store the value.
     pub fn unanswered(
         &mut self,
@@ -262,11 +246,14 @@ impl<T> Gate<T> {
         client: Option<u64>,
         ticket: impl FnOnce() -> (T, usize),
     ) -> Decision {
-        if self.clients.never_store(key) {
-            return Decision::Miss;
-        }
-        let keys = &[self.repeated.begin(key)];
-        self.missed(now, Missed { keys, client }, ticket)
+        let keys = [key];
+        let request = Request {
+            connection: client,
+            is_in_turn: true,
+            is_storable: false,
+            ..Request::new(&keys)
+        };
+        self.ask(now, request, ticket)
     }
 
     /// Whether any client waits for the value of `key`. If so, call [`Gate::stored`] once the server has the
@@ -280,105 +267,85 @@ impl<T> Gate<T> {
     #[must_use]
     pub fn is_taken(&mut self, now: Micros, key: u64, client: Option<u64>) -> bool {
         self.on_time(now);
-        self.is_awaited(key) || self.waits_for_another(&Missed { keys: &[key], client })
+        let own = client.filter(|_| !self.clients.share_connections());
+        self.is_awaited(key) || self.reads.is_read(key, own) && !self.clients.never_store(key)
     }
 
     /// Whether the limit of concurrent database reads is reached, so that the next miss must wait.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.clients.habit() == Habit::Store && self.in_flight >= self.limit.get()
+        self.clients.habit() == Habit::Store && self.reads.in_flight() >= self.health.limit()
+    }
+
+    /// Whether the database has been shown to be slow. Only then are requests refused.
+    #[must_use]
+    pub const fn is_slow(&self) -> bool {
+        self.health.is_slow()
     }
 
     /// Records that a key was stored. This ends its database read and releases the clients that wait for the
     /// key.
     pub fn stored(&mut self, now: Micros, key: u64) {
-        let read = match self.repeated.is_empty() {
-            true => key,
-            false => self.repeated_read(key).unwrap_or(key),
-        };
-        if let Some(fill) = self.fills.remove(&read) {
-            if fill.is_in_flight() {
-                self.in_flight -= 1;
+        if let Some(answer) = self.reads.stored(key) {
+            self.clients.stored(key);
+            if !answer.read.is_answered {
+                self.answered_at = now;
+                self.clients.answered(now, &answer.read);
+                self.health.answered(now, answer, self.reads.in_flight() + 1);
             }
-            self.answered_at = now;
-            self.limit.answered(fill.began, now, self.in_flight + 1);
-            self.clients.stored(now, key, fill.went_on);
         }
         for number in self.of_key.remove(&key).unwrap_or_default() {
-            self.decide(number, Outcome::Stored);
+            if let Some(waiter) = self.remove(number) {
+                self.decide(waiter.tickets, Outcome::Stored);
+            }
         }
         self.on_time(now);
-    }
-
-    /// For a key whose server is down, finds the database read that this store ends.
-    #[cold]
-    fn repeated_read(&mut self, key: u64) -> Option<u64> {
-        if self.fills.get(&key).is_some_and(|fill| fill.counts) {
-            return None;
-        }
-        self.repeated.end(key, |read| match self.fills.get(&read) {
-            Some(fill) if fill.counts => ReadState::InProgress,
-            Some(_) => ReadState::Late,
-            None if self.of_key.contains_key(&read) => ReadState::Waits,
-            None => ReadState::Over,
-        })
     }
 
     /// Records that a key was deleted. A database read in progress may return a stale value, so later clients
     /// do not wait for that read.
     pub fn deleted(&mut self, key: u64) {
         self.clients.deleted(key);
-        if let Some(fill) = self.fills.get_mut(&key) {
-            fill.is_old = true;
-        }
+        self.reads.deleted(key);
     }
 
     /// Times out the database reads and client waits that are overdue, and gives queued clients their misses.
     pub fn on_time(&mut self, now: Micros) {
         self.clients.on_time(now);
-        let hold = self.hold();
-        while let Some((began, key)) = self.counting.front().copied()
-            && (now >= began + hold || !self.counts(began, key))
-        {
-            self.counting.pop_front();
-            if self.counts(began, key) {
-                self.not_stored(now, key, began);
-            }
+        let hold = self.health.hold();
+        while let Some((read, keys)) = self.reads.next_overdue(now, hold) {
+            self.not_stored(now, &read, &keys);
         }
-        while let Some((began, key)) = self.tracked.front().copied()
-            && (now >= began + LATE || self.tracked.len() > TRACKED_MAX || !self.is_fill(began, key))
-        {
-            self.tracked.pop_front();
-            if self.is_fill(began, key)
-                && let Some(fill) = self.fills.remove(&key)
-                && fill.is_in_flight()
-            {
-                self.in_flight -= 1;
-            }
+        if self.clients.show_an_outage(now, SILENCE.max(hold)) {
+            self.health.outage(now);
         }
+        self.health.on_time(now);
         if !self.waiters.is_empty() {
-            if now >= self.answered_at + SILENCE {
+            if now >= self.answered_at + SILENCE.max(hold) {
                 self.answered_at = now;
-                self.limit.unanswered(now);
+                if let Some(limit) = self.health.slow_limit() {
+                    limit.unanswered(now);
+                }
             }
             self.admit(now);
             self.end_waits(now);
+        }
+        if self.waiters.is_empty() {
+            self.waiting.clear();
+            self.queues.iter_mut().for_each(VecDeque::clear);
         }
     }
 
     /// When to call [`Gate::on_time`] next. `None` if no client waits.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<Micros> {
-        if self.waiters.is_empty() {
-            return None;
-        }
-        let wait_ends = self
-            .waiting
-            .iter()
-            .find_map(|number| self.waiters.get(number))
-            .map(|waiter| waiter.since + self.settings.wait_us);
-        let fill_ends = self.counting.front().map(|(began, _)| began + self.hold());
-        [wait_ends, fill_ends].into_iter().flatten().min()
+        let oldest = self.waiting.iter().find_map(|number| self.waiters.get(number))?;
+        let wait_ends = oldest.since.saturating_add(self.settings.wait_us);
+        let read_ends = self
+            .reads
+            .oldest_current()
+            .map(|began| began + self.health.hold());
+        Some(read_ends.map_or(wait_ends, |read_ends| read_ends.min(wait_ends)))
     }
 
     /// Returns the ticket and outcome of each client whose wait has ended since the last call.
@@ -394,101 +361,107 @@ impl<T> Gate<T> {
     #[must_use]
     pub fn figures(&self) -> Figures {
         Figures {
-            in_flight: self.in_flight,
-            limit: (self.clients.habit() == Habit::Store).then(|| self.limit.get()),
-            response_time_us: self.limit.response_time_us(),
+            in_flight: self.reads.in_flight(),
+            limit: (self.clients.habit() == Habit::Store).then(|| self.health.limit()),
+            response_time_us: self.health.response_time_us(),
             waiting: self.waiters.len(),
             waited: self.waited,
             refused: self.refused,
         }
     }
 
-    /// Whether the request has one key, which another client is already reading from the database and will
-    /// probably store.
-    fn waits_for_another(&self, request: &Missed<'_>) -> bool {
-        let [key] = *request.keys else { return false };
-        let is_another = |fill: &Fill| {
-            let is_same = fill.client.is_some() && fill.client == request.client;
-            fill.counts && !fill.is_old && (!is_same || self.clients.share_connections())
-        };
-        self.fills.get(&key).is_some_and(is_another) && !self.clients.never_store(key)
-    }
-
-    /// Ends the client's previous database read. A client that sends one request at a time has finished it,
-    /// even without a store.
-    fn has_read(&mut self, client: Option<u64>) {
-        if let Some(key) = client.and_then(|client| self.reads.remove(&client))
-            && let Some(fill) = self.fills.get_mut(&key)
-            && fill.client == client
-        {
-            fill.went_on = true;
-            if fill.is_in_flight() && self.clients.go_on_when_done() {
-                fill.is_read = true;
-                self.in_flight -= 1;
-            }
+    /// Whether the misses belong to a read that their connection has already begun. If so, adds them to it.
+    fn continues_a_read(&mut self, now: Micros, request: &Request<'_>) -> bool {
+        let is_slow = self.is_slow();
+        let repeats = self.reads.repeat(request);
+        if repeats.is_some_and(|repeats| !is_slow || repeats <= REPEATS_MAX) {
+            return true;
         }
+        // Pipelined gets are usually one multiget. They can also come from many clients, so a slow database
+        // gets no such benefit of the doubt.
+        let pipeline = || {
+            let read = self.reads.of_pipeline(now, request);
+            read.filter(|_| !is_slow && !self.joins(request))
+        };
+        let read = self.reads.of_request(request).or_else(pipeline);
+        read.inspect(|read| self.reads.add(*read, request)).is_some()
     }
 
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "microseconds, clamped"
-    )]
-    fn hold(&self) -> Micros {
-        let response_time = self.limit.response_time_us();
-        response_time.map_or(HOLD_UNKNOWN, |us| {
-            ((us * HOLD_RESPONSES) as Micros).clamp(HOLD_MIN, HOLD_MAX)
+    /// Whether the request should wait for the value that another client is reading. With a healthy database,
+    /// that is only worthwhile if the value is likely to come.
+    fn joins(&self, request: &Request<'_>) -> bool {
+        request.only_key().is_some_and(|key| {
+            let is_worthwhile = match self.is_slow() {
+                true => !self.clients.never_store(key),
+                false => self.clients.will_store(key),
+            };
+            is_worthwhile && self.clients.habit() == Habit::Store && self.reads.is_read(key, None)
         })
     }
 
-    fn is_fill(&self, began: Micros, key: u64) -> bool {
-        self.fills.get(&key).is_some_and(|fill| fill.began == began)
+    /// Whether the limit applies to a request. Keys that are never stored miss in a warm cache too.
+    fn counts(&self, request: &Request<'_>) -> bool {
+        request.keys.iter().any(|key| !self.clients.never_store(*key))
     }
 
-    fn counts(&self, began: Micros, key: u64) -> bool {
-        let fill = self.fills.get(&key);
-        fill.is_some_and(|fill| fill.began == began && fill.counts)
+    fn refuses(&self, request: &Request<'_>) -> bool {
+        self.settings.refuses && request.may_refuse && self.is_slow()
     }
 
-    /// Gives a client its miss, and records that it is reading `keys` from the database.
-    fn give(&mut self, now: Micros, keys: &[u64], client: Option<u64>) {
-        for key in keys {
-            let fill = Fill {
-                began: now,
-                client,
-                counts: !self.clients.never_store(*key),
-                went_on: false,
-                is_read: false,
-                is_old: false,
-            };
-            let before = self.fills.insert(*key, fill);
-            self.in_flight += usize::from(fill.is_in_flight());
-            self.in_flight -= usize::from(before.is_some_and(|before| before.is_in_flight()));
-            self.counting.push_back((now, *key));
-            self.tracked.push_back((now, *key));
-        }
-        if let (Some(client), [key]) = (client, keys) {
-            if self.reads.len() >= TRACKED_MAX {
-                self.reads.clear();
-            }
-            self.reads.insert(client, *key);
+    /// Gives a client its misses, and records that it is reading the database.
+    fn give(&mut self, now: Micros, request: &Request<'_>) {
+        let read = self.reads.begin(now, request);
+        self.reads.add(read, request);
+        if !self.counts(request) {
+            self.reads.land(read);
         }
     }
 
-    /// Handles a key that was not stored in time, because its client disappeared or the database does not
-    /// have it.
-    fn not_stored(&mut self, now: Micros, key: u64, began: Micros) {
-        if let Some(fill) = self.fills.get_mut(&key) {
-            self.in_flight -= usize::from(fill.is_in_flight());
-            fill.counts = false;
+    fn wait(&mut self, now: Micros, request: &Request<'_>, (ticket, level): (T, usize), is_queued: bool) {
+        let number = self.arrivals;
+        self.arrivals += 1;
+        self.waited += 1;
+        let waiter = Waiter {
+            tickets: vec![ticket],
+            since: now,
+            keys: request.keys.to_vec(),
+            request: request.with(&[]),
+            awaited: request.only_key(),
+            level: level.min(LEVELS - 1),
+            is_queued,
+        };
+        if self.waiters.is_empty() {
+            self.answered_at = now;
         }
-        if self.clients.nearly_all_store() {
-            self.limit.not_answered(self.hold());
+        if let Some(key) = waiter.awaited {
+            self.of_key.entry(key).or_default().push(number);
         }
-        self.clients.not_stored(now, key, began);
-        // The value will not come, so the clients that waited for it now queue to read the database
+        if let Some(id) = request.part_of {
+            self.of_request.insert(id, number);
+        }
+        if is_queued {
+            self.queues[waiter.level].push_back(number);
+        }
+        self.waiting.push_back(number);
+        self.waiters.insert(number, waiter);
+        self.tickets += 1;
+        self.make_room(now);
+    }
+
+    /// Handles a read that has not stored `keys` in time, because its client disappeared or the database does
+    /// not have them.
+    fn not_stored(&mut self, now: Micros, read: &Read, keys: &[u64]) {
+        let hold = self.health.hold();
+        if !read.is_answered
+            && self.clients.nearly_all_store()
+            && let Some(limit) = self.health.slow_limit()
+        {
+            limit.not_answered(hold);
+        }
+        self.clients.not_stored(now, read, keys);
+        // The values will not come, so the clients that waited for them now queue to read the database
         // themselves.
-        for number in self.of_key.get(&key).into_iter().flatten() {
+        for number in keys.iter().filter_map(|key| self.of_key.get(key)).flatten() {
             if let Some(waiter) = self.waiters.get_mut(number)
                 && !std::mem::replace(&mut waiter.is_queued, true)
             {
@@ -499,22 +472,36 @@ impl<T> Gate<T> {
 
     /// Gives misses to queued clients while the limit allows.
     fn admit(&mut self, now: Micros) {
-        while self.clients.habit() != Habit::Store || self.in_flight < self.limit.get() {
+        while !self.is_full() {
             let Some(number) = self.next(now) else { return };
-            let Some(waiter) = self.waiters.get_mut(&number) else {
-                continue;
-            };
-            waiter.is_queued = false;
-            let (keys, client) = (waiter.keys.clone(), waiter.client);
-            let request = Missed { keys: &keys, client };
-            if self.waits_for_another(&request) {
-                // Another client is now reading this key from the database, so this client waits for that
-                // value.
-                continue;
+            let waiter = self.waiters.get(&number);
+            if !waiter.is_some_and(|waiter| self.joins(&waiter.request.with(&waiter.keys))) {
+                self.release(now, number);
+            } else if let Some(waiter) = self.waiters.get_mut(&number) {
+                waiter.is_queued = false;
             }
-            self.give(now, &keys, client);
-            self.forget(&keys, number);
-            self.decide(number, Outcome::Miss);
+        }
+    }
+
+    /// Ends a client's wait with its misses.
+    fn release(&mut self, now: Micros, number: u64) {
+        let Some(waiter) = self.remove(number) else { return };
+        let request = waiter.request.with(&waiter.keys);
+        self.give(now, &request);
+        self.decide(waiter.tickets, Outcome::Miss);
+        // Replies leave in order, so the connection's other requests for the key would hold up this miss.
+        let others = waiter.awaited.and_then(|key| self.of_key.get(&key));
+        let is_own = |other: &&u64| {
+            let connection = self.waiters.get(other).and_then(|other| other.request.connection);
+            connection.is_some() && connection == request.connection
+        };
+        let own: Vec<u64> = others.into_iter().flatten().filter(is_own).copied().collect();
+        for number in own {
+            if self.continues_a_read(now, &request)
+                && let Some(other) = self.remove(number)
+            {
+                self.decide(other.tickets, Outcome::Miss);
+            }
         }
     }
 
@@ -543,88 +530,65 @@ impl<T> Gate<T> {
     /// Ends the waits that have timed out.
     fn end_waits(&mut self, now: Micros) {
         while let Some(number) = self.waiting.front().copied() {
-            let Some(waiter) = self.waiters.get(&number) else {
-                self.waiting.pop_front();
-                continue;
-            };
-            if now < waiter.since + self.settings.wait_us {
-                return;
+            let waiter = self.waiters.get(&number);
+            if waiter.is_some_and(|waiter| now < waiter.since.saturating_add(self.settings.wait_us)) {
+                break;
             }
             self.waiting.pop_front();
             self.give_up(now, number);
         }
+        // A low priority may never get a turn, so its queue is cleaned here.
+        for queue in &mut self.queues {
+            while queue
+                .front()
+                .is_some_and(|number| !self.waiters.contains_key(number))
+            {
+                queue.pop_front();
+            }
+        }
     }
 
-    /// Ends the wait of the oldest client with the lowest priority, because too many are waiting.
+    /// Ends the waits of the oldest clients with the lowest priority while too many are waiting.
     fn make_room(&mut self, now: Micros) {
-        let oldest = self.queues.iter_mut().find_map(|queue| {
-            while let Some(number) = queue.pop_front() {
-                if self.waiters.contains_key(&number) {
-                    return Some(number);
-                }
-            }
-            None
-        });
-        let oldest = oldest.or_else(|| self.waiting.pop_front());
-        if let Some(number) = oldest {
+        while self.tickets > self.settings.waiting_max {
+            let oldest = self.queues.iter_mut().find_map(VecDeque::pop_front);
+            let Some(number) = oldest.or_else(|| self.waiting.pop_front()) else {
+                return;
+            };
             self.give_up(now, number);
         }
     }
 
     /// Ends a client's wait with a miss or an error.
     fn give_up(&mut self, now: Micros, number: u64) {
-        let Some(waiter) = self.waiters.get(&number) else {
-            return;
-        };
-        let (keys, client) = (waiter.keys.clone(), waiter.client);
-        self.forget(&keys, number);
-        if self.is_full() && self.settings.refuses {
+        let waiter = self.waiters.get(&number);
+        if !waiter.is_some_and(|waiter| self.is_full() && self.refuses(&waiter.request)) {
+            self.release(now, number);
+        } else if let Some(waiter) = self.remove(number) {
             self.refused += 1;
-            self.decide(number, Outcome::Refused);
-        } else {
-            self.give(now, &keys, client);
-            self.decide(number, Outcome::Miss);
+            self.decide(waiter.tickets, Outcome::Refused);
         }
     }
 
-    /// Removes a client from the waiters for its key.
-    fn forget(&mut self, keys: &[u64], number: u64) {
-        if let [key] = keys
-            && let Some(waiting) = self.of_key.get_mut(key)
+    fn remove(&mut self, number: u64) -> Option<Waiter<T>> {
+        let waiter = self.waiters.remove(&number)?;
+        self.tickets -= waiter.tickets.len();
+        if let Some(id) = waiter.request.part_of {
+            self.of_request.remove(&id);
+        }
+        if let Some(key) = waiter.awaited
+            && let Some(waiting) = self.of_key.get_mut(&key)
         {
             waiting.retain(|other| *other != number);
             if waiting.is_empty() {
-                self.of_key.remove(key);
+                self.of_key.remove(&key);
             }
         }
+        Some(waiter)
     }
 
-    fn decide(&mut self, number: u64, outcome: Outcome) {
-        if let Some(waiter) = self.waiters.remove(&number) {
-            self.decided.push((waiter.ticket, outcome));
-        }
-    }
-}
-
-type Hashed = BuildHasherDefault<Same>;
-
-/// A cheap hasher for keys that are already hashes or sequence numbers.
-#[derive(Debug, Default, Clone, Copy)]
-struct Same(u64);
-
-impl Hasher for Same {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
-        }
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        // Multiply to fill the top bits, which the hash map compares first.
-        self.0 = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    fn decide(&mut self, tickets: Vec<T>, outcome: Outcome) {
+        self.decided
+            .extend(tickets.into_iter().map(|ticket| (ticket, outcome)));
     }
 }

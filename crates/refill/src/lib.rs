@@ -1,9 +1,9 @@
 //! Protects the database behind a cache that has lost its items.
 //!
 //! A client that misses a key reads it from the database and stores it in the cache. The time between the
-//! miss and the store is the response time of the database, as clients see it. From that time, [`Limit`]
-//! derives how many concurrent reads the database handles well. [`Gate`] lets that many misses through, one
-//! per key, and makes the other clients wait.
+//! miss and the store is the response time of the database, as clients see it. When that time shows a queue,
+//! [`Limit`] derives how many concurrent reads the database handles well. [`Gate`] lets that many requests
+//! miss, and makes the other clients wait. It refuses requests only while the database is slow.
 //!
 //! This crate has no clock, socket or thread. Callers pass in the time and poll for decisions. No call can fail.
 //!
@@ -27,14 +27,20 @@
 //! assert_eq!(gate.decided().next(), Some(("second", Outcome::Stored)));
 //! ```
 
-mod clients;
+mod hashed;
 mod limit;
-mod repeated_reads;
+mod request;
+
+mod reads;
+
+mod clients;
+mod health;
 
 mod gate;
 
 pub use gate::{Decision, Figures, Gate, LEVELS, Missed, Outcome, Settings};
 pub use limit::Limit;
+pub use request::{Kind, Request};
 
 #[cfg(test)]
 mod simulation;

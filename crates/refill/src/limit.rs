@@ -34,7 +34,7 @@ const DRAIN_SOON: Micros = 1_000_000;
 /// database's response time without a queue.
 const DRAIN_AFTER: Micros = 2_000_000;
 /// While the database's queue is drained for a measurement: the fraction of the concurrency limit that applies,
-/// the responses needed, and the maximum duration.
+/// the responses needed, and the maximum duration beyond that many response times.
 const DRAIN_SHARE: f64 = 0.25;
 const DRAIN_RESPONSES: f64 = 4.0;
 const DRAIN_MAX: Micros = 1_000_000;
@@ -112,6 +112,24 @@ impl Responses {
     reason = "times and limits are positive, and far below the largest number"
 )]
 impl Limit {
+    /// Creates the limit for a database whose answers take `took_us` instead of `unloaded_us`. It starts with
+    /// the reads that keep the database busy at its present rate, and soon measures the unloaded time again.
+    pub(super) fn for_queue(now: Micros, answers_per_us: f64, unloaded_us: f64, took_us: f64) -> Self {
+        let reads = |time_us: f64| (answers_per_us * time_us).clamp(LIMIT_MIN, LIMIT_MAX);
+        let mut limit = Self {
+            limit: reads(unloaded_us + QUEUE_TARGET_US),
+            unloaded_us: Some(unloaded_us),
+            recent_us: Some(took_us),
+            drain_at: now,
+            measured_us: Some((took_us, 0.0)),
+            is_overloaded: true,
+            uncut: Some(reads(took_us)),
+            ..Self::default()
+        };
+        limit.begin(now);
+        limit
+    }
+
     /// Returns how many database reads may be in progress at the same time. The limit is at least 1.
     #[must_use]
     pub fn get(&self) -> usize {
@@ -156,7 +174,7 @@ impl Limit {
             && (self.uncut.is_some() || self.reached_since.is_some_and(|since| now >= since + DRAIN_AFTER))
         {
             self.drain = Some(Drain {
-                until: now + recent_us as Micros + DRAIN_MAX,
+                until: now + (DRAIN_RESPONSES * recent_us) as Micros + DRAIN_MAX,
                 limit_before: self.limit,
                 before_us: self
                     .measured_us

@@ -2,11 +2,11 @@
 
 use super::gate::{Decision, Gate, Missed, Outcome, Settings};
 use super::simulation::Random;
-use super::{Limit, Micros};
+use super::{Limit, Micros, Request};
 
 const MS: Micros = 1000;
 
-fn gate() -> Gate<&'static str> {
+fn gate<T>() -> Gate<T> {
     Gate::new(Settings {
         refuses: true,
         ..Settings::default()
@@ -30,6 +30,33 @@ fn learned() -> Gate<&'static str> {
 
 const START: Micros = 20_000 * MS;
 
+/// A gate that has just seen the answers of the database slow down to 400 ms.
+fn slow() -> Gate<&'static str> {
+    let mut gate = learned();
+    for key in 0..20 {
+        assert_eq!(
+            miss(&mut gate, START - 900 * MS, &[2000 + key], "late"),
+            Decision::Miss
+        );
+    }
+    for key in 0..20 {
+        gate.stored(START - 500 * MS + key * 10 * MS, 2000 + key);
+    }
+    assert!(gate.is_slow());
+    gate
+}
+
+fn ask(gate: &mut Gate<&'static str>, now: Micros, request: Request<'_>) -> Decision {
+    gate.ask(now, request, || ("asks", 0))
+}
+
+fn on(connection: u64, keys: &[u64]) -> Request<'_> {
+    Request {
+        connection: Some(connection),
+        ..Request::new(keys)
+    }
+}
+
 /// Starts reads of keys 1, 2, … until the limit is reached.
 fn fill_up(gate: &mut Gate<&'static str>) -> u64 {
     let limit = gate.figures().limit.expect("it is known") as u64;
@@ -52,7 +79,7 @@ fn one_client_reads_a_key_and_the_others_get_its_value() {
 
 #[test]
 fn each_read_of_a_key_whose_server_does_not_answer_counts() {
-    let mut gate = learned();
+    let mut gate = slow();
     let limit = gate.figures().limit.expect("it is known");
     for _ in 0..limit {
         assert_eq!(gate.unanswered(START, 1, None, || ("first", 0)), Decision::Miss);
@@ -107,14 +134,120 @@ fn a_key_that_the_database_does_not_have_is_not_limited() {
 }
 
 #[test]
-fn a_client_does_not_wait_for_itself() {
-    let mut gate = gate();
-    for _ in 0..2 {
-        let request = Missed {
-            keys: &[1],
-            client: Some(7),
+fn a_client_does_not_wait_for_its_own_miss() {
+    for mut gate in [learned(), slow()] {
+        assert_eq!(ask(&mut gate, START, on(7, &[901, 902])), Decision::Miss);
+        while !gate.is_full() {
+            assert_eq!(gate.unanswered(START, 1, None, || ("other", 0)), Decision::Miss);
+        }
+        for keys in [&[901][..], &[902], &[901, 902]] {
+            assert_eq!(ask(&mut gate, START + MS, on(7, keys)), Decision::Miss);
+        }
+        assert_eq!(ask(&mut gate, START + MS, on(8, &[901])), Decision::Wait);
+    }
+}
+
+#[test]
+fn the_parts_of_a_request_are_one_read_and_wait_together() {
+    let mut gate = slow();
+    let part = |keys| Request {
+        part_of: Some(1),
+        ..on(7, keys)
+    };
+    let limit = fill_up(&mut gate);
+    assert_eq!(ask(&mut gate, START, part(&[901, 902])), Decision::Wait);
+    assert_eq!(ask(&mut gate, START, part(&[903])), Decision::Wait);
+    gate.stored(START + MS, 1);
+    assert_eq!(gate.decided().count(), 2);
+    assert_eq!(ask(&mut gate, START + 2 * MS, part(&[904])), Decision::Miss);
+    let figures = gate.figures();
+    assert_eq!((figures.in_flight as u64, figures.waited), (limit, 1));
+}
+
+#[test]
+fn a_request_with_hits_is_never_refused() {
+    let mut gate = slow();
+    fill_up(&mut gate);
+    let request = Request {
+        may_refuse: false,
+        ..on(7, &[901, 902])
+    };
+    assert_eq!(ask(&mut gate, START, request), Decision::Wait);
+    gate.on_time(START + 200 * MS);
+    assert_eq!(gate.decided().collect::<Vec<_>>(), [("asks", Outcome::Miss)]);
+}
+
+#[test]
+fn a_pause_that_delays_all_reads_once_is_no_queue() {
+    let mut gate = learned();
+    for key in 0..40 {
+        assert_eq!(miss(&mut gate, START, &[key], "paused"), Decision::Miss);
+    }
+    for key in 0..40 {
+        gate.stored(START + 1500 * MS + key, key);
+        assert!(!gate.is_slow());
+    }
+}
+
+/// Runs 40 workers that miss new keys for 40 s. `database` gets the start of a read and returns its end.
+/// Returns the most reads in progress in the last 15 s, and the time of the last refusal.
+fn forty_workers(mut database: impl FnMut(Micros) -> Micros) -> (usize, Micros) {
+    let (mut gate, mut reads) = (gate(), Vec::new());
+    let (mut idle, mut key, mut most, mut refused_at) = (40, 0, 0, 0);
+    for now in (0..40_000 * MS).step_by(5000) {
+        for (key, _) in reads.extract_if(.., |(_, end)| *end <= now) {
+            gate.stored(START + now, key);
+            idle += 1;
+        }
+        gate.on_time(START + now);
+        for _ in 0..std::mem::take(&mut idle) {
+            key += 1;
+            if gate.ask(START + now, Request::new(&[key]), || (key, 0)) == Decision::Miss {
+                reads.push((key, database(now)));
+            }
+        }
+        for (key, outcome) in gate.decided() {
+            match outcome {
+                Outcome::Refused => (idle, refused_at) = (idle + 1, now),
+                _ => reads.push((key, database(now))),
+            }
+        }
+        most = if now < 25_000 * MS {
+            0
+        } else {
+            most.max(reads.len())
         };
-        assert_eq!(gate.missed(START, request, || ("one", 0)), Decision::Miss);
+    }
+    (most, refused_at)
+}
+
+#[test]
+fn a_gate_that_starts_during_an_overload_finds_the_queue() {
+    // The database begins a read every `gap`, and needs twice as long for it.
+    for (gap, queue) in [
+        (125 * MS, 0),
+        (125 * MS, 5000 * MS),
+        (25 * MS, 0),
+        (40 * MS, 1600 * MS),
+    ] {
+        let mut free_at = queue;
+        let (most, _) = forty_workers(|now| {
+            free_at = free_at.max(now) + gap;
+            free_at + gap
+        });
+        assert!(most <= 20, "{gap} and {queue}: {most} reads");
+    }
+}
+
+#[test]
+fn a_gate_that_starts_with_an_idle_database_tries_a_limit_only_if_it_is_very_slow() {
+    for (took, refused_until) in [(20 * MS, 0), (1000 * MS, 0), (1500 * MS, 12_000 * MS)] {
+        let mut random = Random(took);
+        let (most, refused_at) = forty_workers(|now| now + took + random.next() % (took / 10));
+        assert!(
+            most == 40 && refused_at <= refused_until,
+            "{took}: {most}, {refused_at}"
+        );
     }
 }
 
@@ -154,7 +287,7 @@ fn a_request_for_many_keys_waits_once_and_is_decided_as_a_whole() {
 
 #[test]
 fn the_most_important_is_next_and_then_the_newest_once_there_are_too_many() {
-    let mut gate = learned();
+    let mut gate = slow();
     fill_up(&mut gate);
     for (key, who, level) in [
         (100, "old", 1),
@@ -174,31 +307,22 @@ fn the_most_important_is_next_and_then_the_newest_once_there_are_too_many() {
         gate.decided().map(|(who, _)| who).collect::<Vec<_>>()
     };
     assert_eq!(next(1, START + 5 * MS), ["old"]);
-    // By this time the first database reads no longer count as in progress, so all waiting clients get their
-    // turn. The concurrency limit is unchanged.
-    let all = next(2, START + 110 * MS);
+    let all: Vec<_> = (2..5).flat_map(|key| next(key, START + 110 * MS)).collect();
     assert_eq!(all, ["newest", "new", "unimportant"]);
 }
 
 #[test]
 fn a_timed_out_wait_ends_with_the_configured_outcome() {
-    for (refuses, outcome) in [(true, Outcome::Refused), (false, Outcome::Miss)] {
-        let mut gate = Gate::new(Settings {
+    for (mut gate, refuses, outcome) in [
+        (slow(), true, Outcome::Refused),
+        (slow(), false, Outcome::Miss),
+        (learned(), true, Outcome::Miss),
+    ] {
+        gate.set(Settings {
             refuses,
             wait_us: 10 * MS,
             waiting_max: 2,
         });
-        for key in 1000..1032 {
-            let request = Missed {
-                keys: &[key],
-                client: None,
-            };
-            assert_eq!(
-                gate.missed(key * 10 * MS, request, || ("before", 0)),
-                Decision::Miss
-            );
-            gate.stored(key * 10 * MS + 5 * MS, key);
-        }
         fill_up(&mut gate);
         for who in ["one", "two", "three"] {
             assert_eq!(
@@ -230,8 +354,15 @@ fn every_waiting_client_gets_one_decision_in_time() {
             match random.next() % 4 {
                 0 | 1 => {
                     let client = Some(random.next() % 5).filter(|client| *client > 0);
-                    let request = Missed { keys: &keys, client };
-                    let decision = gate.missed(now, request, || ((step, now), step % 9));
+                    let request = Request {
+                        connection: client,
+                        is_in_turn: random.next() % 3 > 0,
+                        part_of: client.filter(|_| random.next() % 3 > 1),
+                        is_storable: random.next() % 9 > 0,
+                        may_wait: random.next() % 9 > 0,
+                        ..Request::new(&keys)
+                    };
+                    let decision = gate.ask(now, request, || ((step, now), step % 9));
                     waits += usize::from(decision == Decision::Wait);
                 }
                 2 => gate.stored(now, keys[0]),
@@ -248,10 +379,11 @@ fn every_waiting_client_gets_one_decision_in_time() {
                 figures.waiting <= settings.waiting_max,
                 "seed {seed}: {figures:?}"
             );
-            assert!(figures.in_flight <= 50, "seed {seed}: {figures:?}");
         }
         gate.on_time(now + settings.wait_us);
         gate.decided().for_each(|((number, _), _)| found[number] += 1);
+        gate.on_time(now + 60_000 * MS);
+        assert_eq!(gate.figures().in_flight, 0, "seed {seed}");
         assert!(found.iter().all(|times| *times <= 1), "seed {seed}");
         assert_eq!(found.iter().sum::<usize>(), waits, "seed {seed}");
     }

@@ -660,6 +660,21 @@ mod tests {
     }
 
     #[test]
+    fn routers_that_start_with_empty_servers_under_full_load_let_the_cache_become_warm() {
+        let overrides = Overrides {
+            set: vec!["backend.capacity=300".to_owned()],
+            no_thresholds: true,
+            ..Overrides::default()
+        };
+        let scenario = load("builtin:metastable", &overrides).unwrap();
+        let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+        // This phase begins 60 s after the start.
+        let steady = outcome.measured.phases.iter().find(|span| span.name == "steady");
+        let hit_rate = steady.unwrap().totals.hit_rate().unwrap();
+        assert!(hit_rate > 0.9, "{hit_rate}");
+    }
+
+    #[test]
     fn a_run_that_stays_cold_says_whether_a_limit_would_help() {
         for (args, capacity, recovers) in [
             ("[]", 300, true),

@@ -452,9 +452,9 @@ pub struct Options {
     pub set_errors: SetErrors,
     /// Limit how many missing keys clients read from the database at a time
     ///
-    /// After a flush or a loss of servers, every read goes to the database. The router then gives out only as many misses
-    /// as the database can answer. Other clients wait for up to 200 ms, and get a miss (`miss`) or SERVER_ERROR (`error`)
-    /// if the database is still overloaded. `off` gives every client its miss at once.
+    /// After a flush or a loss of servers, every read goes to the database. If it becomes slow, the router gives out only
+    /// as many misses as it can answer. Other clients wait for up to 200 ms, and get a miss (`miss`) or SERVER_ERROR
+    /// (`error`) if the database is still slow. `off` gives every client its miss at once.
     ///
     /// Example: --protect-database error
     #[arg(long, default_value = "off", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]

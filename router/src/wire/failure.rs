@@ -1,5 +1,9 @@
 //! The reasons why a request got no reply from a server, and whether it may have been executed.
 
+/// The reply to a get whose miss is refused to protect the database.
+pub(crate) const OVERLOADED: &[u8] =
+    b"SERVER_ERROR the database behind the cache is overloaded: try again later\r\n";
+
 /// Why a request to a server failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpstreamError {

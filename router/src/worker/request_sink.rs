@@ -12,7 +12,7 @@ use servers::server::FailureReply;
 use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
-use crate::route::engine::step::Tried;
+use crate::route::engine::step::{Origin, Tried};
 use crate::route::engine::task::{PendingWrite, unix};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
@@ -141,10 +141,28 @@ impl RequestSink for Core {
         }
     }
 
-    fn asks_in_turn(&mut self, client: ClientId) -> bool {
-        self.sessions.clients.get_mut(client).is_some_and(|client| {
-            client.multiplexes |= client.queue.len() > 1;
-            !client.multiplexes
+    fn origin(&mut self, to: ReplyTo) -> Option<Origin> {
+        let (client, number, is_part, has_hits) = match self.calls.origin(to) {
+            ReplyTo::Client { id, seq } => (id, seq, false, false),
+            ReplyTo::Frame(id) => {
+                let awaited = self.sessions.awaited.get(id)?;
+                (awaited.client, awaited.seq, false, false)
+            }
+            ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => {
+                let get = self.sessions.multigets.get(id)?;
+                (get.client, get.number(), get.has_more_than(1), get.has_hits())
+            }
+            _ => return None,
+        };
+        let session = self.sessions.clients.get_mut(client)?;
+        session.multiplexes |= session.queue.len() > 1;
+        Some(Origin {
+            client,
+            number,
+            is_in_turn: !session.multiplexes,
+            is_part,
+            has_hits,
+            may_wait: true,
         })
     }
 
@@ -457,7 +475,13 @@ impl Core {
             let all = (0_u32..).zip(keys.split(|byte| *byte == b' '));
             let missing = all.filter(|(place, _)| hits.next_if_eq(place).is_none());
             let missing: Vec<&[u8]> = missing.map(|(_, key)| key).collect();
-            if self.is_held_back(&missing, entry.tag, entry.tag.to) {
+            // This reply goes to the client as a whole, so holding it back would lose its hits.
+            let origin = self.origin(entry.tag.to).map(|origin| Origin {
+                has_hits: !values.is_empty(),
+                may_wait: values.is_empty(),
+                ..origin
+            });
+            if self.is_held_back(&missing, origin, entry.tag, entry.tag.to) {
                 return;
             }
         }
@@ -466,18 +490,23 @@ impl Core {
 
     /// Reports the missing keys to the route handle that watches for misses. Returns true if the handle makes
     /// the client wait. The recipient `to` then gets its reply later, from a task for the first missing key.
-    fn is_held_back(&mut self, missing: &[&[u8]], asked: PendingRequest, to: ReplyTo) -> bool {
+    fn is_held_back(
+        &mut self,
+        missing: &[&[u8]],
+        origin: Option<Origin>,
+        asked: PendingRequest,
+        to: ReplyTo,
+    ) -> bool {
         let (Some(handle), Some(first)) = (self.calls.worker.watching(asked.watcher), missing.first()) else {
             return false;
         };
-        let client = self.client(to);
-        if handle.missed(missing, client.filter(|client| self.asks_in_turn(*client))) {
+        if handle.missed(missing, origin) {
             return false;
         }
         let Some(request) = OwnedRequest::retrieval(asked.op == Op::Gets, first) else {
             return false;
         };
-        let client = client.and_then(|client| self.sessions.clients.get(client));
+        let client = origin.and_then(|origin| self.sessions.clients.get(origin.client));
         let from = client.map_or(0, |client| client.from);
         let request = Rc::new(OwnedRequest { from, ..request });
         walk::begin_task(self, &handle, Tried::default(), request, (to, asked.quiet));
@@ -507,7 +536,12 @@ impl Core {
         // task may reply immediately.
         retrieval.wait_again();
         let keys: Vec<&[u8]> = missing.keys().collect();
-        if !self.is_held_back(&keys, asked, ReplyTo::Key { id, key })
+        let (to, is_part) = (
+            ReplyTo::Key { id, key },
+            retrieval.has_more_than(keys.len() + retrieval.hits),
+        );
+        let origin = self.origin(to).map(|origin| Origin { is_part, ..origin });
+        if !self.is_held_back(&keys, origin, asked, to)
             && let Some(retrieval) = self.sessions.multigets.get_mut(id)
         {
             retrieval.answered_one(key, &[]);

@@ -24,11 +24,11 @@ use config_file::error::ConfigError;
 use invalidation::{Ledger, ServerBacklog};
 use servers::server::Server;
 
-use crate::wire::ids::{ClientId, ServerId};
+use crate::wire::ids::ServerId;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 pub(crate) use explanation::{Explanation, FailureDomain};
-pub(crate) use step::{RouteContext, Step, Tried};
+pub(crate) use step::{Origin, RouteContext, Step, Tried};
 pub(crate) use task::{TaskContext, WorkerContext};
 
 /// A route handle: a node of the route tree. Each worker has its own instances.
@@ -44,8 +44,8 @@ pub(crate) trait Route {
 
     /// Called before a client gets misses for keys that this handle [watches](Step::Watch). Returns whether
     /// to send the misses now. If false, [`Route::task`] is called immediately for one of the keys, and the
-    /// client waits for its reply. `client` is set only if the client does not pipeline.
-    fn missed(&self, _keys: &[&[u8]], _client: Option<ClientId>) -> bool {
+    /// client waits for its reply.
+    fn missed(&self, _keys: &[&[u8]], _origin: Option<Origin>) -> bool {
         true
     }
 

@@ -25,6 +25,7 @@ use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
 
 use super::reloads::Reloads;
+use super::step::Origin;
 use super::{Answer, Handle, Route};
 use crate::counters::hot_keys::HotKeys;
 use crate::counters::{Registry, WorkerCounters};
@@ -299,8 +300,8 @@ pub(crate) struct TaskContext {
     task: TaskId,
     /// The client that sent the request.
     pub client: Option<ClientId>,
-    /// The client that sent the request, but only if it does not pipeline.
-    pub client_in_turn: Option<ClientId>,
+    /// The client request that the task works for.
+    pub origin: Option<Origin>,
     subrequests: Subrequests,
     worker: Rc<WorkerContext>,
 }
@@ -315,7 +316,7 @@ impl TaskContext {
         Self {
             task,
             client,
-            client_in_turn: None,
+            origin: None,
             subrequests: Rc::clone(subrequests),
             worker: Rc::clone(worker),
         }

@@ -25,7 +25,7 @@ use bytes::BytesMut;
 use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
 
-use super::step::{Beside, Detached, RouteContext, Step, Tried};
+use super::step::{Beside, Detached, Origin, RouteContext, Step, Tried};
 use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
 use super::{Handle, own_deletes};
 use crate::wire::arena::Arena;
@@ -100,9 +100,9 @@ pub(crate) trait RequestSink {
         None
     }
 
-    /// Whether a client waits for each reply before it sends the next request.
-    fn asks_in_turn(&mut self, _client: ClientId) -> bool {
-        true
+    /// The client request that `to` ultimately replies to, if any.
+    fn origin(&mut self, _to: ReplyTo) -> Option<Origin> {
+        None
     }
 
     /// Closes a client's connection because its request caused a panic and will get no reply.
@@ -770,10 +770,10 @@ pub(crate) fn begin_task<C: RequestSink>(
     }
     let (worker, subrequests) = (Rc::clone(&calls.worker), Rc::default());
     let client = sink.client(to);
-    let asks_in_turn = client.is_some_and(|client| sink.asks_in_turn(client));
+    let origin = sink.origin(to);
     let id = sink.calls().tasks.insert_with(|id| {
         let mut cx = TaskContext::new(id, client, &subrequests, &worker);
-        cx.client_in_turn = client.filter(|_| asks_in_turn);
+        cx.origin = origin;
         let is_own = RequestRef::from(&request).is_own_delete();
         let answer = match is_own.then(|| handle.holders(&request.key)).flatten() {
             Some(holders) => own_deletes::everywhere(&holders, Rc::clone(&request), cx),

@@ -27,19 +27,20 @@ use std::time::Duration;
 use ahash::AHashMap;
 use bytes::Bytes;
 use protocol::encode::response::STORED;
-use refill::Outcome;
+use refill::{Outcome, Request};
 use servers::clock::{self, Micros};
 use servers::server::FailureReply;
 
 use crate::route::config::check::{Checker, Pool};
 use crate::route::engine::{
-    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+    Answer, Blueprint, Built, Explanation, Handle, Origin, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
 };
 use crate::route::pool::copy::{Claim, Place, claim, claim_missing, past_claims, read_key_state};
 use crate::route::state::last_values::{LastValues, Now};
 use crate::route::state::lease_settings::{Lease, MissLimit, OldValues};
-use crate::route::state::miss_guard::{Guard, Lacking, Wait};
+use crate::route::state::miss_guard::{self, Guard, Wait, Waited};
+use crate::wire::failure::OVERLOADED;
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
@@ -54,13 +55,13 @@ const LEASES_MAX: usize = 65_536;
 /// Maximum number of timer wakeups during one client's wait. Each sleep lasts at least the wait limit divided
 /// by this number.
 const WAIT_POLLS: u32 = 8;
+/// The shortest sleep. The worker's clock stands still until the task yields.
+const NAP_MIN: Duration = Duration::from_millis(1);
 /// The value of a request's scratch state (`memo`) that marks a store which other clients are waiting for.
 const AWAITED: u64 = 1;
 /// The value of a request's scratch state (`memo`) that marks a read whose reply must not be kept for
 /// `serve_stale`.
 const NO_VERSION: u64 = u64::MAX;
-/// The error text for a client that is rejected because the database is overloaded.
-const OVERLOADED: &str = "the database behind the cache is overloaded: try again later";
 
 pub(crate) fn build(settings: Lease, checker: &mut Checker<'_>) -> Built {
     let Lease {
@@ -124,6 +125,7 @@ fn blueprint(
             guard: Arc::clone(&guard),
             leases: builder.worker.inherit(&name),
             waits: Cell::default(),
+            waited: builder.worker.inherit("requests that have waited"),
             worker: Rc::clone(&builder.worker),
             watcher: Cell::default(),
         });
@@ -154,6 +156,7 @@ struct LeaseRoute {
     /// The wait of a client whose miss is held back. `missed` puts it here, and the task that starts
     /// immediately afterwards takes it.
     waits: Cell<Option<Arc<Wait>>>,
+    waited: Rc<Waited>,
     worker: Rc<WorkerContext>,
     /// The id under which this handle is notified of misses. It is set if the handle needs to see plain gets
     /// only when they miss.
@@ -191,34 +194,40 @@ impl Leases {
 impl LeaseRoute {
     /// Reports missed keys to the miss limiter. Returns a handle to wait on, or `None` if the client gets its
     /// misses now.
-    fn missing(&self, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
-        match keys {
-            [key] => self.ask_guard(Lacking::Missing(&[self.guard.hash(key)]), keys, client),
-            keys => {
-                let hashes: Vec<u64> = keys.iter().map(|key| self.guard.hash(key)).collect();
-                self.ask_guard(Lacking::Missing(&hashes), keys, client)
-            }
-        }
-    }
-
-    fn ask_guard(&self, lacking: Lacking<'_>, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
-        let level = || match lacking {
-            Lacking::Missing(_) => {
-                let levels = keys
-                    .iter()
-                    .map(|key| self.limit.level(key, self.worker.hot_keys.share(key)));
-                levels.max().unwrap_or(0)
-            }
-            Lacking::Unanswered(_) => self.limit.level_without_server(keys[0]),
+    fn missing(&self, keys: &[&[u8]], origin: Option<Origin>) -> Option<Arc<Wait>> {
+        let level = || {
+            let levels = keys
+                .iter()
+                .map(|key| self.limit.level(key, self.worker.hot_keys.share(key)));
+            levels.max().unwrap_or(0)
         };
-        self.guard
-            .missed(self.worker.unix_us(), lacking, self.client(client), level)
+        let hashes: Vec<u64> = keys.iter().map(|key| self.guard.hash(key)).collect();
+        let request = self.for_guard(&hashes, keys.first()?, origin);
+        self.guard.missed(self.worker.unix_us(), request, level)
     }
 
-    /// Returns the process-wide id by which the miss limiter identifies a client of this thread.
-    fn client(&self, client: Option<ClientId>) -> Option<u64> {
-        let thread = Rc::as_ptr(&self.worker) as usize;
-        client.map(|client| self.guard.client(thread, client))
+    /// Describes a request's missed keys for the miss limiter.
+    fn for_guard<'k>(&self, hashes: &'k [u64], first: &[u8], origin: Option<Origin>) -> Request<'k> {
+        let mut request = Request::new(hashes);
+        request.kind = refill::Kind::of(first);
+        if let Some(origin) = origin {
+            let id = self.request_id(origin);
+            request.connection = Some(self.connection_id(origin));
+            request.is_in_turn = origin.is_in_turn;
+            request.part_of = origin.is_part.then_some(id);
+            request.may_wait = origin.may_wait && !self.waited.contains(id);
+            // With `serve_stale`, a refused key gets its last value, and a multiget keeps its hits.
+            request.may_refuse = !origin.has_hits || self.last_values.is_some();
+        }
+        request
+    }
+
+    fn connection_id(&self, origin: Origin) -> u64 {
+        miss_guard::id((Rc::as_ptr(&self.worker), origin.client))
+    }
+
+    fn request_id(&self, origin: Origin) -> u64 {
+        miss_guard::id((Rc::as_ptr(&self.worker), origin.client, origin.number))
     }
 
     /// Whether the client will see this failure of the target route as a cache miss, and so read the
@@ -242,10 +251,15 @@ impl LeaseRoute {
         request: Rc<OwnedRequest>,
         cx: TaskContext,
     ) -> Reply {
-        let lacking = Lacking::Unanswered(self.guard.hash(&request.key));
-        // Do not tell the miss limiter which client this is. Failures return immediately, so a pipelining
-        // client would look as if it had finished its previous database read.
-        let Some(wait) = self.ask_guard(lacking, &[&request.key], None) else {
+        let hash = [self.guard.hash(&request.key)];
+        let mut read = self.for_guard(&hash, &request.key, cx.origin);
+        read.is_storable = false;
+        // Failures return immediately, so a pipelining client would look as if it had finished its previous
+        // database read. Only the parts of one request need to be recognised.
+        read.connection = read.connection.filter(|_| read.part_of.is_some());
+        read.is_in_turn = false;
+        let level = || self.limit.level_without_server(&request.key);
+        let Some(wait) = self.guard.missed(self.worker.unix_us(), read, level) else {
             return failure;
         };
         match self.decided(&wait, &cx).await {
@@ -264,13 +278,17 @@ impl LeaseRoute {
             let nap = next.map_or(left, |next| {
                 Duration::from_micros(next).max(longest / WAIT_POLLS).min(left)
             });
-            let mut nap = cx.sleep(nap);
+            let mut nap = cx.sleep(nap.max(NAP_MIN));
             let decided = std::future::poll_fn(|context| match wait.outcome(|| cx.remote_waker()) {
                 Some(outcome) => Poll::Ready(Some(outcome)),
                 None => Pin::new(&mut nap).poll(context).map(|()| None),
             });
             match decided.await {
-                Some(outcome) => return outcome,
+                Some(outcome) => {
+                    cx.origin
+                        .inspect(|origin| self.waited.add(self.request_id(*origin)));
+                    return outcome;
+                }
                 None => next = self.guard.on_time(self.worker.unix_us()),
             }
         }
@@ -320,7 +338,10 @@ impl LeaseRoute {
     /// The reply for a client whose wait timed out: a stale value if there is one, otherwise an error.
     fn refusal(&self, request: &OwnedRequest) -> Reply {
         let value = self.last_value(request);
-        value.map_or_else(|| Reply::server_error(OVERLOADED), |value| self.stale(value))
+        value.map_or_else(
+            || Reply::said(Kind::ServerError, OVERLOADED),
+            |value| self.stale(value),
+        )
     }
 
     /// Forwards a request that neither fills a key nor holds a lease. With `serve_stale`, this handle must
@@ -340,16 +361,14 @@ impl LeaseRoute {
         cx: TaskContext,
     ) -> Reply {
         let is_taken = || {
-            self.guard.is_taken(
-                self.worker.unix_us(),
-                &request.key,
-                self.client(cx.client_in_turn),
-            )
+            let own = cx.origin.filter(|origin| origin.is_in_turn);
+            let own = own.map(|origin| self.connection_id(origin));
+            self.guard.is_taken(self.worker.unix_us(), &request.key, own)
         };
         if let Some(value) = self.last_value(&request).filter(|_| is_taken()) {
             return self.stale(value);
         }
-        if let Some(wait) = wait.or_else(|| self.missing(&[&request.key], cx.client_in_turn)) {
+        if let Some(wait) = wait.or_else(|| self.missing(&[&request.key], cx.origin)) {
             match self.decided(&wait, &cx).await {
                 Outcome::Miss => {}
                 Outcome::Refused => return self.refusal(&request),
@@ -525,15 +544,15 @@ impl Route for LeaseRoute {
         }
     }
 
-    fn missed(&self, keys: &[&[u8]], client: Option<ClientId>) -> bool {
-        let wait = self.missing(keys, client);
+    fn missed(&self, keys: &[&[u8]], origin: Option<Origin>) -> bool {
+        let wait = self.missing(keys, origin);
         let goes_on = wait.is_none();
         self.waits.set(wait);
         goes_on
     }
 
     fn holds_back(&self) -> bool {
-        self.guard.is_full()
+        self.guard.holds_back()
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

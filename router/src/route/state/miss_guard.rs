@@ -1,21 +1,25 @@
 //! Limits the misses that a router returns across all threads, using a [`Gate`] behind a lock. The lock is
 //! taken only for misses, for stores, and for deletes during fills.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ahash::RandomState;
 use parking_lot::{Mutex, MutexGuard};
-use refill::{Decision, Figures, Gate, Micros, Missed, Outcome, Settings};
+use refill::{Decision, Figures, Gate, Micros, Outcome, Request, Settings};
 use servers::server::FailureReply;
 
 use super::last_values::LastValues;
 use super::lease_settings::MissLimit;
 use crate::args::ProtectDatabase;
 use crate::route::engine::task::RemoteWaker;
-use crate::wire::ids::ClientId;
+
+/// The number of requests that [`Waited`] remembers.
+const WAITED_PLACES: usize = 16_384;
 
 /// The limiters of concurrent misses in this process, keyed by their route's path in the configuration. What
 /// they have learned survives a configuration change.
@@ -85,8 +89,8 @@ impl Guards {
 #[derive(Debug)]
 pub(crate) struct Guard {
     gate: Mutex<Gate<Arc<Wait>>>,
-    /// Whether the limit of concurrent database reads is reached, so that the next miss may have to wait.
-    is_full: AtomicBool,
+    /// Whether the database is slow or the limit is reached, so that the next miss may have to wait.
+    holds_back: AtomicBool,
     /// Whether a client has been given a miss yet. Until then, no store can be the refill of a missed key.
     has_fills: AtomicBool,
     hasher: RandomState,
@@ -94,12 +98,29 @@ pub(crate) struct Guard {
     last_values: OnceLock<Arc<LastValues>>,
 }
 
-/// Why a client is about to read the database, with the hashes of its keys.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Lacking<'a> {
-    Missing(&'a [u64]),
-    /// The key's server did not reply. Holds the hash of the key.
-    Unanswered(u64),
+/// The requests of one worker that have recently waited for a limiter. They do not wait again, neither in a
+/// later portion nor in another handle. An entry is needed only briefly, so later ones overwrite it.
+#[derive(Debug)]
+pub(crate) struct Waited(Box<[Cell<u64>]>);
+
+impl Default for Waited {
+    fn default() -> Self {
+        Self(vec![Cell::new(0); WAITED_PLACES].into())
+    }
+}
+
+impl Waited {
+    fn place(&self, request: u64) -> &Cell<u64> {
+        &self.0[usize::try_from(request % WAITED_PLACES as u64).unwrap_or(0)]
+    }
+
+    pub(crate) fn add(&self, request: u64) {
+        self.place(request).set(request);
+    }
+
+    pub(crate) fn contains(&self, request: u64) -> bool {
+        self.place(request).get() == request
+    }
 }
 
 /// A request that waits for the miss limiter's decision.
@@ -138,7 +159,7 @@ impl Guard {
     fn new(settings: Settings) -> Self {
         Self {
             gate: Mutex::new(Gate::new(settings)),
-            is_full: AtomicBool::new(false),
+            holds_back: AtomicBool::new(false),
             has_fills: AtomicBool::new(false),
             hasher: RandomState::new(),
             last_values: OnceLock::new(),
@@ -157,8 +178,8 @@ impl Guard {
         is_taken
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.is_full.load(Ordering::Relaxed)
+    pub(crate) fn holds_back(&self) -> bool {
+        self.holds_back.load(Ordering::Relaxed)
     }
 
     /// The hash by which the miss limiter identifies a key.
@@ -166,28 +187,20 @@ impl Guard {
         self.hasher.hash_one(key)
     }
 
-    /// The hash by which the miss limiter identifies a client of a thread.
-    pub(crate) fn client(&self, thread: usize, client: ClientId) -> u64 {
-        self.hasher.hash_one((thread, client))
-    }
-
     /// Reports a client's misses to the miss limiter. Returns a handle to wait on, or `None` if the client gets
     /// its misses now.
     pub(crate) fn missed(
         &self,
         now: Micros,
-        keys: Lacking<'_>,
-        client: Option<u64>,
+        request: Request<'_>,
         level: impl FnOnce() -> usize,
     ) -> Option<Arc<Wait>> {
         let mut wait = None;
         let mut gate = self.gate.lock();
         let ticket = || (Arc::clone(wait.insert(Arc::new(Wait::default()))), level());
-        let decision = match keys {
-            Lacking::Missing(keys) => gate.missed(now, Missed { keys, client }, ticket),
-            Lacking::Unanswered(key) => gate.unanswered(now, key, client, ticket),
-        };
-        self.is_full.store(gate.is_full(), Ordering::Relaxed);
+        let decision = gate.ask(now, request, ticket);
+        self.holds_back
+            .store(gate.is_full() || gate.is_slow(), Ordering::Relaxed);
         wake_decided(gate);
         if decision == Decision::Miss && !self.has_fills.load(Ordering::Relaxed) {
             self.has_fills.store(true, Ordering::Relaxed);
@@ -232,6 +245,11 @@ impl Guard {
         wake_decided(gate);
         next.map(|next| next.saturating_sub(now))
     }
+}
+
+/// Returns the ID under which all limiters know a connection or a request.
+pub(crate) fn id(of: impl Hash) -> u64 {
+    RandomState::with_seeds(1, 2, 3, 4).hash_one(of)
 }
 
 /// Releases the lock, then wakes the requests whose wait has been decided.

@@ -17,7 +17,7 @@ use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId,
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
 use crate::worker::sessions::Multiget;
-use crate::worker::sessions::multiget_keys::{Batch, Rest};
+use crate::worker::sessions::multiget_keys::{Batch, Earlier, Rest};
 use crate::worker::sessions::session::TypicalSize;
 
 /// A large multiget is sent to the servers in portions of at most this many keys.
@@ -52,6 +52,7 @@ pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize
             with_cas: get.with_cas,
             touch: get.touch,
             keys: rest.into(),
+            earlier: None,
         });
     }
     if is_its_turn {
@@ -59,6 +60,7 @@ pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize
             cost,
             expected,
             continues: rest.is_some(),
+            earlier: None,
         };
         ask_for(core, id, &Get { keys, ..*get }, portion);
     } else {
@@ -93,6 +95,7 @@ fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
         with_cas,
         touch,
         keys,
+        earlier,
     } = rest;
     let (keys, rest) = keys.split(portion_keys(value));
     let continues = rest.is_some();
@@ -103,6 +106,7 @@ fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
         with_cas,
         touch,
         keys,
+        earlier,
     });
     let get = Get {
         with_cas,
@@ -113,6 +117,7 @@ fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
         cost: 0,
         expected: value.times(get.keys.len()),
         continues,
+        earlier,
     };
     ask_for(core, id, &get, portion);
 }
@@ -139,6 +144,7 @@ struct Portion {
     expected: usize,
     /// Whether the multiget has more keys, which are requested after this portion.
     continues: bool,
+    earlier: Option<Earlier>,
 }
 
 /// Sends each server its keys from one portion of a multi-get. [`Multiget`] assembles the reply.
@@ -147,23 +153,27 @@ fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
         cost,
         expected,
         continues,
+        earlier,
     } = portion;
     let op = retrieval_op(get.with_cas, get.touch.is_some());
     let Some(opened) = open(core, client, op, cost) else {
         return;
     };
-    ask(core, opened, get);
     let Opened { id, seq, .. } = opened;
+    if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
+        (retrieval.continues, retrieval.earlier) = (continues, earlier);
+    }
+    ask(core, opened, get);
     let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
         return;
     };
-    retrieval.continues = continues;
     retrieval.expected = core.sessions.flight.begin(expected);
     let watcher = core.calls.worker.watching(retrieval.watcher);
     let is_held_back = watcher.is_some_and(|watcher| watcher.holds_back());
     if let [only] = *core.lines
         && !is_held_back
         && !continues
+        && earlier.is_none()
         && retrieval.expected == 0
         && retrieval.is_one_line()
         && let Some(line) = core.servers.get(only).and_then(|upstream| upstream.open_line)

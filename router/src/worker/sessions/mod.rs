@@ -30,6 +30,7 @@ use crate::wire::request::{KeyRequest, Op, ReplyFormat};
 use binary::conversation::PendingFrame;
 use binary::reply;
 use flight::Flight;
+use multiget_keys::Earlier;
 use session::{Buffers, TypicalSize};
 
 /// One worker's clients and their outstanding replies.
@@ -339,9 +340,19 @@ impl Sessions {
         if !self.multigets.get(id).is_some_and(Multiget::is_complete) {
             return;
         }
-        let Some(retrieval) = self.multigets.remove(id) else {
+        let Some(mut retrieval) = self.multigets.remove(id) else {
             return;
         };
+        retrieval.settle_refusal();
+        if retrieval.continues
+            && let Some(client) = self.clients.get_mut(retrieval.client)
+            && let Some(rest) = &mut client.rest
+        {
+            rest.earlier = Some(Earlier {
+                seq: retrieval.number(),
+                has_hits: retrieval.has_hits(),
+            });
+        }
         self.flight.end(retrieval.expected);
         if retrieval.counted > 0
             && let Some(client) = self.clients.get_mut(retrieval.client)

@@ -21,6 +21,15 @@ pub(crate) struct Rest {
     pub(in crate::worker) with_cas: bool,
     pub(in crate::worker) touch: Option<Exptime>,
     pub(in crate::worker) keys: KeysBuf,
+    pub(in crate::worker) earlier: Option<Earlier>,
+}
+
+/// The portions of a multiget that were requested before this one.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Earlier {
+    /// The reply slot of the first portion.
+    pub(in crate::worker) seq: u32,
+    pub(in crate::worker) has_hits: bool,
 }
 
 impl Rest {

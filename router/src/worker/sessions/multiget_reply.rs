@@ -8,7 +8,8 @@ use client::ValueAt;
 use protocol::binary::Tag;
 use servers::server::FailureReply;
 
-use crate::wire::failure::UpstreamError;
+use super::multiget_keys::Earlier;
+use crate::wire::failure::{OVERLOADED, UpstreamError};
 use crate::wire::ids::{CallId, ClientId, Watcher};
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::wire::request::Op;
@@ -40,6 +41,9 @@ pub(crate) struct Multiget {
     pub hits: usize,
     /// Whether the client's multi-get was split into portions and another portion follows this one.
     pub continues: bool,
+    pub earlier: Option<Earlier>,
+    /// Whether the miss of a key was refused to protect the database.
+    is_refused: bool,
     /// Bytes of this multiget that are counted as its client's memory.
     pub counted: usize,
     /// Bytes of this multiget that are counted in [`Flight`](super::flight::Flight).
@@ -115,6 +119,8 @@ impl Multiget {
             abandoned: false,
             hits: 0,
             continues: false,
+            earlier: None,
+            is_refused: false,
             counted: 0,
             expected: 0,
             watcher: Watcher::NONE,
@@ -143,6 +149,8 @@ impl Multiget {
         self.abandoned = false;
         self.hits = 0;
         self.continues = false;
+        self.earlier = None;
+        self.is_refused = false;
         self.counted = 0;
         self.expected = 0;
         self.watcher = Watcher::NONE;
@@ -297,7 +305,34 @@ impl Multiget {
 
     /// Fails the whole multiget with an error line from a server or route.
     pub(crate) fn fail_with_line(&mut self, line: &[u8]) {
-        self.error.get_or_insert_with(|| Failure::Line(line.to_vec()));
+        if line == OVERLOADED {
+            self.is_refused = true;
+        } else {
+            self.error.get_or_insert_with(|| Failure::Line(line.to_vec()));
+        }
+    }
+
+    /// Fails a finished multiget whose misses were refused, unless the client would lose hits.
+    pub(crate) fn settle_refusal(&mut self) {
+        if self.is_refused && !self.continues && !self.has_hits() {
+            self.error
+                .get_or_insert_with(|| Failure::Line(OVERLOADED.to_vec()));
+        }
+    }
+
+    /// The reply slot of the multiget's first portion.
+    pub(crate) fn number(&self) -> u32 {
+        self.earlier.map_or(self.seq, |earlier| earlier.seq)
+    }
+
+    /// Whether this or an earlier portion has found a value.
+    pub(crate) fn has_hits(&self) -> bool {
+        self.hits > 0 || self.earlier.is_some_and(|earlier| earlier.has_hits)
+    }
+
+    /// Whether the client's request has, or may have, more than `keys` keys.
+    pub(crate) fn has_more_than(&self, keys: usize) -> bool {
+        self.blocks.len() > keys || self.open || self.continues || self.earlier.is_some()
     }
 
     pub(crate) fn is_complete(&self) -> bool {
