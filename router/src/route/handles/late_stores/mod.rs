@@ -26,7 +26,7 @@ use ahash::{AHashMap, RandomState};
 use bytes::Bytes;
 use changes::Rules;
 use database_log::positions::Positions;
-use database_log::sampler::{Origin, Sample};
+use database_log::sampler::{self, Sample};
 use invalidation::MARKER_SUFFIX;
 
 use super::read_after;
@@ -35,9 +35,10 @@ use crate::database::markers::{Markers, terms};
 use crate::route::config::check::Checker;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{
-    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, WorkerContext,
+    Answer, Blueprint, Explanation, Handle, Origin, Route, RouteContext, Step, TaskContext, Tried,
+    WorkerContext,
 };
-use crate::wire::failure::UpstreamError;
+use crate::wire::failure::{OVERLOADED, UpstreamError};
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{FROM_ROUTER, Op, OwnedRequest, ReplyFormat, RequestRef};
@@ -235,7 +236,9 @@ impl LateStoresRoute {
                 (cx.ask(&self.target, &request).await, event)
             }
         };
-        if needs_note(reply.as_ref()) {
+        // A multiget with hits shows a refusal of the miss limiter as a miss.
+        let is_in_multiget = cx.origin.is_some_and(|origin| origin.is_part);
+        if needs_note(reply.as_ref()) || is_refusal(reply.as_ref()) && is_in_multiget {
             self.note_miss(key, event, request.from, &cx).await;
         }
         reply
@@ -292,9 +295,9 @@ impl LateStoresRoute {
                 } else {
                     if let Some((positions, sample)) = self.sample(key).filter(|_| is_stored) {
                         let origin = match verdict {
-                            Verdict::Unrelated => Origin::NoMiss,
-                            Verdict::Fresh if !is_overtaken => Origin::FreshMiss,
-                            _ => Origin::OldMiss,
+                            Verdict::Unrelated => sampler::Origin::NoMiss,
+                            Verdict::Fresh if !is_overtaken => sampler::Origin::FreshMiss,
+                            _ => sampler::Origin::OldMiss,
                         };
                         positions.sampler.stored(sample, &data, origin);
                     }
@@ -394,11 +397,15 @@ fn needs_note(reply: ReplyRef<'_>) -> bool {
         )
 }
 
+fn is_refusal(reply: ReplyRef<'_>) -> bool {
+    matches!(reply, ReplyRef::Encoded { kind: Kind::ServerError, bytes } if bytes == OVERLOADED)
+}
+
 impl Route for LateStoresRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let request = cx.request;
         if let Some(reply) = cx.last {
-            return match needs_note(reply) {
+            return match needs_note(reply) || is_refusal(reply) {
                 true => Step::Task,
                 false => Step::Accept,
             };
@@ -430,7 +437,7 @@ impl Route for LateStoresRoute {
         }
     }
 
-    fn missed(&self, keys: &[&[u8]], _client: Option<ClientId>) -> bool {
+    fn missed(&self, keys: &[&[u8]], _origin: Option<Origin>) -> bool {
         let protected = keys.iter().filter(|key| self.protection(key).is_some());
         let mut missing: Vec<Bytes> = protected.map(|key| Bytes::copy_from_slice(key)).collect();
         missing.sort_unstable();
