@@ -3,6 +3,9 @@
 //! A value is **old** if its write had settled before another write began, and that write was acknowledged before
 //! the read began. A write settles when it is answered, even with an error, or when somebody reads its value. A
 //! write that was never answered may land at any time.
+//!
+//! A set that the router drops as late is acknowledged and deletes its key, so it replaces older values like any
+//! other. A dropped add is refused.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -82,6 +82,10 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
                 }
                 continue;
             }
+            25 if world.cluster.has_rows() && world.cluster.weather == Weather::Calm => {
+                store_late(&world, &mut client, ROWS + dice.below(1 << 30)).await;
+                continue;
+            }
             23..26 if world.cluster.has_rows() => {
                 change_rows(&world, router, Some(row).filter(|_| !dice.one_in(8))).await;
                 continue;
@@ -99,9 +103,29 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
     }
 }
 
+/// Misses the key of a new row, changes the row, and then stores through another router. The store must be dropped.
+async fn store_late(world: &Rc<World>, client: &mut Client, row: usize) {
+    let key = [format!("row:{row}")];
+    if client.get("get", &key).await.is_none() || !change_rows(world, client.router, Some(row)).await {
+        return;
+    }
+    let mut other = Client::new(world, (client.router + 1) % world.cluster.routers);
+    other.write(Write::Set, &key[0]).await;
+    if client
+        .get("get", &key)
+        .await
+        .is_some_and(|found| !found.is_empty())
+    {
+        world.fail(
+            Broken::LateStore,
+            format!("{} was stored after its change", key[0]),
+        );
+    }
+}
+
 /// Reports a changed database row to a router, as `POST /changes` does. If `row` is `None`, reports a
-/// truncated table.
-async fn change_rows(world: &World, router: usize, row: Option<usize>) {
+/// truncated table. Returns whether the router has confirmed it.
+async fn change_rows(world: &World, router: usize, row: Option<usize>) -> bool {
     let table = Table::new(["public", "rows"]);
     let (command, keys, change) = match row {
         None => ("truncate", rows(), Change::Truncate { table }),
@@ -136,11 +160,13 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) {
             .ok()
             .map(drop)
     });
-    if timeout(Duration::from_secs(5), applied).await == Ok(Some(Some(()))) {
+    let is_applied = timeout(Duration::from_secs(5), applied).await == Ok(Some(Some(())));
+    if is_applied {
         writes
             .into_iter()
             .for_each(|write| world.history.borrow_mut().acknowledge(write));
     }
+    is_applied
 }
 
 /// Keeps reading the write-once keys through a router, if the scenario promises hits there.

@@ -23,6 +23,7 @@ use super::router::{self, File, RouterProcess, Running, Start};
 pub(super) enum Broken {
     Panic,
     OldValue,
+    LateStore,
     ForeignValue,
     NoAnswer,
     NoStart,
