@@ -130,7 +130,7 @@ def cache_node(name: str = "cache-node", memory: int = 1024, core: int = 0, wrap
     return Server(name, argv, port, core, wrap)
 
 
-def memcached(name, path, memory=1024, core=0, wrap=(), args=()):
+def memcached(name: str, path: str, memory: int = 1024, core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
     port = free_port()
     user = ["-u", "root"] if os.getuid() == 0 else []
     # -R 100: with the default of 20 a pipeline of 32 is answered in two parts, to memcached's loss.
@@ -153,7 +153,7 @@ def named(backends):
     return [f"n{index}=127.0.0.1:{backend.port}" for index, backend in enumerate(backends)]
 
 
-def router(backends, core=0, wrap=(), args=()):
+def router(backends: Sequence[Server], core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
     port = free_port()
     servers = ",".join(named(backends))
     argv = [ours("router"), "-l", "127.0.0.1", "-p", str(port), *threads(args), "--sharded", servers, *args]
