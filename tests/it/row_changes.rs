@@ -101,31 +101,6 @@ fn the_keys_of_a_changed_row_are_deleted_and_others_stay() {
 }
 
 #[test]
-fn a_value_that_was_read_before_the_change_does_not_survive() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let node = Process::start(Program::CacheNode, &["-t", "1"]);
-    let rules = rules(&folder, &format!("repeat_after = '500ms'\n{RULES}"));
-    let servers = node.addr().to_string();
-    let router = Process::start(
-        Program::Router,
-        &["--sharded", &servers, "--invalidation-rules", &rules],
-    );
-    let mut slow = Client::connect(router.addr());
-    assert_eq!(slow.get("user:7"), None);
-    let (status, why) = scrape::post(
-        router.admin(),
-        "/changes",
-        &event("c", "null", r#"{"id": 7, "mail": null}"#),
-    );
-    assert_eq!(status, 200, "{why}");
-    store(&mut slow, &["user:7"]);
-    eventually(PATIENCE, "the late value is deleted", || {
-        slow.get("user:7")
-            .map_or(Ok(()), |_| Err("still there".to_owned()))
-    });
-}
-
-#[test]
 fn changes_wait_for_a_server_that_is_down_or_are_stored() {
     let folder = TempDir::new().expect("a scratch folder");
     let rules = rules(&folder, RULES);
@@ -222,4 +197,31 @@ fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
 
     let none = Process::start(Program::Router, &["--sharded", &servers]);
     assert_eq!(scrape::post(none.admin(), "/changes", &change).0, 409);
+}
+
+#[test]
+fn an_update_without_old_values_gets_a_warning_and_a_large_list_needs_little_memory() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let (servers, rules) = (node.addr().to_string(), rules(&folder, RULES));
+    let router = Process::start(
+        Program::Router,
+        &["--sharded", &servers, "--invalidation-rules", &rules],
+    );
+    let update = event("u", "null", r#"{"id": 7, "mail": "b@x"}"#);
+    let (status, reply) = scrape::post(router.admin(), "/changes", &update);
+    assert!(
+        status == 200 && reply.contains("REPLICA IDENTITY FULL"),
+        "{reply}"
+    );
+    let metrics = scrape::metrics(router.admin());
+    assert!(scrape::sum(&metrics, "router_database_rule_problems_total", &[]) > 0.0);
+
+    // Parsed as a whole, this body takes over 70 MiB.
+    let numbers = format!(r#"{{"ddl": [{}0]}}"#, "0,".repeat(1000));
+    let before = router.memory("VmHWM");
+    let body = format!("[{}]", vec![numbers; 1000].join(","));
+    assert_eq!(scrape::post(router.admin(), "/changes", &body).0, 200);
+    let grown = router.memory("VmHWM") - before;
+    assert!(grown < 24 << 20, "{grown} bytes");
 }

@@ -13,10 +13,19 @@ use crate::template::Template;
 /// Maximum number of rules in a file.
 const RULES_MAX: usize = 10_000;
 
-/// Default for `repeat_after`: the time that a client may take between reading a row and caching its value.
+/// Default for `repeat_after`.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// Maximum for `repeat_after`.
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(60);
+/// Maximum for `store_within` and `refill_after`.
+const LATE_MAX: Duration = Duration::from_secs(3600);
+
+/// Default for `max_delay`.
+const MAX_DELAY: Duration = Duration::from_secs(30);
+/// Minimum for `max_delay`. A healthy router can measure a few seconds.
+const MAX_DELAY_MIN: Duration = Duration::from_secs(5);
+/// Default for `max_rows`. Deleting the keys of so many rows takes a few seconds.
+const MAX_ROWS: u64 = 100_000;
 
 /// The structure of the TOML rules file.
 #[derive(Debug, Deserialize)]
@@ -24,9 +33,13 @@ const REPEAT_AFTER_MAX: Duration = Duration::from_secs(60);
 struct RulesFile {
     #[serde(default, alias = "rules")]
     rule: Vec<RuleText>,
+    store_within: Option<String>,
+    refill_after: Option<String>,
     repeat_after: Option<String>,
     #[serde(default)]
     missed_changes: MissedChanges,
+    max_delay: Option<String>,
+    max_rows: Option<u64>,
 }
 
 /// What to do when changes of the database were missed, for example after a failover.
@@ -132,14 +145,22 @@ struct Rule {
 #[derive(Debug, Clone)]
 pub struct Rules {
     rules: Vec<Rule>,
-    /// Delay after which each delete is repeated. A client that read the row before the change may store its
-    /// old value after the first delete. Zero turns the repeat off.
+    /// The longest time from a client's miss to its store. Until then, a store that may carry a row from before
+    /// a change is dropped. Zero turns this off.
+    pub store_within: Duration,
+    /// How long after the delete of a key all its stores are dropped, whether they answer a miss or not.
+    pub refill_after: Duration,
+    /// Delay after which the delete of all keys of a table is repeated. Zero turns the repeat off.
     pub repeat_after: Duration,
     /// What to do when the router has missed database changes.
     pub missed_changes: MissedChanges,
+    /// While the router is further behind the database's log, keys with a rule are misses. `None` serves them.
+    pub max_delay: Option<Duration>,
+    /// If a transaction changes more rows of a table, all keys of the table are deleted instead.
+    pub max_rows: u64,
 }
 
-/// Why a row change lacks a column that a rule needs to build a key.
+/// Why a rule cannot delete some of its keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ColumnProblem {
@@ -164,6 +185,14 @@ pub enum ColumnProblem {
         /// The column name that the rule uses.
         column: String,
     },
+    /// The log does not show some or all changes of the table.
+    #[error("table {table}: {why}")]
+    Table {
+        /// The name of the table, or the pattern of a rule that matches no table.
+        table: String,
+        /// What is wrong, and what the operator can do.
+        why: String,
+    },
 }
 
 impl ColumnProblem {
@@ -186,6 +215,9 @@ pub struct Affected<'r> {
 }
 
 impl Rules {
+    /// The default of [`Rules::store_within`](#structfield.store_within).
+    pub const STORE_WITHIN: Duration = Duration::from_secs(60);
+
     /// Reads and parses a rules file.
     ///
     /// # Errors
@@ -236,6 +268,17 @@ impl Rules {
                 keys: keys.map_err(at)?,
             });
         }
+        let late = |name: &str, text: Option<&str>, default| match text.map(|text| (text, amount::time(text)))
+        {
+            None => Ok(default),
+            Some(("off", _)) => Ok(Duration::ZERO),
+            Some((_, Ok(time))) if time <= LATE_MAX => Ok(time),
+            Some(_) => Err(RulesError::Text(format!(
+                "{name}: expected \"off\", or a time of at most 1h, such as \"20s\""
+            ))),
+        };
+        let store_within = late("store_within", file.store_within.as_deref(), Self::STORE_WITHIN)?;
+        let refill_after = late("refill_after", file.refill_after.as_deref(), Duration::ZERO)?;
         let repeat_after = file
             .repeat_after
             .as_deref()
@@ -244,8 +287,23 @@ impl Rules {
         if repeat_after > REPEAT_AFTER_MAX {
             return wrong("repeat_after: expected at most 60s".to_owned());
         }
+        let max_delay = match file.max_delay.as_deref() {
+            None => (file.missed_changes == MissedChanges::Delete).then_some(MAX_DELAY),
+            Some("off") => None,
+            Some(text) => match amount::time(text) {
+                Ok(time) if time >= MAX_DELAY_MIN => Some(time),
+                _ => return wrong("max_delay: expected \"off\", or a time of at least 5s".to_owned()),
+            },
+        };
+        if file.max_rows == Some(0) {
+            return wrong("max_rows: expected at least 1".to_owned());
+        }
         Ok(Self {
             rules,
+            max_delay,
+            max_rows: file.max_rows.unwrap_or(MAX_ROWS),
+            store_within,
+            refill_after,
             repeat_after,
             missed_changes: file.missed_changes,
         })
@@ -260,6 +318,18 @@ impl Rules {
     pub fn of<'r>(&'r self, table: &'r Table) -> impl Iterator<Item = &'r Template> {
         let rules = self.rules.iter().filter(|rule| rule.table.matches(table));
         rules.flat_map(|rule| &rule.keys)
+    }
+
+    /// Returns a problem for each rule that matches none of `tables`, which are all tables and views of the
+    /// database.
+    #[must_use]
+    pub fn without_table(&self, tables: &[Table]) -> BTreeSet<ColumnProblem> {
+        let is_unmatched = |rule: &&Rule| !tables.iter().any(|table| rule.table.matches(table));
+        let problem = |rule: &Rule| ColumnProblem::Table {
+            table: rule.table.parts.join("."),
+            why: "no such table exists, so its rule deletes no keys. Correct the name in the rule".to_owned(),
+        };
+        self.rules.iter().filter(is_unmatched).map(problem).collect()
     }
 
     /// Returns the keys that a change invalidates.
@@ -459,7 +529,16 @@ keys = "shop-user:{id}"
             ),
             ("[[rule]]\ntable = 'a'\n", &["keys"]),
             ("[[rule]]\ntable = 'a'\nkeys = 1", &["list of keys"]),
+            (
+                "store_within = '2h'\n[[rule]]\ntable = 'a'\nkeys = ['k']",
+                &["store_within"],
+            ),
             ("[[rule]\n", &["line 1"]),
+            (
+                "max_delay = '1s'\n[[rule]]\ntable = 'a'\nkeys = ['k']",
+                &["max_delay", "off"],
+            ),
+            ("max_rows = 0\n[[rule]]\ntable = 'a'\nkeys = ['k']", &["max_rows"]),
             (
                 "missed_changes = 'ignore'\n[[rule]]\ntable = 'a'\nkeys = ['k']",
                 &["ignore", "report"],

@@ -27,6 +27,36 @@ pub(crate) fn blueprint(route: Blueprint, positions: Arc<Positions>) -> Blueprin
     })
 }
 
+/// Wraps a route, so that keys with a rule are misses while the router is too far behind the log. It stands inside
+/// `--protect-database`, which limits these misses like any others.
+pub(crate) fn max_delay(route: Blueprint, positions: Arc<Positions>) -> Blueprint {
+    Blueprint::new(move |builder| {
+        Rc::new(MaxDelayRoute {
+            target: builder.once(&route),
+            positions: Arc::clone(&positions),
+        })
+    })
+}
+
+struct MaxDelayRoute {
+    target: Handle,
+    positions: Arc<Positions>,
+}
+
+impl Route for MaxDelayRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        match cx.request.op.is_get() && self.positions.hides(cx.request.key) {
+            true => Step::Nothing,
+            false => Step::Forward(&self.target),
+        }
+    }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let is_hidden = request.op.is_get() && self.positions.hides(request.key);
+        is_hidden.then(|| "a miss: the router is more than max_delay behind the database".into())
+    }
+}
+
 struct ReadAfterRoute {
     target: Handle,
     positions: Arc<Positions>,
@@ -37,6 +67,12 @@ fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = memchr::memrchr(MARK[0], key)?;
     let position = key[at..].strip_prefix(MARK)?;
     (at > 0).then_some((&key[..at], position))
+}
+
+/// Returns the key without a valid log position at its end.
+pub(crate) fn without_position(key: &[u8]) -> &[u8] {
+    let valid = split(key).filter(|(_, position)| Position::parse(position).is_some());
+    valid.map_or(key, |(key, _)| key)
 }
 
 /// Returns the database log position from a meta get's `P` flag.
@@ -58,7 +94,7 @@ impl Route for ReadAfterRoute {
         // A get that was sampled for the statistics of stale reads has its reply. Record it if it was a hit.
         if let Some(reply) = cx.last {
             if let Some(sample) = Sample::of(request.key).filter(|_| reply.is_hit() && !cx.explains) {
-                self.positions.sampler.read(sample);
+                self.positions.sampler.hit(sample, reply.value());
             }
             return Step::Accept;
         }
