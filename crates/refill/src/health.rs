@@ -26,6 +26,11 @@ const SUSPECT_FOR: Micros = 60_000_000;
 /// `LATE_SPAN_US`, because a pause of the clients or of the router also delays all reads in flight.
 const LATE_ANSWERS: u32 = 8;
 const LATE_SPAN_US: f64 = 50_000.0;
+/// Some kinds often have late answers, such as sessions that are stored at any time. A run must therefore last
+/// this many times as long as the longest that a timely answer has ended. That record fades with the time
+/// constant `FALSE_ALARM_US`.
+const FALSE_ALARM_FACTOR: f64 = 4.0;
+const FALSE_ALARM_US: f64 = 60_000_000.0;
 /// With fewer late reads at a time, a limit would change nothing.
 const LATE_READS_MIN: f64 = 6.0;
 /// After this many late answers in a row, a kind counts as affected by the slow database.
@@ -57,8 +62,11 @@ const RECENT_ANSWERS: f64 = 8.0;
 #[derive(Debug, Clone, Copy, Default)]
 struct LateRun {
     since: Micros,
+    last: Micros,
     count: u32,
     sum_us: f64,
+    /// The length of the longest earlier run that a timely answer has ended, and when it was updated.
+    false_alarm: (f64, Micros),
 }
 
 impl LateRun {
@@ -68,6 +76,20 @@ impl LateRun {
         }
         self.count = self.count.saturating_add(1);
         self.sum_us += took_us;
+        self.last = now;
+    }
+
+    /// Ends the run, because an answer was timely.
+    fn end(&mut self, now: Micros) {
+        if self.count > 0 {
+            self.false_alarm = (self.false_alarm_us(now).max(self.span_us(self.last)), now);
+            (self.count, self.sum_us) = (0, 0.0);
+        }
+    }
+
+    fn false_alarm_us(&self, now: Micros) -> f64 {
+        let (span_us, at) = self.false_alarm;
+        span_us * (-(now.saturating_sub(at) as f64) / FALSE_ALARM_US).exp()
     }
 
     fn span_us(&self, now: Micros) -> f64 {
@@ -78,13 +100,14 @@ impl LateRun {
     fn shows_a_queue(&self, now: Micros, usual_us: f64) -> bool {
         self.count >= LATE_ANSWERS
             && self.span_us(now) >= usual_us + LATE_SPAN_US
+            && self.span_us(now) >= FALSE_ALARM_FACTOR * self.false_alarm_us(now)
             && self.sum_us >= LATE_READS_MIN * self.span_us(now)
     }
 
     /// Starts again if the answers have been too sparse for too long, so that they do not dilute later ones.
     fn forget_sparse(&mut self, now: Micros) {
         if self.count >= LATE_ANSWERS && self.sum_us < LATE_READS_MIN * self.span_us(now) {
-            *self = Self::default();
+            (self.count, self.sum_us) = (0, 0.0);
         }
     }
 }
@@ -200,12 +223,12 @@ impl Health {
         if is_late {
             times.late.add(now, took_us);
         } else if is_timely {
-            times.late = LateRun::default();
+            times.late.end(now);
         }
         if is_late || times.is_suspect(now, took_us) {
             self.late.add(now, took_us);
         } else if is_timely {
-            self.late = LateRun::default();
+            self.late.end(now);
         }
         if self.slow.is_none() && earliest == read.began {
             times.learn(now, took_us, read.ahead_of_kind);

@@ -605,6 +605,7 @@ fn an_idle_database_refuses_nothing_and_delays_less_than_one_get_in_a_hundred() 
         (2, Shared(20), 2_000, 3 * SECOND, 5 * SECOND),
         (3, Multiplexed, 20_000, 10 * SECOND, 5 * SECOND),
         (4, Own, 100_000, SECOND / 100, 5 * SECOND),
+        (5, Own, 5_000, 20 * SECOND, 0),
     ] {
         let world = World {
             seed,

@@ -582,6 +582,7 @@ impl Core {
             .multigets
             .get(id)
             .map_or(Op::Get, |retrieval| retrieval.op);
+        let held = self.calls.worker.misses_held.get();
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
@@ -604,6 +605,12 @@ impl Core {
         }
         if !keys.is_empty() {
             self.end_gather(id);
+        }
+        // A multiget that waits for the miss limiter must not make other large replies wait for it.
+        if self.calls.worker.misses_held.get() != held
+            && let Some(retrieval) = self.sessions.multigets.get_mut(id)
+        {
+            self.sessions.flight.end(std::mem::take(&mut retrieval.expected));
         }
         self.sessions.finish_multiget(id);
     }

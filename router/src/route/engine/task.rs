@@ -92,6 +92,8 @@ pub(crate) struct WorkerContext {
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
+    /// How many misses have begun to wait for the miss limiter.
+    pub misses_held: Cell<u64>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.

@@ -270,6 +270,7 @@ impl LeaseRoute {
 
     /// Waits until the miss limiter has decided the outcome for a waiting client.
     async fn decided(&self, wait: &Wait, cx: &TaskContext) -> Outcome {
+        self.worker.misses_held.update(|held| held + 1);
         let longest = Duration::from_micros(self.limit.settings().wait_us);
         let deadline = cx.now().after(longest);
         let mut next = self.guard.on_time(self.worker.unix_us());

@@ -163,11 +163,15 @@ fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
     if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
         (retrieval.continues, retrieval.earlier) = (continues, earlier);
     }
+    let held = core.calls.worker.misses_held.get();
     ask(core, opened, get);
     let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
         return;
     };
-    retrieval.expected = core.sessions.flight.begin(expected);
+    // The keys of a server that is down may already wait for the miss limiter.
+    if core.calls.worker.misses_held.get() == held {
+        retrieval.expected = core.sessions.flight.begin(expected);
+    }
     let watcher = core.calls.worker.watching(retrieval.watcher);
     let is_held_back = watcher.is_some_and(|watcher| watcher.holds_back());
     if let [only] = *core.lines
