@@ -28,8 +28,8 @@ use crate::wire::ids::ServerId;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 pub(crate) use explanation::{Explanation, FailureDomain};
-pub(crate) use step::{Origin, RouteContext, Step, Tried};
-pub(crate) use task::{TaskContext, WorkerContext};
+pub(crate) use step::{RouteContext, Step, Tried};
+pub(crate) use task::{Origin, TaskContext, WorkerContext};
 
 /// A route handle: a node of the route tree. Each worker has its own instances.
 pub(crate) trait Route {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::Handle;
 use super::task::WorkerContext;
-use crate::wire::ids::{Attempt, ClientId, ServerId, Watcher};
+use crate::wire::ids::{Attempt, ServerId, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
@@ -96,20 +96,4 @@ impl RouteContext<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Tried {
     pub last: Option<Reply>,
-}
-
-/// The client request to which a get belongs.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Origin {
-    pub client: ClientId,
-    /// The number of the request on its connection. All portions of a multiget have the same.
-    pub number: u32,
-    /// Whether the client waits for each reply before it sends the next request.
-    pub is_in_turn: bool,
-    /// Whether other keys of the request may miss at another time.
-    pub is_part: bool,
-    /// Whether the request has found values so far.
-    pub has_hits: bool,
-    /// False if the reply cannot be held back.
-    pub may_wait: bool,
 }

@@ -25,7 +25,6 @@ use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
 
 use super::reloads::Reloads;
-use super::step::Origin;
 use super::{Answer, Handle, Route};
 use crate::counters::hot_keys::HotKeys;
 use crate::counters::{Registry, WorkerCounters};
@@ -294,6 +293,22 @@ impl WorkerContext {
             }
         }
     }
+}
+
+/// The client request to which a get belongs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Origin {
+    pub client: ClientId,
+    /// The number of the request on its connection. All portions of a multiget have the same.
+    pub number: u32,
+    /// Whether the client waits for each reply before it sends the next request.
+    pub is_in_turn: bool,
+    /// Whether other keys of the request may miss at another time.
+    pub is_part: bool,
+    /// Whether the request has found values so far.
+    pub has_hits: bool,
+    /// False if the reply cannot be held back.
+    pub may_wait: bool,
 }
 
 /// A task's access to its worker, used to send subrequests and to sleep.

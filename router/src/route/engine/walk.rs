@@ -25,8 +25,8 @@ use bytes::BytesMut;
 use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
 
-use super::step::{Beside, Detached, Origin, RouteContext, Step, Tried};
-use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
+use super::step::{Beside, Detached, RouteContext, Step, Tried};
+use super::task::{Origin, PendingWrite, Task, TaskContext, WorkerContext};
 use super::{Handle, own_deletes};
 use crate::wire::arena::Arena;
 use crate::wire::failure::UpstreamError;
