@@ -12,8 +12,8 @@ use servers::server::FailureReply;
 use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
-use crate::route::engine::step::{Origin, Tried};
-use crate::route::engine::task::{PendingWrite, unix};
+use crate::route::engine::step::Tried;
+use crate::route::engine::task::{Origin, PendingWrite, unix};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
@@ -582,6 +582,7 @@ impl Core {
             .multigets
             .get(id)
             .map_or(Op::Get, |retrieval| retrieval.op);
+        let held = self.calls.worker.misses_held.get();
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
@@ -604,6 +605,12 @@ impl Core {
         }
         if !keys.is_empty() {
             self.end_gather(id);
+        }
+        // A multiget that waits for the miss limiter must not make other large replies wait for it.
+        if self.calls.worker.misses_held.get() != held
+            && let Some(retrieval) = self.sessions.multigets.get_mut(id)
+        {
+            self.sessions.flight.end(std::mem::take(&mut retrieval.expected));
         }
         self.sessions.finish_multiget(id);
     }

@@ -25,7 +25,6 @@ use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
 
 use super::reloads::Reloads;
-use super::step::Origin;
 use super::{Answer, Handle, Route};
 use crate::counters::closed::ClosedConnections;
 use crate::counters::hot_keys::HotKeys;
@@ -93,6 +92,8 @@ pub(crate) struct WorkerContext {
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
+    /// How many misses have begun to wait for the miss limiter.
+    pub misses_held: Cell<u64>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.
@@ -292,6 +293,22 @@ impl WorkerContext {
             }
         }
     }
+}
+
+/// The client request to which a get belongs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Origin {
+    pub client: ClientId,
+    /// The number of the request on its connection. All portions of a multiget have the same.
+    pub number: u32,
+    /// Whether the client waits for each reply before it sends the next request.
+    pub is_in_turn: bool,
+    /// Whether other keys of the request may miss at another time.
+    pub is_part: bool,
+    /// Whether the request has found values so far.
+    pub has_hits: bool,
+    /// False if the reply cannot be held back.
+    pub may_wait: bool,
 }
 
 /// A task's access to its worker, used to send subrequests and to sleep.
