@@ -1,7 +1,7 @@
 //! Database row changes, and the cache keys that they invalidate.
 //!
-//! A database writes every change to a log. [`debezium`] and [`test_decoding`] parse two formats of that log,
-//! and [`Rules`] map a row to its cache keys. This crate uses no sockets or clocks.
+//! A database writes every change to a log. [`pgoutput`], [`test_decoding`], [`binlog`] and [`debezium`] parse
+//! its formats, and [`Rules`] map a row to its cache keys. This crate uses no sockets or clocks.
 
 mod row;
 
@@ -11,6 +11,7 @@ mod rules;
 
 pub mod binlog;
 pub mod debezium;
+pub mod pgoutput;
 pub mod test_decoding;
 
 pub use row::{Change, Row, Table, Value};

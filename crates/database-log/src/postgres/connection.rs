@@ -17,6 +17,8 @@ use tokio::net::UnixStream;
 use crate::connect::{secure, tcp};
 use crate::url::{DatabaseUrl, Encryption};
 
+/// Our `application_name` at the server.
+pub(super) const APPLICATION: &str = "hearth-router";
 /// Timeout for connecting and logging in to PostgreSQL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a PostgreSQL message, in bytes. A row may be as large as a gigabyte, although a key uses
@@ -24,6 +26,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_MAX_BYTES: usize = 1 << 30;
 /// The input buffer is freed after a message larger than this.
 const KEPT_BYTES: usize = 1 << 20;
+
+/// How many bytes one read of the socket can take.
+const READ_BYTES: usize = 64 * 1024;
+/// A server that is silent for this long counts as gone.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The rows of a query result. `None` is NULL.
+pub(super) type Rows = Vec<Vec<Option<String>>>;
 
 /// Whether a PostgreSQL connection is used for queries or for replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,9 +120,10 @@ impl Connection {
         let mut parameters = vec![
             ("user", url.user.as_str()),
             ("database", url.database.as_str()),
-            ("application_name", super::APPLICATION),
+            ("application_name", APPLICATION),
             ("client_encoding", "UTF8"),
-            ("options", "-c timezone=UTC -c datestyle=ISO"),
+            // A change of the publication must not wait for a synchronous replica.
+            ("options", "-c synchronous_commit=local -c lock_timeout=0"),
         ];
         if purpose == Purpose::Replication {
             parameters.push(("replication", "database"));
@@ -190,6 +201,9 @@ impl Connection {
                     };
                 }
             }
+            if self.input.capacity() - self.input.len() < READ_BYTES / 16 {
+                self.input.reserve(READ_BYTES);
+            }
             if self.stream.read_buf(&mut self.input).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -197,7 +211,18 @@ impl Connection {
     }
 
     /// Runs an SQL query and returns its rows. The connection stays usable if the server returns an error.
-    pub(super) async fn query(&mut self, query: &str) -> io::Result<Vec<Vec<Option<String>>>> {
+    pub(super) async fn query(&mut self, query: &str) -> io::Result<Rows> {
+        tokio::time::timeout(SILENCE_MAX, self.slow_query(query)).await?
+    }
+
+    /// Runs a query and returns the first value of its result, or an empty string.
+    pub(super) async fn value(&mut self, query: &str) -> io::Result<String> {
+        let rows = self.query(query).await?;
+        Ok(rows.into_iter().flatten().next().flatten().unwrap_or_default())
+    }
+
+    /// Like [`Self::query`], without a time limit.
+    pub(super) async fn slow_query(&mut self, query: &str) -> io::Result<Rows> {
         let mut out = BytesMut::new();
         frontend::query(query, &mut out)?;
         self.send(&out).await?;
@@ -215,10 +240,8 @@ impl Connection {
 
     /// Starts streaming from a replication slot. The server then sends `CopyData` messages, which have the
     /// tag `d`.
-    pub(super) async fn start_replication(&mut self, slot: &str) -> io::Result<()> {
-        let command = format!(
-            "START_REPLICATION SLOT \"{slot}\" LOGICAL 0/0 (\"include-xids\" '0', \"include-timestamp\" '1', \"skip-empty-xacts\" '1')"
-        );
+    pub(super) async fn start_replication(&mut self, slot: &str, options: &str) -> io::Result<()> {
+        let command = format!("START_REPLICATION SLOT \"{slot}\" LOGICAL 0/0 ({options})");
         let mut out = BytesMut::new();
         frontend::query(&command, &mut out)?;
         self.send(&out).await?;

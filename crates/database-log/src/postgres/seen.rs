@@ -4,6 +4,7 @@
 use std::io;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::connection::Connection;
 use crate::lsn::Lsn;
@@ -53,11 +54,6 @@ impl Seen {
         parsed.ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// Records a new end position of the log.
-    pub(super) fn extend(&mut self, end: Lsn) {
-        self.end = self.end.max(end);
-    }
-
     /// Compares the earlier server `self` with the current one, to detect a failover and lost changes.
     pub(super) async fn until(&self, now: &Self, log: &mut Connection) -> io::Result<Change> {
         if self.system != now.system || self.timeline >= now.timeline {
@@ -71,6 +67,15 @@ impl Seen {
             _ => Change::Incomplete,
         })
     }
+}
+
+/// Records a new end position of the server's log.
+pub(super) fn extend(seen: &watch::Sender<Option<Seen>>, end: Lsn) {
+    seen.send_modify(|seen| {
+        if let Some(seen) = seen {
+            seen.end = seen.end.max(end);
+        }
+    });
 }
 
 /// Returns the log position at which a timeline ended. Each line of PostgreSQL's history file has a timeline

@@ -13,11 +13,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use servers::clock;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::connection::{Connection, code};
-use super::{APPLICATION, Progress, SILENCE_MAX};
+use super::connection::{APPLICATION, Connection, code};
+use super::log_end::LogEnd;
+use super::progress::Progress;
 use crate::log::LogStatus;
 use crate::lsn::Lsn;
 
@@ -48,6 +49,7 @@ pub(super) struct Confirmer<'a> {
     /// The log position that the replication slot has confirmed.
     confirmed: Lsn,
     began: Instant,
+    end: LogEnd,
 }
 
 impl<'a> Confirmer<'a> {
@@ -58,24 +60,29 @@ impl<'a> Confirmer<'a> {
             status,
             confirmed: Lsn::default(),
             began: clock::now(),
+            end: LogEnd::default(),
         };
         let query =
             format!("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = '{slot}'");
-        new.confirmed = Lsn::parse(&new.value(&query).await?).unwrap_or_default();
+        new.confirmed = Lsn::parse(&new.queries.value(&query).await?).unwrap_or_default();
+        status.read_up_to(new.confirmed.0);
+        new.measure().await?;
         new.is_matched().await?;
         Ok(new)
     }
 
-    /// Runs a query and returns the first value of its result, or an empty string.
-    async fn value(&mut self, query: &str) -> io::Result<String> {
-        let rows = timeout(SILENCE_MAX, self.queries.query(query)).await??;
-        Ok(rows.into_iter().flatten().next().flatten().unwrap_or_default())
+    /// Asks where the log ends, for the delay and the size of the backlog.
+    pub(super) async fn measure(&mut self) -> io::Result<()> {
+        self.end
+            .measure(&mut self.queries, self.slot, self.status)
+            .await
+            .map(drop)
     }
 
     /// Returns whether PostgreSQL's `synchronous_standby_names` matches this router, and logs when that
     /// changes.
     async fn is_matched(&mut self) -> io::Result<bool> {
-        let setting = self.value("SHOW synchronous_standby_names").await?;
+        let setting = self.queries.value("SHOW synchronous_standby_names").await?;
         let is_matched = matches_router(&setting);
         let was_matched = self
             .status
@@ -132,7 +139,7 @@ impl<'a> Confirmer<'a> {
              WHERE slot_name = '{slot}' AND confirmed_flush_lsn < '{to}'"
         );
         for _ in 0..RELEASE_TRIES {
-            match self.queries.query(&query).await {
+            match self.queries.slow_query(&query).await {
                 Err(error) if code(&error) == Some("55006") => sleep(RELEASE_TICK).await,
                 Err(error) if code(&error) == Some("42883") => {
                     return Err(io::Error::other(

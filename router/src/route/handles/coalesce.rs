@@ -127,6 +127,7 @@ impl Route for CoalesceRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
             Op::Get | Op::Gets if self.worker.reloads.is_under_way() => Step::Forward(&self.target),
+            Op::Get | Op::Gets if cx.request.needs_server() => Step::Forward(&self.target),
             Op::Get | Op::Gets if cx.request.expect == ReplyFormat::Retrieval => Step::Task,
             Op::Get | Op::Gets => Step::Forward(&self.target),
             // Bump the key's write version both when a write starts and when it ends.

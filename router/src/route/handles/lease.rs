@@ -306,7 +306,7 @@ impl LeaseRoute {
     fn last_value(&self, request: &OwnedRequest) -> Option<Bytes> {
         let (values, age_max) = self.last_values.as_ref().zip(self.limit.serve_stale())?;
         let value = values.get(&request.key, request.op, age_max, self.now());
-        value.filter(|_| is_plain(request.op, request.expect))
+        value.filter(|_| is_plain(request.op, request.expect) && !request.needs_server)
     }
 
     fn stale(&self, bytes: Bytes) -> Reply {

@@ -171,7 +171,7 @@ impl Route for NearCacheRoute {
         if self.worker.reloads.is_under_way() && !host::without("a reload remembers writes") {
             return Step::Forward(&self.target);
         }
-        if let Some(bytes) = self.kept(key) {
+        if let Some(bytes) = self.kept(key).filter(|_| !cx.request.needs_server()) {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));
             return Step::Reply(Reply::Encoded {
                 kind: Kind::Hit,

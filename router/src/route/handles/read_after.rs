@@ -4,6 +4,9 @@
 //! The client appends the transaction's log position to the key, as in `get user:7|after=0/16B3748`, or sends
 //! it in the meta flag `P`, which memcached ignores. The get misses until the router has deleted the keys of
 //! all changes up to that position. Other commands may carry the same suffix, which is removed.
+//!
+//! Such a get is always answered by a server. Values that this router keeps may be older, because another router
+//! may have sent the deletes.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -107,7 +110,10 @@ impl Route for ReadAfterRoute {
             return Step::Nothing;
         }
         match request.owned().with_key(key) {
-            Some(renamed) => Step::Rewrite(Rc::new(renamed), &self.target),
+            Some(mut renamed) => {
+                renamed.needs_server = true;
+                Step::Rewrite(Rc::new(renamed), &self.target)
+            }
             None => Step::Forward(&self.target),
         }
     }

@@ -22,6 +22,8 @@ pub(crate) struct OwnedRequest {
     pub from: u64,
     /// The routing prefix that was removed from the key. Pools with `keep_routing_prefix` restore it.
     pub routing_prefix: Bytes,
+    /// Whether a get must not be answered with a value that the router has read earlier.
+    pub needs_server: bool,
 }
 
 impl OwnedRequest {
@@ -40,6 +42,7 @@ impl OwnedRequest {
             note: note.into(),
             from: 0,
             routing_prefix: Bytes::new(),
+            needs_server: false,
         }
     }
 
@@ -75,6 +78,7 @@ impl OwnedRequest {
             wire: wire.into(),
             from: 0,
             routing_prefix: Bytes::new(),
+            needs_server: false,
         }
     }
 
@@ -115,6 +119,7 @@ impl OwnedRequest {
             note: Bytes::new(),
             from: 0,
             routing_prefix: Bytes::new(),
+            needs_server: false,
         }
     }
 
@@ -128,6 +133,7 @@ impl OwnedRequest {
         Self {
             from: self.from,
             routing_prefix: self.routing_prefix.clone(),
+            needs_server: false,
             hashed: self.hashed.clone(),
             ..Self::new(request)
         }

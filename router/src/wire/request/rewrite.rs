@@ -25,6 +25,7 @@ impl OwnedRequest {
             Some(Self {
                 from: self.from,
                 routing_prefix: self.routing_prefix.clone(),
+                needs_server: self.needs_server,
                 ..Self::new(&renamed)
             })
         })

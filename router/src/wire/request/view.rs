@@ -120,6 +120,11 @@ impl<'a> RequestRef<'a> {
         self.op == Op::Cas || may_have && self.read(has_cas) == Some(true)
     }
 
+    /// See [`OwnedRequest::needs_server`].
+    pub(crate) fn needs_server(&self) -> bool {
+        matches!(self.body, Body::Owned(request) if request.needs_server)
+    }
+
     /// Whether this is the router's own `me`, which changes nothing on the server.
     pub(crate) fn is_inspection(&self) -> bool {
         matches!(self.body, Body::Owned(request) if request.wire.starts_with(b"me "))

@@ -1,0 +1,81 @@
+//! The output plugin of the replication slot, which determines the format of the log.
+
+use std::io;
+
+use changes::pgoutput::{Decoder, Message};
+use changes::test_decoding;
+
+use super::connection::Connection;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Plugin {
+    /// Sends the tables of the router's publications.
+    PgOutput,
+    /// Sends all tables, and needs no publication.
+    TestDecoding,
+}
+
+/// The router's two publications: for tables with a replica identity, and for the others.
+pub(super) fn publications(slot: &str) -> [String; 2] {
+    // PostgreSQL cuts names after 63 bytes.
+    [slot.to_owned(), format!("{slot:.55}_inserts")]
+}
+
+impl Plugin {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        [Self::PgOutput, Self::TestDecoding]
+            .into_iter()
+            .find(|plugin| plugin.name() == name)
+    }
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::PgOutput => "pgoutput",
+            Self::TestDecoding => "test_decoding",
+        }
+    }
+
+    /// Starts to stream the slot's changes over `log`.
+    pub(super) async fn start(
+        self,
+        log: &mut Connection,
+        slot: &str,
+        publications: &[String],
+    ) -> io::Result<()> {
+        let options = match self {
+            Self::PgOutput => {
+                // Such a database may contain bytes that are not UTF-8, and cannot convert them.
+                if log.value("SHOW server_encoding").await? == "SQL_ASCII" {
+                    log.query("SET client_encoding = 'SQL_ASCII'").await?;
+                }
+                let names = publications.join("\",\"");
+                format!("proto_version '1', publication_names '\"{names}\"'")
+            }
+            Self::TestDecoding => {
+                // The parser of commit times needs these settings.
+                log.query("SET timezone = 'UTC'; SET datestyle = 'ISO'").await?;
+                r#""include-xids" '1', "include-timestamp" '1', "skip-empty-xacts" '1'"#.to_owned()
+            }
+        };
+        log.start_replication(slot, &options).await
+    }
+
+    /// Decodes one message. Returns `None` if it is not understood.
+    pub(super) fn message(self, decoder: &mut Decoder, bytes: &[u8]) -> Option<Message> {
+        if self == Self::PgOutput {
+            return decoder.message(bytes);
+        }
+        let text = String::from_utf8_lossy(bytes);
+        // Applications write these with `pg_logical_emit_message`.
+        if text.starts_with("message: ") {
+            return Some(Message::Changes(Vec::new()));
+        }
+        Some(match test_decoding::message(&text)? {
+            test_decoding::Message::Begin => Message::Begin {
+                xid: text.strip_prefix("BEGIN ")?.parse().ok()?,
+            },
+            test_decoding::Message::Commit { at_us } => Message::Commit { at_us },
+            test_decoding::Message::Changes(changes) => Message::Changes(changes),
+        })
+    }
+}
