@@ -68,9 +68,7 @@ fn a_rule_can_name_a_partitioned_table() {
         "CREATE TABLE orders (id int, year int, note text, PRIMARY KEY (id, year)) PARTITION BY LIST (year)",
         "CREATE TABLE old PARTITION OF orders FOR VALUES IN (2020) PARTITION BY LIST (year)",
         "CREATE TABLE older PARTITION OF old FOR VALUES IN (2020)",
-        "CREATE TABLE later (id int, year int, note text, PRIMARY KEY (id, year))",
         "INSERT INTO orders VALUES (1, 2020, 'a'), (2, 2020, 'b')",
-        "INSERT INTO later VALUES (1, 2021, 'a')",
     ];
     let rules = "repeat_after = '0s'\n[[rule]]\ntable = 'public.orders'\nkeys = ['row:{id}']\n";
     let mut setting = match Setting::start(Kind::Postgres, &[], &tables, rules) {
@@ -80,8 +78,7 @@ fn a_rule_can_name_a_partitioned_table() {
     setting.expect_deletes(&[
         "UPDATE orders SET note = 'x' WHERE id = 1",
         "UPDATE older SET note = 'y' WHERE id = 1",
-        // The table becomes a partition while the router reads the log.
-        "ALTER TABLE orders ATTACH PARTITION later FOR VALUES IN (2021); UPDATE later SET note = 'z' WHERE id = 1",
+        // The partition is created while the router reads the log.
         "CREATE TABLE new PARTITION OF orders FOR VALUES IN (2022); INSERT INTO orders VALUES (1, 2022, 'a')",
     ]);
 }

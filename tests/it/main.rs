@@ -19,6 +19,7 @@ mod dashboards;
 mod database_failover;
 mod database_log;
 mod database_pages;
+mod database_postgres;
 mod database_restarts;
 mod database_rows;
 mod database_tls;

@@ -34,7 +34,7 @@ SELECT json_build_object(
   'columns', (
     SELECT coalesce(json_agg(json_build_object(
       'number', a.attnum, 'name', a.attname, 'type_oid', coalesce(nullif(t.typbasetype, 0), t.oid)::bigint,
-      'version', a.xmin::text, 'has_default', a.atthasdef, 'generated', coalesce(to_jsonb(a) ->> 'attgenerated', ''),
+      'version', a.xmin::text, 'has_default', a.atthasdef OR a.attidentity <> '', 'generated', coalesce(to_jsonb(a) ->> 'attgenerated', ''),
       'is_identity', c.relreplident = 'f' OR EXISTS (
         SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
           AND a.attnum = ANY ((i.indkey::int2[])[0:coalesce((to_jsonb(i) ->> 'indnkeyatts')::int, i.indnatts) - 1])

@@ -89,8 +89,9 @@ impl Part {
     }
 
     fn has_changed_since(&self, before: &Self) -> bool {
-        let is_rewritten =
-            self.file != before.file && (self.has_silent_files || self.versions != before.versions);
+        let mut versions = before.versions.iter();
+        let is_redefined = versions.any(|(number, version)| self.versions.get(number) != Some(version));
+        let is_rewritten = self.file != before.file && (self.has_silent_files || is_redefined);
         let is_filled = self
             .with_default
             .iter()
