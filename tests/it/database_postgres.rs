@@ -53,7 +53,7 @@ fn expect_status(router: &Process, part: &str) {
 
 impl Shop {
     fn open(tables: &[&str]) -> Option<Self> {
-        let database = Database::start(Kind::Postgres)
+        let database = Database::start_with(Kind::Postgres, &["--max_prepared_transactions=1"])
             .map_err(|why| crate::skipped("PostgreSQL", &why))
             .ok()?;
         let mut sql = database.client();
@@ -216,6 +216,13 @@ fn a_key_is_deleted_when_its_commit_is_visible() {
         return;
     };
     let router = shop.router(&rules("", &["users", "orders"]), &shop.database.url());
+    shop.sql
+        .query("BEGIN; UPDATE users SET price = 2; PREPARE TRANSACTION 'sale'");
+    shop.settle(&router);
+    shop.store(&["users:7"]);
+    shop.sql.query("COMMIT PREPARED 'sale'");
+    expect_hit(&router, "users:7", false);
+
     shop.sql
         .query("ALTER SYSTEM SET synchronous_standby_names = 'absent'; SELECT pg_reload_conf()");
     shop.sql.query("SET synchronous_commit = local");

@@ -43,7 +43,7 @@ use crate::args::Options;
 pub(crate) use deletes::Connect;
 
 use database_log::batch::{Batch, Stage};
-use database_log::log::LogStatus;
+use database_log::log::{LogStatus, Role};
 use database_log::positions::Positions;
 use database_log::saved::Folder;
 use database_log::sink::ChangeSink;
@@ -360,7 +360,11 @@ impl Database {
         loop {
             sleep(DELAY_TICK).await;
             let rules = self.rules.load_full();
-            let is_behind = rules.max_delay.is_some_and(|max| self.log.unread_for() > max);
+            // A standby sees only what the reader has finished, which can take `repeat_after` longer.
+            let grace = rules.repeat_after * u32::from(self.log.role() == Role::Standby);
+            let is_behind = rules
+                .max_delay
+                .is_some_and(|max| self.log.unread_for() > max + grace);
             match (positions.hides_keys(), is_behind) {
                 (false, true) => error!(
                     "the router is more than max_delay behind the database: keys with a rule are misses"

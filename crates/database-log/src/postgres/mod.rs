@@ -157,7 +157,8 @@ impl Follower {
         };
         let (plugin, found) = slot.prepare(&self.url.database, before.is_some()).await?;
         if plugin == Plugin::PgOutput {
-            slot.restore_publications().await?;
+            let is_known = self.settled.borrow().is_some();
+            slot.restore_publications(is_known).await?;
         }
         if let (Found::Usable, Some(reason)) = (found, unreadable) {
             slot.skip(&reason).await?;

@@ -131,12 +131,18 @@ impl Slot<'_> {
         Ok(Plugin::TestDecoding)
     }
 
-    /// Creates the publications again if somebody has dropped them, and if the user may.
-    pub(super) async fn restore_publications(&mut self) -> io::Result<()> {
-        let catalog = Catalog::read(self.queries, &self.database.rules(), self.name).await?;
-        publication::create(&catalog, self.queries, self.name)
-            .await
-            .map(drop)
+    /// Creates the publications again if somebody has dropped them, and if the user may. A slot that is new to the
+    /// router and has no publication of its name may belong to another program.
+    pub(super) async fn restore_publications(&mut self, is_known: bool) -> io::Result<()> {
+        let slot = self.name;
+        let catalog = Catalog::read(self.queries, &self.database.rules(), slot).await?;
+        if !is_known && !catalog.publications.iter().any(|known| known.name == slot) {
+            return Err(io::Error::other(format!(
+                "the replication slot {slot} has no publication of its name. If it belongs to another program, \
+                 add ?slot=NAME to the URL. Otherwise run CREATE PUBLICATION {slot}"
+            )));
+        }
+        publication::create(&catalog, self.queries, slot).await.map(drop)
     }
 
     /// Moves the slot to the end of the log, and reports the missed changes.
