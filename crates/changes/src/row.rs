@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The value of a column.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Value {
     /// The column is SQL NULL.
     Null,
@@ -20,7 +22,7 @@ impl From<&str> for Value {
 }
 
 /// A database row: column names and their values.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     /// Column names and values, in the table's order.
     pub columns: Vec<(String, Value)>,
@@ -45,7 +47,7 @@ impl Row {
 
 /// The full name of a table: schema and table in PostgreSQL, database and table in MySQL. For PostgreSQL,
 /// Debezium also puts the database in front.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Table {
     /// The parts of the name, outermost first. The last part is the table.
     pub parts: Vec<String>,
@@ -68,7 +70,7 @@ impl fmt::Display for Table {
 }
 
 /// One change to a database table: a changed row, or a truncation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A row was inserted, updated or deleted.
     Row {

@@ -296,6 +296,16 @@ impl Rules {
         rules.flat_map(|rule| &rule.keys)
     }
 
+    /// Returns a table of the database or schema `schema` for each rule that can match one there.
+    #[must_use]
+    pub fn tables_in(&self, schema: &str) -> Vec<Table> {
+        let table = |rule: &Rule| {
+            let table = Table::new([schema, rule.table.parts.last()?]);
+            rule.table.matches(&table).then_some(table)
+        };
+        self.rules.iter().filter_map(table).collect()
+    }
+
     /// Returns a problem for each rule that matches none of `tables`, which are all tables and views of the
     /// database.
     #[must_use]

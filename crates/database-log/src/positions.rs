@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ahash::AHashMap;
 use changes::Rules;
-use changes::binlog::{Gtid, Gtids};
+use changes::binlog::{Gtid, Gtids, Tag};
 use parking_lot::Mutex;
 
 use super::sampler::Sampler;
@@ -59,7 +59,7 @@ impl Position {
 #[derive(Debug, Default)]
 struct Reached {
     offset: u64,
-    gtids: AHashMap<u128, u64>,
+    gtids: AHashMap<(u128, Tag), u64>,
 }
 
 impl Reached {
@@ -67,7 +67,7 @@ impl Reached {
         match position {
             Position::Offset(offset) => self.offset = self.offset.max(offset),
             Position::Gtid(gtid) => {
-                let last = self.gtids.entry(gtid.source).or_default();
+                let last = self.gtids.entry(gtid.sequence()).or_default();
                 *last = gtid.number.max(*last);
             }
         }
@@ -78,7 +78,7 @@ impl Reached {
             Position::Offset(offset) => offset <= self.offset,
             Position::Gtid(gtid) => self
                 .gtids
-                .get(&gtid.source)
+                .get(&gtid.sequence())
                 .is_some_and(|last| gtid.number <= *last),
         }
     }

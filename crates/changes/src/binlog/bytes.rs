@@ -53,6 +53,14 @@ impl<'a> Bytes<'a> {
         }
     }
 
+    /// Reads a number of MySQL's serialization library. Each 1 at the low end of the first byte adds a byte.
+    pub(super) fn varint(&mut self) -> Option<u64> {
+        match self.0.first()?.trailing_ones() as usize + 1 {
+            9 => self.u8().and_then(|_| self.uint(8)),
+            count => Some(self.uint(count)? >> count),
+        }
+    }
+
     /// Reads a string that is prefixed with a one-byte length.
     pub(super) fn short_text(&mut self) -> Option<String> {
         let length = usize::from(self.u8()?);

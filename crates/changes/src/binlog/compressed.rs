@@ -1,9 +1,9 @@
 //! Decompresses binlog events. The settings are `log_bin_compress` in MariaDB and
 //! `binlog_transaction_compression` in MySQL.
 
-use std::io::Read as _;
+use std::io::Read;
 
-use flate2::read::ZlibDecoder;
+use flate2::read::{DeflateDecoder, ZlibDecoder};
 use ruzstd::decoding::StreamingDecoder;
 
 use super::bytes::Bytes;
@@ -23,6 +23,23 @@ pub(super) fn inflated(body: &[u8]) -> Option<Vec<u8>> {
     body.take(usize::from(mark & 7))?;
     let mut text = Vec::new();
     let read = ZlibDecoder::new(body.0).take(BYTES_MAX).read_to_end(&mut text);
+    read.is_ok().then_some(text)
+}
+
+/// Returns the first `limit` bytes of a value in a `COMPRESSED` column of MariaDB.
+pub(super) fn column(value: &[u8], limit: u64) -> Option<Vec<u8>> {
+    /// The bit of the header byte that is set if the data lacks zlib's header.
+    const BARE: u8 = 8;
+    let mut value = Bytes(value);
+    let mark = value.u8().unwrap_or(0);
+    value.take(usize::from(mark & 7))?;
+    let mut text = Vec::new();
+    let read = match mark & 0xF0 {
+        0 => Read::take(value.0, limit).read_to_end(&mut text),
+        0x80 if mark & BARE != 0 => DeflateDecoder::new(value.0).take(limit).read_to_end(&mut text),
+        0x80 => ZlibDecoder::new(value.0).take(limit).read_to_end(&mut text),
+        _ => return None,
+    };
     read.is_ok().then_some(text)
 }
 

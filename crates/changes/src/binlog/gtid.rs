@@ -5,71 +5,148 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A global transaction ID (GTID): `0-1-42` in MariaDB, `3E11FA47-71CA-11E1-9E33-C80AA9429562:23` in MySQL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gtid {
-    /// The replication domain in MariaDB, or the server's UUID in MySQL. Transaction numbers only grow within
-    /// one source.
-    pub source: u128,
-    /// The ID of the server that first executed the transaction. 0 in MySQL.
-    pub server: u32,
-    /// The transaction's sequence number within its source.
-    pub number: u64,
-}
+use super::value::uuid;
 
 /// The largest MariaDB replication domain. A larger GTID source is a MySQL UUID.
 const DOMAIN_MAX: u128 = u32::MAX as u128;
+const TAG_MAX_BYTES: usize = 32;
 
-impl Gtid {
-    /// Parses a GTID in MySQL's or MariaDB's notation.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        if let Some((uuid, numbers)) = text.split_once(':') {
-            // Tagged GTIDs are rejected, because each tag numbers its transactions separately.
-            let has_tag = numbers
-                .bytes()
-                .any(|byte| byte.is_ascii_alphabetic() || byte == b'_');
-            // For ranges such as 1-23:25-30, use the last number.
-            let number = numbers.rsplit([':', '-']).next().filter(|_| !has_tag)?;
-            let digits: String = uuid.chars().filter(|letter| *letter != '-').collect();
-            let is_uuid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-            let source = is_uuid.then(|| u128::from_str_radix(&digits, 16).ok())??;
-            return Some(Self {
-                source,
-                server: 0,
-                number: number.parse().ok()?,
-            });
-        }
-        let mut parts = text.split('-');
-        let domain: u32 = parts.next()?.parse().ok()?;
-        let (server, number) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        parts.next().is_none().then_some(Self {
-            source: u128::from(domain),
-            server,
-            number,
-        })
+/// The tag of a MySQL GTID, in lower case. Most GTIDs have the empty tag.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Tag([u8; TAG_MAX_BYTES]);
+
+impl Tag {
+    pub(super) fn new(text: &[u8]) -> Option<Self> {
+        let mut tag = Self::default();
+        tag.0.get_mut(..text.len())?.copy_from_slice(text);
+        tag.0.make_ascii_lowercase();
+        let is_valid = text
+            .iter()
+            .all(|letter| letter.is_ascii_alphanumeric() || *letter == b'_');
+        is_valid.then_some(tag)
+    }
+
+    fn as_str(&self) -> &str {
+        std::str::from_utf8(&self.0)
+            .unwrap_or_default()
+            .trim_end_matches('\0')
     }
 }
 
-/// The last transaction of each source. Each entry also covers all earlier transactions of its source.
+/// A global transaction ID (GTID): `0-1-42` in MariaDB, and `UUID:23` or `UUID:tag:23` in MySQL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gtid {
+    /// The replication domain in MariaDB, or the server's UUID in MySQL.
+    pub source: u128,
+    /// The tag that the session has chosen in MySQL.
+    pub tag: Tag,
+    /// The ID of the server that first executed the transaction. 0 in MySQL.
+    pub server: u32,
+    /// The transaction's number within its sequence.
+    pub number: u64,
+}
+
+impl Gtid {
+    /// Parses a GTID in MySQL's or MariaDB's notation. Of ranges such as `1-23:25-30`, the last number counts.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let ranges = ranges(text)?;
+        let (_, last) = *ranges.last()?;
+        ranges
+            .iter()
+            .all(|(_, gtid)| gtid.tag == last.tag)
+            .then_some(last)
+    }
+
+    /// The source and the tag. Numbers grow only among the transactions that have both in common.
+    #[must_use]
+    pub const fn sequence(&self) -> (u128, Tag) {
+        (self.source, self.tag)
+    }
+}
+
+/// Parses the transactions of one source. Returns the first number and the last GTID of each range.
+fn ranges(text: &str) -> Option<Vec<(u64, Gtid)>> {
+    let mut tag = Tag::default();
+    let Some((uuid, parts)) = text.split_once(':') else {
+        let mut parts = text.split('-');
+        let source = u128::from(parts.next()?.parse::<u32>().ok()?);
+        let (server, number) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        return parts.next().is_none().then(|| {
+            vec![(
+                1,
+                Gtid {
+                    source,
+                    tag,
+                    server,
+                    number,
+                },
+            )]
+        });
+    };
+    let digits = uuid.replace('-', "");
+    let is_uuid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let source = is_uuid.then(|| u128::from_str_radix(&digits, 16).ok())??;
+    let mut ranges = Vec::new();
+    for part in parts.split(':') {
+        if !part.bytes().next()?.is_ascii_digit() {
+            tag = Tag::new(part.as_bytes())?;
+            continue;
+        }
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        let (server, number) = (0, last.parse().ok()?);
+        ranges.push((
+            first.parse().ok()?,
+            Gtid {
+                source,
+                tag,
+                server,
+                number,
+            },
+        ));
+    }
+    (!ranges.is_empty()).then_some(ranges)
+}
+
+/// A set of transactions with all its gaps, such as MySQL's `gtid_executed`.
+#[derive(Debug, Default)]
+pub struct Executed(Vec<(u64, Gtid)>);
+
+impl Executed {
+    /// Parses a comma-separated list of GTIDs. Returns `None` if any of them is not recognized.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let sources = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        Some(Self(sources.map(ranges).collect::<Option<Vec<_>>>()?.concat()))
+    }
+
+    /// Whether the transaction is in the set.
+    #[must_use]
+    pub fn contains(&self, gtid: Gtid) -> bool {
+        let mut ranges = self
+            .0
+            .iter()
+            .filter(|(_, last)| last.sequence() == gtid.sequence());
+        ranges.any(|(first, last)| (*first..=last.number).contains(&gtid.number))
+    }
+}
+
+/// The last transaction of each sequence. Each entry also covers all earlier transactions of its sequence.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Gtids(BTreeMap<u128, Gtid>);
+pub struct Gtids(BTreeMap<(u128, Tag), Gtid>);
 
 impl Gtids {
     /// Parses a comma-separated list of GTIDs. Returns `None` if any of them is not recognized.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let mut all = Self::default();
-        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-            all.add(Gtid::parse(part)?);
-        }
-        Some(all)
+        let ranges = Executed::parse(text)?.0.into_iter();
+        Some(Self(ranges.map(|(_, last)| (last.sequence(), last)).collect()))
     }
 
-    /// Records a GTID as the latest transaction of its source.
+    /// Records a GTID as the latest transaction of its sequence.
     pub fn add(&mut self, gtid: Gtid) {
-        self.0.insert(gtid.source, gtid);
+        self.0.insert(gtid.sequence(), gtid);
     }
 
     /// Whether the set is empty.
@@ -78,7 +155,7 @@ impl Gtids {
         self.0.is_empty()
     }
 
-    /// Returns the latest GTID of each source.
+    /// Returns the latest GTID of each sequence.
     pub fn iter(&self) -> impl Iterator<Item = Gtid> {
         self.0.values().copied()
     }
@@ -86,10 +163,19 @@ impl Gtids {
     /// Encodes the GTID set as a MySQL replica sends it. See `Gtid_set::encode` in MySQL's source.
     #[must_use]
     pub fn encoded(&self) -> Vec<u8> {
-        let mut out = (self.0.len() as u64).to_le_bytes().to_vec();
+        let has_tags = self.iter().any(|gtid| gtid.tag != Tag::default());
+        let count = self.0.len() as u64;
+        // The format with tags has its version, 1, in the first and the last byte of the count.
+        let count = if has_tags { 1 << 56 | count << 8 | 1 } else { count };
+        let mut out = count.to_le_bytes().to_vec();
         for gtid in self.0.values() {
             out.extend(gtid.source.to_be_bytes());
-            // Each source has one interval of transaction numbers, from 1 to its latest transaction.
+            if has_tags {
+                let tag = gtid.tag.as_str();
+                out.push(u8::try_from(tag.len() << 1).unwrap_or_default());
+                out.extend(tag.as_bytes());
+            }
+            // Each sequence has one interval of transaction numbers, from 1 to its latest transaction.
             for number in [1, 1, gtid.number + 1] {
                 out.extend(number.to_le_bytes());
             }
@@ -112,28 +198,31 @@ impl From<Gtids> for String {
     }
 }
 
+/// Formats the GTID in the notation of MySQL or MariaDB.
+impl fmt::Display for Gtid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.tag.as_str() {
+            _ if self.source <= DOMAIN_MAX => write!(f, "{}-{}-{}", self.source, self.server, self.number),
+            "" => write!(f, "{}:{}", uuid(self.source), self.number),
+            tag => write!(f, "{}:{tag}:{}", uuid(self.source), self.number),
+        }
+    }
+}
+
 /// Formats the GTID set in the notation of MySQL or MariaDB.
 impl fmt::Display for Gtids {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, gtid) in self.0.values().enumerate() {
-            if place > 0 {
-                f.write_str(",")?;
-            }
-            if gtid.source <= DOMAIN_MAX {
-                write!(f, "{}-{}-{}", gtid.source, gtid.server, gtid.number)?;
-                continue;
-            }
-            let hex = format!("{:032x}", gtid.source);
-            let parts = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]];
-            write!(f, "{}:1-{}", parts.join("-"), gtid.number)?;
-        }
-        Ok(())
+        let range = |last: Gtid| match last.to_string().rsplit_once(':') {
+            Some((sequence, number)) => format!("{sequence}:1-{number}"),
+            None => last.to_string(),
+        };
+        f.write_str(&self.iter().map(range).collect::<Vec<_>>().join(","))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Gtid, Gtids};
+    use super::{Executed, Gtid, Gtids, Tag};
 
     #[test]
     fn numbers_of_transactions_are_read_as_the_databases_write_them() {
@@ -154,6 +243,7 @@ mod tests {
         ] {
             let gtid = gtid.map(|(source, server, number)| Gtid {
                 source,
+                tag: Tag::default(),
                 server,
                 number,
             });
@@ -169,6 +259,10 @@ mod tests {
             ("0-1-42", "0-1-42".to_owned()),
             ("1-2-7, 0-1-42", "0-1-42,1-2-7".to_owned()),
             (&format!("{uuid}:1-5:7"), format!("{uuid}:1-7")),
+            (
+                &format!("{uuid}:1-5:Shop_1:1-2"),
+                format!("{uuid}:1-5,{uuid}:shop_1:1-2"),
+            ),
         ] {
             let mut gtids = Gtids::parse(text).expect(text);
             assert_eq!(gtids.to_string(), shown);
@@ -176,6 +270,23 @@ mod tests {
             assert!(gtids.to_string().starts_with("0-3-50"), "{gtids}");
         }
         assert_eq!(Gtids::parse("0-1-42,me"), None);
+    }
+
+    #[test]
+    fn each_tag_numbers_its_own_transactions() {
+        let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+        let executed = Executed::parse(&format!("{uuid}:1-5:7:shop:1-2,\n{uuid}:eu:9")).expect("valid");
+        for (text, is_in) in [
+            ("5", true),
+            ("6", false),
+            ("SHOP:2", true),
+            ("shop:3", false),
+            ("eu:9", true),
+            ("us:1", false),
+        ] {
+            let gtid = Gtid::parse(&format!("{uuid}:{text}")).expect(text);
+            assert_eq!(executed.contains(gtid), is_in, "{text}");
+        }
     }
 
     #[test]

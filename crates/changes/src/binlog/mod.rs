@@ -5,6 +5,12 @@
 mod bytes;
 mod compressed;
 mod gtid;
+mod json;
+mod kind;
+mod number;
+mod rows;
+mod sql;
+mod statement;
 mod value;
 
 use std::borrow::Cow;
@@ -12,53 +18,29 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::row::{Change, Row, Table, Value};
+use crate::row::Table;
 use bytes::Bytes;
-pub use gtid::{Gtid, Gtids};
-use value::Kind;
+pub use gtid::{Executed, Gtid, Gtids, Tag};
+pub use kind::Column;
+pub use rows::{Answers, Decoded, Rows};
+use rows::{RowsKind, TableMap};
+use sql::Mode;
+use statement::Meaning;
+pub use statement::{Statement, Xa};
 
 /// Size of an event's header.
 const HEADER_BYTES: usize = 19;
 /// The event type codes of MariaDB's compressed statement and row events.
 const COMPRESSED_QUERY: u8 = 165;
 const COMPRESSED_ROWS: RangeInclusive<u8> = 166..=171;
+/// The event type code of MariaDB's GTID, and its flags for a single statement and for an XA transaction.
+const MARIADB_GTID: u8 = 162;
+const STANDALONE: u8 = 1;
+const PREPARED_XA: u8 = 64;
+/// The event type code of `LOAD DATA` that was logged as a statement.
+const LOAD_QUERY: u8 = 18;
 /// Maximum number of cached table maps. The server sends a table map again before each change.
 const TABLES_MAX: usize = 10_000;
-
-/// A column as `information_schema` describes it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Column {
-    /// The column's name.
-    pub name: String,
-    /// The column's SQL type, such as `int(10) unsigned`.
-    pub column_type: String,
-    /// The character set of a text column.
-    pub charset: String,
-}
-
-/// A table map event, which describes a table's columns. The binlog has one before each row change.
-#[derive(Debug)]
-struct TableMap {
-    table: Table,
-    kinds: Vec<Kind>,
-    /// Column names, if `binlog_row_metadata` is `FULL`.
-    names: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RowsKind {
-    Write,
-    Update,
-    Delete,
-}
-
-/// The undecoded changed rows of one table. Decoding them needs the table's column definitions.
-#[derive(Debug)]
-pub struct Rows {
-    map: Arc<TableMap>,
-    kind: RowsKind,
-    body: Vec<u8>,
-}
 
 /// A decoded binlog event.
 #[derive(Debug)]
@@ -77,6 +59,11 @@ pub enum Event {
         /// The commit time, in microseconds of Unix time. MariaDB does not provide it.
         committed_us: Option<u64>,
     },
+    /// A transaction without a GTID begins.
+    Anonymous {
+        /// The commit time, in microseconds of Unix time.
+        committed_us: Option<u64>,
+    },
     /// A `BEGIN` statement: the row changes of a transaction follow.
     Begin,
     /// The transaction ends.
@@ -85,11 +72,15 @@ pub enum Event {
     Rows(Rows),
     /// All rows of a table were deleted.
     Truncate(Table),
-    /// A DDL statement, which may have changed a table's columns. It is a transaction of its own.
+    /// A statement has changed tables, and the log does not have their rows.
+    Statement(Statement),
+    /// A step of an XA transaction.
+    Xa(Xa),
+    /// A statement that changes no table, such as `GRANT`. It is a transaction of its own.
     Definition,
     /// The concatenated events of a compressed transaction, already decompressed.
     Compressed(Vec<u8>),
-    /// A change in a binlog format that is not supported. The text names the database setting that avoids it.
+    /// A change that may concern any table. The text names the database setting that avoids it.
     Unreadable(&'static str),
     /// An event that changes no rows.
     Other,
@@ -125,6 +116,15 @@ impl Decoder {
     /// the event is malformed.
     pub fn events(&mut self, event: &[u8]) -> Option<Vec<(Header, Event)>> {
         let (header, outer) = self.event(event)?;
+        // MariaDB logs neither `BEGIN` nor `XA START`. The flags of the GTID stand for them.
+        if header.kind == MARIADB_GTID {
+            let start = match *event.get(HEADER_BYTES + 12)? {
+                flags if flags & PREPARED_XA != 0 => Event::Xa(Xa::Start),
+                flags if flags & STANDALONE == 0 => Event::Begin,
+                _ => Event::Other,
+            };
+            return Some(vec![(header, outer), (header, start)]);
+        }
         let Event::Compressed(events) = outer else {
             return Some(vec![(header, outer)]);
         };
@@ -155,7 +155,7 @@ impl Decoder {
         };
         let body = event.get(HEADER_BYTES..)?;
         let event = match kind {
-            2 | COMPRESSED_QUERY => query(body, kind)?,
+            2 | LOAD_QUERY | COMPRESSED_QUERY => query(body, kind)?,
             4 => {
                 let position = bytes.uint(8)?;
                 let name = String::from_utf8_lossy(bytes.0).into_owned();
@@ -169,7 +169,8 @@ impl Decoder {
             23 | 30 | 166 | 169 => self.rows(RowsKind::Write, body, kind)?,
             24 | 31 | 167 | 170 => self.rows(RowsKind::Update, body, kind)?,
             25 | 32 | 168 | 171 => self.rows(RowsKind::Delete, body, kind)?,
-            33 => {
+            26 => Event::Unreadable("a larger max_binlog_stmt_cache_size"),
+            33 | 34 => {
                 bytes.u8()?;
                 let source = u128::from_be_bytes(bytes.take(16)?.try_into().ok()?);
                 let number = bytes.uint(8)?;
@@ -179,23 +180,31 @@ impl Decoder {
                     .take(17)
                     .and_then(|_| bytes.uint(7))
                     .map(|time| time & ((1 << 55) - 1));
-                Event::Gtid {
-                    gtid: Gtid {
-                        source,
-                        server: 0,
-                        number,
-                    },
-                    committed_us,
+                let (tag, server) = (Tag::default(), 0);
+                let gtid = Gtid {
+                    source,
+                    tag,
+                    server,
+                    number,
+                };
+                match kind {
+                    33 => Event::Gtid { gtid, committed_us },
+                    _ => Event::Anonymous { committed_us },
                 }
             }
-            39 => Event::Unreadable("binlog_row_value_options = ''"),
+            // The first byte is set for `XA COMMIT … ONE PHASE`.
+            38 if bytes.u8()? != 0 => Event::Commit,
+            38 => Event::Xa(Xa::Prepare),
+            39 => self.rows(RowsKind::PartialUpdate, body, kind)?,
             40 => Event::Compressed(compressed::transaction(body)?),
-            162 => {
+            42 => tagged_gtid(bytes)?,
+            MARIADB_GTID => {
                 let number = bytes.uint(8)?;
                 let source = u128::from(bytes.u32()?);
                 Event::Gtid {
                     gtid: Gtid {
                         source,
+                        tag: Tag::default(),
                         server,
                         number,
                     },
@@ -211,48 +220,11 @@ impl Decoder {
         let mut bytes = Bytes(body);
         let id = bytes.uint(6)?;
         bytes.u16()?;
-        let schema = bytes.short_text()?;
-        bytes.u8()?;
-        let name = bytes.short_text()?;
-        bytes.u8()?;
-        let count = usize::try_from(bytes.length()?).ok()?;
-        let types = bytes.take(count)?;
-        let metadata = usize::try_from(bytes.length()?).ok()?;
-        let mut metadata = Bytes(bytes.take(metadata)?);
-        let mut kinds: Vec<Kind> = types
-            .iter()
-            .map(|kind| Kind::read(*kind, &mut metadata))
-            .collect::<Option<_>>()?;
-        bytes.take(count.div_ceil(8))?;
-        let mut names = Vec::new();
-        while let Some(field) = bytes.u8() {
-            let length = usize::try_from(bytes.length()?).ok()?;
-            let mut value = Bytes(bytes.take(length)?);
-            match field {
-                // This field of the table map is a bitmap of the unsigned numeric columns, most significant
-                // bit first.
-                1 => {
-                    for (number, kind) in kinds.iter_mut().filter(|kind| kind.is_number()).enumerate() {
-                        let byte = value.0.get(number / 8)?;
-                        kind.is_unsigned = byte & (0x80 >> (number % 8)) != 0;
-                    }
-                }
-                4 => {
-                    while !value.0.is_empty() {
-                        let length = usize::try_from(value.length()?).ok()?;
-                        names.push(String::from_utf8_lossy(value.take(length)?).into_owned());
-                    }
-                }
-                _ => {}
-            }
-        }
+        let map = TableMap::read(bytes)?;
         if self.tables.len() >= TABLES_MAX {
             self.tables.clear();
         }
-        let table = Table {
-            parts: vec![schema, name],
-        };
-        self.tables.insert(id, Arc::new(TableMap { table, kinds, names }));
+        self.tables.insert(id, Arc::new(map));
         Some(())
     }
 
@@ -260,7 +232,7 @@ impl Decoder {
         let mut bytes = Bytes(body);
         let id = bytes.uint(6)?;
         bytes.u16()?;
-        if matches!(event, 30..=32 | 169..=171) {
+        if matches!(event, 30..=32 | 39 | 169..=171) {
             let length = usize::from(bytes.u16()?);
             bytes.take(length.checked_sub(2)?)?;
         }
@@ -283,6 +255,34 @@ impl Decoder {
     }
 }
 
+/// Parses MySQL's GTID event with a tag. Each field has its number in front, and all numbers are varints.
+fn tagged_gtid(mut bytes: Bytes<'_>) -> Option<Event> {
+    // The version of the format, the size, and the last field that a reader must know.
+    (0..3).try_for_each(|_| bytes.varint().map(drop))?;
+    let (mut source, mut tag, mut number, mut committed_us) = (0, Tag::default(), 0, None);
+    while committed_us.is_none() && !bytes.0.is_empty() {
+        match bytes.varint()? {
+            1 => source = (0..16).try_fold(0, |uuid, _| Some(uuid << 8 | u128::from(bytes.varint()?)))?,
+            // The lowest bit is the sign.
+            2 => number = bytes.varint()? >> 1,
+            3 => {
+                let length = usize::try_from(bytes.varint()?).ok()?;
+                tag = Tag::new(bytes.take(length)?)?;
+            }
+            6 => committed_us = Some(bytes.varint()?),
+            _ => drop(bytes.varint()?),
+        }
+    }
+    let server = 0;
+    let gtid = Gtid {
+        source,
+        tag,
+        server,
+        number,
+    };
+    Some(Event::Gtid { gtid, committed_us })
+}
+
 /// Parses a statement event. With `binlog_format = ROW`, these are DDL and transaction boundaries.
 fn query(body: &[u8], event: u8) -> Option<Event> {
     let mut bytes = Bytes(body);
@@ -290,124 +290,30 @@ fn query(body: &[u8], event: u8) -> Option<Event> {
     let schema = usize::from(bytes.u8()?);
     bytes.u16()?;
     let status = usize::from(bytes.u16()?);
-    bytes.take(status)?;
-    let schema = String::from_utf8_lossy(bytes.take(schema)?).into_owned();
+    bytes.take(if event == LOAD_QUERY { 13 } else { 0 })?;
+    // The session's settings begin with its flags (0), and go on with its `sql_mode` (1).
+    let mode = match bytes.take(status)? {
+        [0, _, _, _, _, 1, mode @ ..] | [1, mode @ ..] => Mode(Bytes(mode).uint(8)?),
+        _ => Mode::default(),
+    };
+    let schema = String::from_utf8_lossy(bytes.take(schema)?);
     bytes.u8()?;
     let text = match event {
         COMPRESSED_QUERY => Cow::Owned(compressed::inflated(bytes.0)?),
         _ => Cow::Borrowed(bytes.0),
     };
-    let text = String::from_utf8_lossy(&text);
-    let text = without_comments(&text);
-    let mut words = text
-        .split(|letter: char| letter.is_whitespace() || letter == ';')
-        .filter(|word| !word.is_empty());
-    let first = words.next().unwrap_or_default().to_uppercase();
-    Some(match first.as_str() {
-        "BEGIN" => Event::Begin,
-        "COMMIT" | "ROLLBACK" => Event::Commit,
-        "TRUNCATE" => {
-            let name = words
-                .find(|word| !word.eq_ignore_ascii_case("table"))
-                .unwrap_or_default();
-            let mut parts: Vec<String> = name
-                .split('.')
-                .map(|part| part.trim_matches('`').to_owned())
-                .collect();
-            if parts.len() == 1 {
-                parts.insert(0, schema);
-            }
-            Event::Truncate(Table { parts })
-        }
-        "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" => Event::Unreadable("binlog_format = ROW"),
-        "SAVEPOINT" | "XA" => Event::Other,
-        _ => Event::Definition,
-    })
-}
-
-fn without_comments(text: &str) -> &str {
-    let mut text = text.trim_start();
-    while let Some((_, rest)) = text.strip_prefix("/*").and_then(|rest| rest.split_once("*/")) {
-        text = rest.trim_start();
-    }
-    text
-}
-
-impl Rows {
-    /// The table that was changed.
-    #[must_use]
-    pub fn table(&self) -> &Table {
-        &self.map.table
-    }
-
-    /// The number of columns that the table had when the event was logged.
-    #[must_use]
-    pub fn column_count(&self) -> usize {
-        self.map.kinds.len()
-    }
-
-    /// Whether the binlog contains the names of the table's columns.
-    #[must_use]
-    pub fn has_names(&self) -> bool {
-        self.map.names.len() == self.map.kinds.len()
-    }
-
-    /// Decodes the event's row changes. `columns` holds the table's column definitions, as far as they are
-    /// known. Returns `None` if the event is malformed.
-    #[must_use]
-    pub fn changes(&self, columns: &[Column]) -> Option<Vec<Change>> {
-        let mut bytes = Bytes(&self.body);
-        let count = usize::try_from(bytes.length()?).ok()?;
-        if count != self.map.kinds.len() {
-            return None;
-        }
-        let before = bytes.take(count.div_ceil(8))?;
-        let after = match self.kind {
-            RowsKind::Update => bytes.take(count.div_ceil(8))?,
-            RowsKind::Write | RowsKind::Delete => before,
-        };
-        let mut changes = Vec::new();
-        while !bytes.0.is_empty() {
-            let left = bytes.0.len();
-            let (old, new) = match self.kind {
-                RowsKind::Write => (None, Some(self.row(&mut bytes, after, columns)?)),
-                RowsKind::Delete => (Some(self.row(&mut bytes, before, columns)?), None),
-                RowsKind::Update => {
-                    let old = self.row(&mut bytes, before, columns)?;
-                    (Some(old), Some(self.row(&mut bytes, after, columns)?))
-                }
-            };
-            // Reject a row without columns. It takes no bytes, so this loop over the rows would never end.
-            if bytes.0.len() == left {
-                return None;
-            }
-            let table = self.map.table.clone();
-            changes.push(Change::Row { table, old, new });
-        }
-        Some(changes)
-    }
-
-    fn row(&self, bytes: &mut Bytes<'_>, present: &[u8], columns: &[Column]) -> Option<Row> {
-        let is_set = |bits: &[u8], number: usize| {
-            bits.get(number / 8)
-                .is_some_and(|byte| byte >> (number % 8) & 1 == 1)
-        };
-        let listed = (0..self.map.kinds.len()).filter(|number| is_set(present, *number));
-        let nulls = bytes.take(listed.clone().count().div_ceil(8))?;
-        let mut row = Row::default();
-        let unknown = Column::default();
-        for (place, number) in listed.enumerate() {
-            let column = columns.get(number).unwrap_or(&unknown);
-            let value = match is_set(nulls, place) {
-                true => Value::Null,
-                false => self.map.kinds[number].value(bytes, column)?,
-            };
-            let name = self.map.names.get(number).unwrap_or(&column.name);
-            row.columns.push((name.clone(), value));
-        }
-        row.is_whole = row.columns.len() == self.map.kinds.len();
-        Some(row)
-    }
+    Some(
+        match statement::meaning(&String::from_utf8_lossy(&text), &schema, mode) {
+            Meaning::Begin => Event::Begin,
+            Meaning::Commit => Event::Commit,
+            Meaning::Xa(step) => Event::Xa(step),
+            Meaning::Truncate(table) => Event::Truncate(table),
+            Meaning::Statement(statement) => Event::Statement(statement),
+            Meaning::Definition => Event::Definition,
+            Meaning::Nothing => Event::Other,
+            Meaning::Unknown => Event::Unreadable("binlog_format = ROW"),
+        },
+    )
 }
 
 #[cfg(test)]
@@ -514,8 +420,8 @@ mod tests {
             ("COMMIT", "Commit"),
             ("truncate users", "shop.users emptied"),
             ("/* by me */ TRUNCATE TABLE `eu`.`users`;", "eu.users emptied"),
-            ("ALTER TABLE users ADD x int", "Definition"),
-            ("UPDATE users SET x = 1", "Unreadable(\"binlog_format = ROW\")"),
+            ("CREATE USER ann", "Definition"),
+            ("SELECT changes_rows()", "Unreadable(\"binlog_format = ROW\")"),
         ] {
             assert_eq!(statement(text), expected, "{text}");
         }

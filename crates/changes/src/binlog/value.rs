@@ -1,274 +1,240 @@
-//! Decodes the column values of binlog rows into the text that the database prints for them.
+//! Turns the column values of binlog rows into the text that `SELECT` prints to a client that uses UTF-8.
 
-use super::Column;
+use std::net::Ipv4Addr;
+
 use super::bytes::Bytes;
-use crate::row::Value;
+use super::kind::{Column, Kind, code};
+use super::{compressed, json, number, sql};
 
-/// A column's type, as a binlog table map describes it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Kind {
-    code: u8,
-    /// Type parameters: lengths, or the precision of a number.
-    metadata: u16,
-    pub is_unsigned: bool,
+/// Values are cut at this length. In every encoding, they are then still too long for a key.
+const VALUE_MAX_BYTES: usize = 1024;
+/// The letters of the bytes 0x80 to 0x9F in MySQL's latin1, which is Windows-1252.
+const LATIN1: [char; 32] = [
+    '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8D}', 'Ž', '\u{8F}', '\u{90}',
+    '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9D}', 'ž', 'Ÿ',
+];
+
+/// The text of a value.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Printed {
+    Text(Vec<u8>),
+    /// An SQL expression with the value's text as its result. Only the database has the tables of its encodings
+    /// and time zones.
+    Sql(String),
 }
 
-// Column type codes, named as in MySQL's `field_types.h`.
-const TINY: u8 = 1;
-const SHORT: u8 = 2;
-const LONG: u8 = 3;
-const FLOAT: u8 = 4;
-const DOUBLE: u8 = 5;
-const TIMESTAMP: u8 = 7;
-const LONGLONG: u8 = 8;
-const INT24: u8 = 9;
-const DATE: u8 = 10;
-const TIME: u8 = 11;
-const DATETIME: u8 = 12;
-const YEAR: u8 = 13;
-const NEWDATE: u8 = 14;
-const VARCHAR: u8 = 15;
-const BIT: u8 = 16;
-const TIMESTAMP2: u8 = 17;
-const DATETIME2: u8 = 18;
-const TIME2: u8 = 19;
-/// The type codes of MariaDB's compressed columns.
-const BLOB_COMPRESSED: u8 = 140;
-const VARCHAR_COMPRESSED: u8 = 141;
-const VECTOR: u8 = 242;
-const JSON: u8 = 245;
-const NEWDECIMAL: u8 = 246;
-const ENUM: u8 = 247;
-const SET: u8 = 248;
-const BLOB: u8 = 252;
-const VAR_STRING: u8 = 253;
-const STRING: u8 = 254;
-const GEOMETRY: u8 = 255;
-
-/// Bytes that a group of decimal digits takes, indexed by the number of digits.
-const DIGITS_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
-
-impl Kind {
-    /// Builds a column type from its code, and reads the type's metadata from the table map.
-    pub(super) fn read(code: u8, metadata: &mut Bytes<'_>) -> Option<Self> {
-        let is_unsigned = false;
-        let (code, metadata) = match code {
-            FLOAT | DOUBLE | BLOB | BLOB_COMPRESSED | JSON | GEOMETRY | VECTOR | TIMESTAMP2 | DATETIME2
-            | TIME2 => (code, u16::from(metadata.u8()?)),
-            VARCHAR | VARCHAR_COMPRESSED | VAR_STRING | BIT => (code, metadata.u16()?),
-            NEWDECIMAL | ENUM | SET => (code, u16::from_be_bytes([metadata.u8()?, metadata.u8()?])),
-            STRING => {
-                let (real, length) = (metadata.u8()?, u16::from(metadata.u8()?));
-                match real {
-                    ENUM | SET => (real, length),
-                    // For long strings, MySQL stores the two high bits of the length in the type byte.
-                    _ => (STRING, length | u16::from((real & 0x30) ^ 0x30) << 4),
-                }
+/// Prints a value that [`Kind::take`] has returned. Returns `None` if its text cannot be known.
+pub(super) fn printed(kind: Kind, raw: &[u8], column: &Column) -> Option<Printed> {
+    let [high, low] = kind.metadata.to_be_bytes().map(usize::from);
+    let mut bytes = Bytes(raw);
+    let text = match kind.code {
+        code::TINY | code::SHORT | code::INT24 | code::LONG | code::LONGLONG => {
+            let (number, shift) = (bytes.uint(raw.len())?, 64 - 8 * raw.len());
+            let is_unsigned = match column.column_type.as_str() {
+                "" => kind.is_unsigned,
+                known => known.contains("unsigned"),
+            };
+            match is_unsigned {
+                true => filled(number.to_string(), column, column.sizes()[0].unwrap_or(0)),
+                false => ((number << shift).cast_signed() >> shift).to_string(),
             }
-            _ => (code, 0),
-        };
-        Some(Self {
-            code,
-            metadata,
-            is_unsigned,
-        })
-    }
-
-    /// Whether the type is numeric, and so has a bit in the table map's signedness bitmap.
-    pub(super) const fn is_number(self) -> bool {
-        matches!(
-            self.code,
-            TINY | SHORT | INT24 | LONG | LONGLONG | FLOAT | DOUBLE | NEWDECIMAL
-        )
-    }
-
-    /// Decodes the next column value of a row.
-    pub(super) fn value(self, bytes: &mut Bytes<'_>, column: &Column) -> Option<Value> {
-        let printed = match self.code {
-            TINY => self.int(bytes, 1, column)?,
-            SHORT => self.int(bytes, 2, column)?,
-            INT24 => self.int(bytes, 3, column)?,
-            LONG => self.int(bytes, 4, column)?,
-            LONGLONG => self.int(bytes, 8, column)?,
-            FLOAT => f32::from_le_bytes(bytes.take(4)?.try_into().ok()?).to_string(),
-            DOUBLE => f64::from_le_bytes(bytes.take(8)?.try_into().ok()?).to_string(),
-            YEAR => match bytes.u8()? {
-                0 => "0000".to_owned(),
-                year => (1900 + u16::from(year)).to_string(),
-            },
-            DATE | NEWDATE => {
-                let date = bytes.uint(3)?;
-                format!("{:04}-{:02}-{:02}", date >> 9, date >> 5 & 15, date & 31)
-            }
-            DATETIME2 => {
-                let time = bytes.big(5)?.checked_sub(0x80_0000_0000)?;
-                let (months, day, clock) = (time >> 22, time >> 17 & 31, time & 0x1_FFFF);
-                let (hours, minutes, seconds) = (clock >> 12, clock >> 6 & 63, clock & 63);
-                let date = format!("{:04}-{:02}-{day:02}", months / 13, months % 13);
-                format!(
-                    "{date} {hours:02}:{minutes:02}:{seconds:02}{}",
-                    self.fraction(bytes)?
-                )
-            }
-            // Skip values of these time types, because it is unknown here how the application's database
-            // session would print them.
-            TIMESTAMP2 => return self.skip(bytes, 4 + self.fraction_bytes()),
-            TIME2 => return self.skip(bytes, 3 + self.fraction_bytes()),
-            TIMESTAMP => return self.skip(bytes, 4),
-            TIME => return self.skip(bytes, 3),
-            DATETIME => return self.skip(bytes, 8),
-            BIT => {
-                let [whole, rest] = self.metadata.to_be_bytes();
-                bytes.big(usize::from(whole) + usize::from(rest > 0))?.to_string()
-            }
-            NEWDECIMAL => self.decimal(bytes)?,
-            ENUM => {
-                let number = usize::try_from(bytes.uint(usize::from(self.metadata & 0xFF))?).ok()?;
-                match choices(&column.column_type).get(number.wrapping_sub(1)) {
-                    Some(choice) => choice.clone(),
-                    None => return Some(Value::NotLogged),
-                }
-            }
-            SET => {
-                let bits = bytes.uint(usize::from(self.metadata & 0xFF))?;
-                let choices = choices(&column.column_type);
-                let chosen = choices
-                    .iter()
-                    .enumerate()
-                    .filter(|(number, _)| bits >> number & 1 == 1);
-                chosen
-                    .map(|(_, choice)| choice.as_str())
-                    .collect::<Vec<_>>()
-                    .join(",")
-            }
-            VARCHAR | VAR_STRING | STRING => {
-                let length = bytes.uint(if self.metadata > 255 { 2 } else { 1 })?;
-                return Some(text(bytes.take(usize::try_from(length).ok()?)?, column));
-            }
-            BLOB => {
-                let length = bytes.uint(usize::from(self.metadata))?;
-                return Some(text(bytes.take(usize::try_from(length).ok()?)?, column));
-            }
-            VARCHAR_COMPRESSED => {
-                let length = bytes.uint(if self.metadata > 255 { 2 } else { 1 })?;
-                return self.skip(bytes, usize::try_from(length).ok()?);
-            }
-            JSON | GEOMETRY | VECTOR | BLOB_COMPRESSED => {
-                let length = bytes.uint(usize::from(self.metadata))?;
-                return self.skip(bytes, usize::try_from(length).ok()?);
-            }
-            _ => return None,
-        };
-        Some(Value::Text(printed.into_bytes()))
-    }
-
-    /// Skips a value that cannot be used in a key.
-    fn skip(self, bytes: &mut Bytes<'_>, length: usize) -> Option<Value> {
-        bytes.take(length)?;
-        Some(Value::NotLogged)
-    }
-
-    fn int(self, bytes: &mut Bytes<'_>, length: usize, column: &Column) -> Option<String> {
-        let number = bytes.uint(length)?;
-        if self.is_unsigned || column.column_type.contains("unsigned") {
-            return Some(number.to_string());
         }
-        let shift = 64 - 8 * length;
-        Some(((number << shift).cast_signed() >> shift).to_string())
-    }
-
-    fn fraction_bytes(self) -> usize {
-        usize::from(self.metadata).div_ceil(2)
-    }
-
-    /// Decodes the fractional seconds of a time value, formatted with the leading decimal point.
-    fn fraction(self, bytes: &mut Bytes<'_>) -> Option<String> {
-        let digits = usize::from(self.metadata);
-        let number = bytes.big(self.fraction_bytes())?;
-        if digits == 0 {
-            return Some(String::new());
+        code::FLOAT => {
+            let value = f32::from_le_bytes(raw.try_into().ok()?);
+            match column.sizes() {
+                [Some(width), Some(places)] => filled(number::fixed(value.into(), places), column, width),
+                _ => filled(number::float(value)?, column, 12),
+            }
         }
-        let all = format!("{number:0width$}", width = 2 * self.fraction_bytes());
-        Some(format!(".{}", all.get(..digits)?))
-    }
-
-    /// Decodes a MySQL `DECIMAL`, which stores each group of nine digits in four bytes. The highest bit is
-    /// set unless the number is negative. All bits of a negative number are inverted.
-    fn decimal(self, bytes: &mut Bytes<'_>) -> Option<String> {
-        let [precision, scale] = self.metadata.to_be_bytes().map(usize::from);
-        let whole = precision.checked_sub(scale)?;
-        let size = |digits: usize| digits / 9 * 4 + DIGITS_BYTES[digits % 9];
-        let mut raw = bytes.take(size(whole) + size(scale))?.to_vec();
-        let first = raw.first_mut()?;
-        let is_negative = *first & 0x80 == 0;
-        *first ^= 0x80;
-        if is_negative {
-            raw.iter_mut().for_each(|byte| *byte = !*byte);
+        code::DOUBLE => {
+            let value = f64::from_le_bytes(raw.try_into().ok()?);
+            match column.sizes() {
+                [Some(width), Some(places)] => filled(number::fixed(value, places), column, width),
+                _ => filled(number::double(value)?, column, 22),
+            }
         }
-        let mut raw = Bytes(&raw);
-        let mut digits = String::new();
-        let mut group = |count: usize| {
-            let number = raw.big(DIGITS_BYTES[count])?;
-            digits.push_str(&format!("{number:0count$}"));
-            Some(())
-        };
-        if whole % 9 > 0 {
-            group(whole % 9)?;
+        code::NEWDECIMAL => filled(
+            number::decimal(raw, high, low)?,
+            column,
+            high + usize::from(low > 0),
+        ),
+        code::YEAR => {
+            let year = Some(u16::from(bytes.u8()?)).filter(|year| *year > 0);
+            let year = year.map_or(0, |year| 1900 + year);
+            match column.sizes() {
+                [Some(2), _] => format!("{:02}", year % 100),
+                _ => format!("{year:04}"),
+            }
         }
-        (0..whole / 9 + scale / 9).try_for_each(|_| group(9))?;
-        if scale % 9 > 0 {
-            group(scale % 9)?;
+        code::DATE | code::NEWDATE => {
+            let date = bytes.uint(3)?;
+            format!("{:04}-{:02}-{:02}", date >> 9, date >> 5 & 15, date & 31)
         }
-        let (before, after) = digits.split_at_checked(whole)?;
-        let before = before.trim_start_matches('0');
-        let sign = if is_negative { "-" } else { "" };
-        let before = if before.is_empty() { "0" } else { before };
-        let point = if after.is_empty() { "" } else { "." };
-        Some(format!("{sign}{before}{point}{after}"))
-    }
-}
-
-/// Converts a text column to UTF-8, which clients use in keys.
-fn text(bytes: &[u8], column: &Column) -> Value {
-    Value::Text(match column.charset.as_str() {
-        _ if column.column_type == "uuid" && bytes.len() == 16 => {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let parts = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]];
-            parts.join("-").into_bytes()
+        code::DATETIME2 => {
+            let time = bytes.big(5)?.checked_sub(0x80_0000_0000)?;
+            let (months, day) = (time >> 22, time >> 17 & 31);
+            let (clock, fraction) = (clock(time & 0x1_FFFF), fraction(bytes.big(raw.len() - 5)?, low)?);
+            format!("{:04}-{:02}-{day:02} {clock}{fraction}", months / 13, months % 13)
         }
-        "latin1" => bytes
-            .iter()
-            .map(|byte| char::from(*byte))
-            .collect::<String>()
-            .into_bytes(),
-        _ => bytes.to_vec(),
-    })
-}
-
-/// Returns the allowed values of a column type such as `enum('a','b')`.
-fn choices(column_type: &str) -> Vec<String> {
-    let list = column_type
-        .split_once('(')
-        .and_then(|(_, list)| list.strip_suffix(')'));
-    let Some(list) = list.and_then(|list| list.strip_prefix('\'')?.strip_suffix('\'')) else {
-        return Vec::new();
+        code::DATETIME => {
+            let time = bytes.uint(8)?;
+            let (date, clock) = (time / 1_000_000, decimal_clock(time % 1_000_000));
+            format!(
+                "{:04}-{:02}-{:02} {clock}",
+                date / 10_000,
+                date / 100 % 100,
+                date % 100
+            )
+        }
+        // The clock and its fraction are one number, to which half of its range was added.
+        code::TIME2 if low <= 6 => {
+            let (stored, zero) = (bytes.big(raw.len())?, 1 << (8 * raw.len() - 1));
+            let (time, shift) = (stored.abs_diff(zero), 8 * (raw.len() - 3));
+            let sign = if stored < zero { "-" } else { "" };
+            format!(
+                "{sign}{}{}",
+                clock(time >> shift),
+                fraction(time & ((1 << shift) - 1), low)?
+            )
+        }
+        code::TIME => {
+            let time = (bytes.uint(3)? << 40).cast_signed() >> 40;
+            let sign = if time < 0 { "-" } else { "" };
+            format!("{sign}{}", decimal_clock(time.unsigned_abs()))
+        }
+        code::TIMESTAMP | code::TIMESTAMP2 => {
+            let seconds = if kind.code == code::TIMESTAMP {
+                bytes.uint(4)?
+            } else {
+                bytes.big(4)?
+            };
+            let fraction = fraction(bytes.big(raw.len() - 4)?, low)?;
+            if raw.iter().any(|byte| *byte != 0) {
+                return Some(Printed::Sql(format!("FROM_UNIXTIME({seconds}{fraction})")));
+            }
+            format!("0000-00-00 00:00:00{fraction}")
+        }
+        code::ENUM | code::SET => chosen(kind, bytes.uint(raw.len())?, column)?,
+        code::JSON => json::printed(raw, VALUE_MAX_BYTES)?,
+        code::VARCHAR_COMPRESSED | code::BLOB_COMPRESSED => {
+            return text(&compressed::column(raw, VALUE_MAX_BYTES as u64)?, column);
+        }
+        code::STRING if matches!(column.type_name(), "binary" | "uuid" | "inet4" | "inet6") => {
+            // The log leaves out the zero bytes at the end.
+            let mut whole = raw.to_vec();
+            whole.resize(usize::from(kind.metadata), 0);
+            match column.type_name() {
+                "uuid" => uuid(u128::from_be_bytes(whole.try_into().ok()?)),
+                "inet4" => Ipv4Addr::from_octets(whole.try_into().ok()?).to_string(),
+                "inet6" => return Some(Printed::Sql(format!("CAST(X'{}' AS INET6)", hex(&whole)))),
+                _ => return Some(Printed::Text(whole)),
+            }
+        }
+        _ => return text(raw.get(..VALUE_MAX_BYTES).unwrap_or(raw), column),
     };
-    list.split("','")
-        .map(|choice| choice.replace("''", "'"))
-        .collect()
+    Some(Printed::Text(text.into_bytes()))
+}
+
+/// Puts zeros in front of the number if the column has `ZEROFILL`.
+fn filled(number: String, column: &Column, width: usize) -> String {
+    match column.column_type.contains("zerofill") {
+        true => format!("{number:0>width$}"),
+        false => number,
+    }
+}
+
+/// Prints a time of day that has six bits each for its minutes and seconds.
+fn clock(time: u64) -> String {
+    format!("{:02}:{:02}:{:02}", time >> 12, time >> 6 & 63, time & 63)
+}
+
+/// Prints a time of day that is stored as the number HHMMSS.
+fn decimal_clock(time: u64) -> String {
+    format!("{:02}:{:02}:{:02}", time / 10_000, time / 100 % 100, time % 100)
+}
+
+/// Prints fractional seconds with their point. They are stored with an even number of digits.
+fn fraction(number: u64, digits: usize) -> Option<String> {
+    if digits == 0 {
+        return Some(String::new());
+    }
+    let all = format!("{number:0width$}", width = digits.next_multiple_of(2));
+    Some(format!(".{}", all.get(..digits)?))
+}
+
+pub(super) fn uuid(number: u128) -> String {
+    let hex = format!("{number:032x}");
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Converts text to UTF-8. Binary strings stay as they are.
+fn text(bytes: &[u8], column: &Column) -> Option<Printed> {
+    let charset = column.charset.as_str();
+    let extends_ascii = !matches!(charset, "ucs2" | "utf16" | "utf16le" | "utf32" | "swe7");
+    let is_utf8 = matches!(charset, "" | "binary" | "utf8" | "utf8mb3" | "utf8mb4");
+    if is_utf8 || bytes.len() >= VALUE_MAX_BYTES || extends_ascii && bytes.is_ascii() {
+        return Some(Printed::Text(bytes.to_vec()));
+    }
+    if charset == "latin1" {
+        let letter = |byte: &u8| {
+            LATIN1
+                .get(usize::from(byte ^ 0x80))
+                .copied()
+                .unwrap_or(char::from(*byte))
+        };
+        return Some(Printed::Text(
+            bytes.iter().map(letter).collect::<String>().into_bytes(),
+        ));
+    }
+    let is_name = charset.bytes().all(|letter| letter.is_ascii_alphanumeric());
+    is_name.then(|| Printed::Sql(format!("CONVERT(X'{}' USING {charset})", hex(bytes))))
+}
+
+/// Prints the choice of an `ENUM`, which has its number, or those of a `SET`, which has a bit for each.
+fn chosen(kind: Kind, stored: u64, column: &Column) -> Option<String> {
+    let mut list = column.column_type.split_once('(')?.1;
+    let choices = std::iter::from_fn(|| {
+        list = list.trim_start_matches(',').strip_prefix('\'')?;
+        Some(sql::quoted(&mut list, '\'', Some('\\')))
+    });
+    let is_chosen = |place: u64| match kind.code {
+        code::ENUM => place + 1 == stored,
+        _ => place < 64 && stored >> place & 1 == 1,
+    };
+    let chosen: Vec<String> = (0..)
+        .zip(choices)
+        .filter(|(place, _)| is_chosen(*place))
+        .map(|(_, choice)| choice)
+        .collect();
+    let expected = if kind.code == code::ENUM {
+        u32::from(stored > 0)
+    } else {
+        stored.count_ones()
+    };
+    let text = chosen.join(",");
+    // The catalog shows `?` in place of a letter that has four bytes in UTF-8.
+    let is_wide = matches!(
+        column.charset.as_str(),
+        "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030"
+    );
+    (u32::try_from(chosen.len()) == Ok(expected) && !(is_wide && text.contains('?'))).then_some(text)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        BIT, Bytes, Column, DATE, DATETIME2, ENUM, Kind, LONG, NEWDECIMAL, SET, STRING, TINY, VARCHAR, YEAR,
+    use super::code::{
+        BIT, DATE, DATETIME2, ENUM, LONG, NEWDECIMAL, SET, STRING, TIME2, TINY, VARCHAR, YEAR,
     };
-    use crate::row::Value;
+    use super::{Bytes, Column, Kind, Printed, printed};
 
     #[test]
     fn values_are_printed_as_the_database_prints_them() {
         let decimal = [14, 4];
-        for (code, metadata, column_type, bytes, printed) in [
+        for (code, metadata, column_type, bytes, text) in [
             (TINY, &[][..], "", &[0xFF][..], "-1"),
             (TINY, &[], "tinyint(3) unsigned", &[0xFF], "255"),
             (LONG, &[], "int(11)", &[0xFE, 0xFF, 0xFF, 0xFF], "-2"),
@@ -294,7 +260,18 @@ mod tests {
             ),
             (STRING, &[ENUM, 1], "enum('a','it''s')", &[2], "it's"),
             (STRING, &[SET, 1], "set('a','b','c')", &[5], "a,c"),
-            (BIT, &[3, 0], "", &[5], "5"),
+            (BIT, &[3, 0], "", &[5], "\x05"),
+            (TINY, &[], "tinyint(3) unsigned zerofill", &[7], "007"),
+            (STRING, &[0xFE, 3], "binary(3)", b"\x01a", "a\0\0"),
+            (
+                STRING,
+                &[0xFE, 16],
+                "uuid",
+                b"\x01\xAB",
+                "ab000000-0000-0000-0000-000000000000",
+            ),
+            (STRING, &[ENUM, 1], r"enum('x'',''y','a\\b')", &[2], r"a\b"),
+            (TIME2, &[2], "", &[0x7F, 0xFF, 0xFE, 0xF6], "-00:00:01.10"),
             (
                 DATETIME2,
                 &[3],
@@ -309,12 +286,13 @@ mod tests {
                 ..Column::default()
             };
             let mut rest = Bytes(bytes);
+            let raw = kind.take(&mut rest).expect(text);
             assert_eq!(
-                kind.value(&mut rest, &column),
-                Some(Value::from(printed)),
-                "{printed}"
+                printed(kind, raw, &column),
+                Some(Printed::Text(text.into())),
+                "{text}"
             );
-            assert!(rest.0.is_empty(), "{printed}");
+            assert!(rest.0.is_empty(), "{text}");
         }
     }
 }

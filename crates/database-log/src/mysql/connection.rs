@@ -24,6 +24,9 @@ const PACKET_MAX_BYTES: usize = 0xFF_FFFF;
 /// Maximum size of a binlog event, in bytes. It is the highest `max_allowed_packet`.
 const EVENT_MAX_BYTES: usize = 1 << 30;
 
+/// How many bytes one read can take from the socket.
+const READ_BYTES: usize = 256 * 1024;
+
 /// The MySQL capability flags of this client: `CLIENT_LONG_PASSWORD`, `CLIENT_LONG_FLAG`,
 /// `CLIENT_PROTOCOL_41`, `CLIENT_TRANSACTIONS`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x1 | 0x4 | 0x200 | 0x2000 | 0x8000 | 0x8_0000;
@@ -59,6 +62,7 @@ pub(super) struct Connection {
     /// The part received so far of a payload that spans several packets.
     begun: BytesMut,
     sequence: u8,
+    received_bytes: u64,
     /// The connection uses TLS or a Unix socket, so a plain password is safe to send.
     is_private: bool,
 }
@@ -205,6 +209,7 @@ impl Connection {
             input: BytesMut::new(),
             begun: BytesMut::new(),
             sequence: 0,
+            received_bytes: 0,
             is_private,
         }
     }
@@ -316,10 +321,19 @@ impl Connection {
                     return Ok(packet);
                 }
             }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+            if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
+                self.input.reserve(READ_BYTES);
+            }
+            match self.stream.read_buf(&mut self.input).await? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                length => self.received_bytes += length as u64,
             }
         }
+    }
+
+    /// How many bytes the returned packets had, and how many were received in all.
+    pub(super) fn progress(&self) -> (u64, u64) {
+        (self.received_bytes - self.input.len() as u64, self.received_bytes)
     }
 
     /// Runs an SQL query and returns its rows.

@@ -1,11 +1,17 @@
-//! Chooses where to start in the binary log. After a failover, GTIDs locate the position on the new server.
+//! Finds the end of the binary log, and where to start in it. After a failover, GTIDs locate the position on
+//! the new server.
 
 use std::io;
 
 use changes::binlog::Gtids;
 use serde::{Deserialize, Serialize};
 
-use super::connection::{Connection, Flavor, Start, code};
+use super::connection::{Flavor, Start, code};
+use super::prepared::Prepared;
+use super::queries::Queries;
+use crate::positions::Position;
+
+const SYNTAX_ERROR: u16 = 1064;
 
 /// The log position at which the router resumes after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +23,9 @@ pub(super) struct Saved {
     /// The GTIDs up to this position. Empty if the server does not use GTIDs.
     #[serde(default)]
     pub gtids: Gtids,
+    /// The XA transactions that are prepared before this position, and end after it.
+    #[serde(default)]
+    pub prepared: Prepared,
 }
 
 /// The identity and flavor of a MySQL or MariaDB server.
@@ -25,57 +34,113 @@ pub(super) struct Server {
     /// A name that identifies this database server uniquely.
     pub name: String,
     pub flavor: Flavor,
+    /// The query for the end of the log. MySQL 8.4 has renamed it.
+    status_query: &'static str,
 }
 
-/// Runs a query that returns a single value.
-async fn one(queries: &mut Connection, query: &str) -> io::Result<String> {
-    let rows = queries.query(query).await?;
-    let text = rows.into_iter().flatten().flatten().next();
-    text.ok_or_else(|| io::ErrorKind::InvalidData.into())
+/// How far the server has written its log, and for which databases.
+#[derive(Debug, Default)]
+pub(super) struct Written {
+    file: String,
+    position: u64,
+    /// The settings `binlog_do_db` and `binlog_ignore_db`, as lists with commas.
+    pub only: String,
+    pub ignored: String,
+}
+
+impl Written {
+    pub(super) fn offset(&self) -> u64 {
+        offset(&self.file, self.position)
+    }
+
+    /// Whether the server logs the rows of this database.
+    pub(super) fn includes(&self, schema: &str) -> bool {
+        let is_in = |list: &str| list.split(',').any(|name| name.eq_ignore_ascii_case(schema));
+        if self.only.is_empty() {
+            !is_in(&self.ignored)
+        } else {
+            is_in(&self.only)
+        }
+    }
+}
+
+/// A position in a file as one number, which grows through all files of the log.
+pub(super) fn offset(file: &str, position: u64) -> u64 {
+    match Position::in_file(file, position.min(u32::MAX.into())) {
+        Some(Position::Offset(offset)) => offset,
+        _ => 0,
+    }
 }
 
 impl Server {
-    pub(super) async fn read(queries: &mut Connection) -> io::Result<Self> {
-        let (flavor, name) = match one(queries, "SELECT version()").await?.contains("MariaDB") {
+    pub(super) async fn read(queries: &Queries) -> io::Result<Self> {
+        let (flavor, name) = match queries.one("SELECT version()").await?.contains("MariaDB") {
             true => (Flavor::MariaDb, "SELECT concat(@@hostname, '/', @@server_id)"),
             false => (Flavor::MySql, "SELECT @@server_uuid"),
         };
-        let name = one(queries, name).await?;
-        Ok(Self { name, flavor })
+        let name = queries.one(name).await?;
+        let status_query = match queries.rows("SHOW MASTER STATUS").await {
+            Err(error) if code(&error) == Some(SYNTAX_ERROR) => "SHOW BINARY LOG STATUS",
+            rows => rows.map(|_| "SHOW MASTER STATUS")?,
+        };
+        Ok(Self {
+            name,
+            flavor,
+            status_query,
+        })
+    }
+
+    pub(super) async fn written(&self, queries: &Queries) -> io::Result<Written> {
+        let Some([file, position, only, ignored]) = queries.texts(self.status_query).await?.pop() else {
+            return Err(io::Error::other(
+                "the binary log is off: add log_bin to the configuration of the database",
+            ));
+        };
+        let position = position.parse().map_err(|_number| io::ErrorKind::InvalidData)?;
+        Ok(Written {
+            file,
+            position,
+            only,
+            ignored,
+        })
+    }
+
+    /// The offset up to which the transactions in the log are committed. MySQL shows only how far it has written.
+    pub(super) async fn committed_offset(&self, queries: &Queries) -> io::Result<u64> {
+        if self.flavor == Flavor::MariaDb
+            && let [[_, file], [_, position]] =
+                &queries.texts("SHOW STATUS LIKE 'Binlog_snapshot_%'").await?[..]
+            && let Ok(position) = position.parse()
+        {
+            return Ok(offset(file, position));
+        }
+        Ok(self.written(queries).await?.offset())
     }
 
     /// The current end of the server's log.
-    pub(super) async fn end(&self, queries: &mut Connection) -> io::Result<Saved> {
+    pub(super) async fn end(&self, queries: &Queries) -> io::Result<Saved> {
         // Read the GTIDs before the file position. To resume safely, they may be older than the position, but
         // must not be newer.
         let gtids = match self.flavor {
             Flavor::MySql => "SELECT @@global.gtid_executed",
             Flavor::MariaDb => "SELECT @@global.gtid_binlog_pos",
         };
-        let gtids = one(queries, gtids).await?;
-        let rows = match queries.query("SHOW MASTER STATUS").await {
-            // MySQL 8.4 renamed `SHOW MASTER STATUS`, so try the new name after a syntax error.
-            Err(error) if code(&error) == Some(1064) => queries.query("SHOW BINARY LOG STATUS").await?,
-            rows => rows?,
-        };
-        match rows.first().map(Vec::as_slice) {
-            Some([Some(file), Some(position), ..]) => Ok(Saved {
-                server: self.name.clone(),
-                file: file.clone(),
-                position: position.parse().map_err(|_number| io::ErrorKind::InvalidData)?,
-                gtids: Gtids::parse(&gtids).unwrap_or_default(),
-            }),
-            _ => Err(io::Error::other(
-                "the binary log is off: add log_bin to the configuration of the database",
-            )),
-        }
+        let gtids = queries.one(gtids).await?;
+        let Written { file, position, .. } = self.written(queries).await?;
+        Ok(Saved {
+            server: self.name.clone(),
+            file,
+            position: u32::try_from(position).map_err(io::Error::other)?,
+            gtids: Gtids::parse(&gtids).unwrap_or_default(),
+            prepared: Prepared::default(),
+        })
     }
 
     /// Where to resume this server's log after `from`. The inner error says why changes are missing.
     pub(super) async fn continues(
         &self,
         from: &Saved,
-        queries: &mut Connection,
+        queries: &Queries,
     ) -> io::Result<Result<Start, String>> {
         if from.server == self.name {
             return Ok(Ok(Start::At {
@@ -91,7 +156,7 @@ impl Server {
         // that itself when replication starts.
         if self.flavor == Flavor::MySql {
             let query = format!("SELECT GTID_SUBSET('{}', @@global.gtid_executed)", from.gtids);
-            if one(queries, &query).await? != "1" {
+            if queries.one(&query).await? != "1" {
                 return Ok(Err(format!("{servers}, and lacks its last changes")));
             }
         }
@@ -112,7 +177,7 @@ pub(super) fn backlog(files: &[Vec<Option<String>>], at: &Saved) -> u64 {
 mod tests {
     use changes::binlog::Gtids;
 
-    use super::{Saved, backlog};
+    use super::{Prepared, Saved, backlog};
 
     fn saved(file: &str) -> Saved {
         Saved {
@@ -120,6 +185,7 @@ mod tests {
             file: file.to_owned(),
             position: 40,
             gtids: Gtids::default(),
+            prepared: Prepared::default(),
         }
     }
 

@@ -1,64 +1,69 @@
-//! Handles log changes that the router cannot parse by deleting all keys of their tables. This is rate
-//! limited, because a wrong database setting produces such changes continuously.
+//! Deletes all keys of the tables whose changes the router cannot read from the log. This is rate limited,
+//! because a wrong database setting produces such changes continuously.
+//!
+//! The first waiting change keeps its transaction unfinished. So the wait counts as delay, and a restart repeats it.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use changes::Table;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
-/// The minimum interval between two deletes of all cache keys of a table whose changes could not be read.
-const REPEAT_MIN: Duration = Duration::from_secs(60);
+use crate::batch::Batch;
+use crate::sink::ChangeSink;
+
+/// The minimum interval between two deletes of all keys.
+const REPEAT_MIN: Duration = Duration::from_secs(5);
 /// Maximum number of tables with unreadable changes that are tracked one by one. Above it, the keys of all
 /// tables are deleted.
 const TABLES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
-pub(super) struct Unread {
+struct Waiting {
     /// The tables whose changes could not be read, each with the reason. `None` stands for all tables.
-    waiting: BTreeMap<Option<Vec<String>>, String>,
-    last: Option<Instant>,
+    tables: BTreeMap<Option<Vec<String>>, String>,
+    first: Option<Arc<Batch>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Unread {
+    waiting: Mutex<Waiting>,
+    added: Notify,
 }
 
 impl Unread {
     /// Records that a change to `table` could not be read. `None` means that any table may have changed.
-    pub(super) fn add(&mut self, table: Option<&Table>, why: String) {
-        let table = table.filter(|_| self.waiting.len() < TABLES_MAX);
-        self.waiting.insert(table.map(|table| table.parts.clone()), why);
+    pub(super) fn add(&self, table: Option<&Table>, why: &str, batch: &Arc<Batch>) {
+        let mut waiting = self.waiting.lock();
+        let table = table.filter(|_| waiting.tables.len() < TABLES_MAX);
+        waiting
+            .tables
+            .insert(table.map(|table| table.parts.clone()), why.to_owned());
+        if waiting.first.is_none() {
+            batch.expect(1);
+            waiting.first = Some(Arc::clone(batch));
+            self.added.notify_one();
+        }
     }
 
-    /// The tables whose keys are due for deletion, each with the reason.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<(Option<Table>, String)> {
-        if self.waiting.is_empty() || self.last.is_some_and(|last| now < last + REPEAT_MIN) {
-            return Vec::new();
+    /// Deletes the keys for as long as the log is read.
+    pub(super) async fn keep_deleting(&self, database: &dyn ChangeSink) -> io::Result<()> {
+        loop {
+            self.added.notified().await;
+            let Waiting { tables, first } = std::mem::take(&mut *self.waiting.lock());
+            for (parts, why) in tables {
+                let table = parts.map(|parts| Table { parts });
+                database.missed_changes(table.as_ref(), &why).await;
+            }
+            if let Some(batch) = first {
+                batch.one_applied();
+                batch.one_finished();
+            }
+            sleep(REPEAT_MIN).await;
         }
-        self.last = Some(now);
-        std::mem::take(&mut self.waiting)
-            .into_iter()
-            .map(|(table, why)| (table.map(|parts| Table { parts }), why))
-            .collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use changes::Table;
-    use servers::clock;
-
-    use super::{REPEAT_MIN, Unread};
-
-    #[test]
-    fn the_first_change_counts_at_once_and_the_others_together() {
-        let (mut unread, now) = (Unread::default(), clock::now());
-        assert!(unread.due(now).is_empty());
-        unread.add(None, "a setting".to_owned());
-        assert_eq!(unread.due(now), [(None, "a setting".to_owned())]);
-        let users = Table::new(["shop", "users"]);
-        for _ in 0..3 {
-            unread.add(Some(&users), "no columns".to_owned());
-            assert!(unread.due(now + REPEAT_MIN / 2).is_empty());
-        }
-        let due = unread.due(now + REPEAT_MIN);
-        assert_eq!(due, [(Some(users), "no columns".to_owned())]);
-        assert!(unread.due(now + REPEAT_MIN * 3).is_empty());
     }
 }
