@@ -18,6 +18,7 @@ mod copies;
 mod dashboards;
 mod database_failover;
 mod database_log;
+mod database_mysql;
 mod database_pages;
 mod database_restarts;
 mod database_rows;

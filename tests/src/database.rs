@@ -1,4 +1,4 @@
-//! A real PostgreSQL or MariaDB on a Unix socket, and a client that sends it SQL.
+//! A real PostgreSQL, MariaDB or MySQL on a Unix socket, and a client that sends it SQL.
 
 use std::{
     fs,
@@ -21,6 +21,7 @@ const DONE: &str = "=== done";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Postgres,
+    /// Also MySQL, which [`Database::start_mysql`] starts.
     MariaDb,
 }
 
@@ -47,6 +48,7 @@ pub struct Address {
     kind: Kind,
     /// The folder that contains the database's Unix socket.
     folder: PathBuf,
+    mysql: Option<PathBuf>,
 }
 
 /// A database server with its data in a folder of its own.
@@ -57,6 +59,8 @@ pub struct Database {
     /// Extra command line arguments for the server.
     args: Vec<String>,
     server: Option<Child>,
+    /// The folder of MySQL's programs, if they run in place of MariaDB's.
+    mysql: Option<PathBuf>,
 }
 
 fn found(program: &str) -> Result<PathBuf, String> {
@@ -133,6 +137,44 @@ impl Database {
         Ok(database)
     }
 
+    /// Starts MySQL from the folder `MYSQL_BIN`, or from the one in `PATH` that `tests/install` fills.
+    pub fn start_mysql(args: &[&str]) -> Result<Self, String> {
+        // Debian's `mysqld` is MariaDB, so look for a program that only MySQL has.
+        let programs = match std::env::var_os("MYSQL_BIN") {
+            Some(folder) => PathBuf::from(folder),
+            None => found("ibd2sdi")?.with_file_name(""),
+        };
+        let mut database = Self::new(Kind::MariaDb, args)?;
+        let made = database.mysqld(&programs).arg("--initialize-insecure").output();
+        let made = made.map_err(|error| error.to_string())?;
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        database.mysql = Some(programs);
+        database.restart();
+        Ok(database)
+    }
+
+    /// MySQL runs as the test's user, because another user may not reach the folder of its programs.
+    fn mysqld(&self, programs: &Path) -> Command {
+        let mut command = Command::new(programs.join("mysqld"));
+        command.args([
+            "--no-defaults",
+            "--skip-networking",
+            "--mysqlx=OFF",
+            "--auto-generate-certs=OFF",
+        ]);
+        command.args([
+            "--innodb-flush-method=nosync",
+            "--innodb-doublewrite=OFF",
+            "--sync-binlog=0",
+        ]);
+        command.args(["--innodb-redo-log-capacity=16M", "--innodb-buffer-pool-size=32M"]);
+        command.args(rustix::process::geteuid().is_root().then_some("--user=root"));
+        command.arg(format!("--datadir={}", self.path("data")));
+        command.arg(format!("--socket={}", self.path("mysql.sock")));
+        command.env("TMPDIR", self.folder.path());
+        command
+    }
+
     /// Prepares a folder for a database without initializing or starting it.
     fn new(kind: Kind, args: &[&str]) -> Result<Self, String> {
         found(kind.server())?;
@@ -146,6 +188,7 @@ impl Database {
             folder,
             args: args.iter().map(|&arg| arg.to_owned()).collect(),
             server: None,
+            mysql: None,
         })
     }
 
@@ -204,6 +247,7 @@ impl Database {
             .open(self.path("log"))
             .expect("a log");
         let mut server = match self.kind {
+            _ if let Some(programs) = &self.mysql => self.mysqld(programs),
             Kind::Postgres => {
                 let mut command = command(&found("postgres").expect("installed"), "postgres");
                 command.args(["-D", &data, "-k", &socket]);
@@ -297,6 +341,7 @@ impl Database {
         Address {
             kind: self.kind,
             folder: self.folder.path().to_owned(),
+            mysql: self.mysql.clone(),
         }
     }
 
@@ -312,7 +357,11 @@ impl Address {
         let folder = self.folder.display().to_string();
         let mut command = match self.kind {
             Kind::Postgres => Command::new("psql"),
-            Kind::MariaDb => Command::new("mariadb"),
+            Kind::MariaDb => Command::new(
+                self.mysql
+                    .as_ref()
+                    .map_or("mariadb".into(), |programs| programs.join("mysql")),
+            ),
         };
         match self.kind {
             Kind::Postgres => command.args([
@@ -327,6 +376,8 @@ impl Address {
             ]),
             Kind::MariaDb => command.args([
                 "--no-defaults",
+                "--default-character-set=utf8mb4",
+                "--comments",
                 "-N",
                 "-B",
                 "-n",
@@ -385,17 +436,22 @@ pub struct Sql {
 impl Sql {
     /// Runs SQL and returns the output lines. After an SQL error the client exits and this returns `None`.
     pub fn try_query(&mut self, sql: &str) -> Option<Vec<String>> {
+        let lines = self.try_query_bytes(sql)?.into_iter();
+        lines.map(|line| String::from_utf8(line).ok()).collect()
+    }
+
+    /// Like [`Sql::try_query`], for output that need not be UTF-8.
+    pub fn try_query_bytes(&mut self, sql: &str) -> Option<Vec<Vec<u8>>> {
         writeln!(self.input, "{sql};\nSELECT '{DONE}';").ok()?;
         let mut lines = Vec::new();
         loop {
-            let mut line = String::new();
-            if self.output.read_line(&mut line).ok()? == 0 {
-                return None;
+            let mut line = Vec::new();
+            self.output.read_until(b'\n', &mut line).ok()?;
+            line.pop_if(|last| *last == b'\n')?;
+            if line == DONE.as_bytes() {
+                return Some(lines);
             }
-            match line.trim_end_matches('\n') {
-                DONE => return Some(lines),
-                line => lines.push(line.to_owned()),
-            }
+            lines.push(line);
         }
     }
 
