@@ -20,6 +20,7 @@ mod database_failover;
 mod database_log;
 mod database_mysql;
 mod database_pages;
+mod database_postgres;
 mod database_restarts;
 mod database_rows;
 mod database_tls;
