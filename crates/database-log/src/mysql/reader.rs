@@ -263,7 +263,7 @@ impl<'r> Reader<'r> {
             decoded_bytes,
             received_bytes,
         };
-        let mut committed_us = committed_us.unwrap_or_else(|| committed(header.unix_seconds));
+        let mut committed_us = committed_us.unwrap_or_else(|| self.committed_us(header, offset));
         let waits_for_replica = || {
             visible_end.store(self.read, Ordering::Relaxed);
             committed_us = now_us();
@@ -275,6 +275,20 @@ impl<'r> Reader<'r> {
         self.transaction.gtid = gtid;
         self.transaction.committed_us = Some(committed_us);
         Ok(())
+    }
+
+    /// Estimates the commit time in MariaDB, which logs only the second in which the last statement began.
+    fn committed_us(&self, header: &Header, offset: u64) -> u64 {
+        let (logged_us, now_us) = (u64::from(header.unix_seconds) * 1_000_000, now_us());
+        if now_us.saturating_sub(logged_us) < RECENT_US {
+            return now_us;
+        }
+        if offset <= self.first_end {
+            return logged_us;
+        }
+        // A long statement has committed no earlier than the oldest end of the log that is not read.
+        let unread_us = self.session.database.status().unread_for().as_micros();
+        logged_us.max(now_us.saturating_sub(u64::try_from(unread_us).unwrap_or(u64::MAX)))
     }
 
     async fn xa(&mut self, step: Xa) -> io::Result<Then> {
@@ -471,15 +485,4 @@ impl<'r> Reader<'r> {
 
 fn now_us() -> u64 {
     u64::try_from(clock::unix().as_micros()).unwrap_or(u64::MAX)
-}
-
-/// When a transaction was committed, in microseconds of Unix time. MariaDB logs whole seconds, so a recent one
-/// counts as committed now.
-fn committed(unix_seconds: u32) -> u64 {
-    let (logged_us, now_us) = (u64::from(unix_seconds) * 1_000_000, now_us());
-    if now_us.saturating_sub(logged_us) < RECENT_US {
-        now_us
-    } else {
-        logged_us
-    }
 }
