@@ -6,6 +6,9 @@
 //!
 //! A single estimate is noisy, describes the last minute, and is useless after a change of servers. So the figure is
 //! the median of the last estimates, each scaled to the present traffic.
+//!
+//! Fewer gets may come from fewer keys, or from slower clients that need as much memory as before. Only an
+//! estimate tells which. So falling traffic never takes the figure below the newest estimate.
 
 use std::collections::VecDeque;
 
@@ -51,7 +54,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// The factor by which the number of needed servers has changed since the traffic was `then`.
+    /// The factor by which the number of needed servers may have changed since the traffic was `then`.
     ///
     /// More gets count only as far as the misses have risen too, because more gets of the same keys need no
     /// memory.
@@ -157,20 +160,21 @@ impl Needed {
     }
 
     /// Returns how many whole servers `traffic` needs: the median of the recent estimates, each scaled to
-    /// that traffic.
+    /// that traffic, but not scaled below the newest one.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "saturates, and is then limited"
     )]
     fn with(&self, traffic: Traffic, servers: u32) -> Option<u32> {
+        let (newest, _) = *self.estimates.back()?;
         let needs = self
             .estimates
             .iter()
-            .map(|(need, then)| need * traffic.since(*then));
+            .map(|(need, then)| (need * traffic.since(*then)).max(need.min(newest)));
         let mut needs: Vec<f64> = needs.collect();
         needs.sort_unstable_by(f64::total_cmp);
-        let median = needs[needs.len().checked_sub(1)? / 2];
+        let median = needs[(needs.len() - 1) / 2];
         Some(((median * RESERVE).ceil() as u32).min(REFERENCE * servers).max(1))
     }
 
@@ -207,10 +211,10 @@ mod tests {
 
     /// Builds the state of a pool of four servers whose estimated need was 3.5 servers for the first 300
     /// seconds.
-    fn steady() -> Needed {
+    fn steady(hold: u64) -> Needed {
         let mut needed = Needed::default();
         for now in (0..=300).step_by(30) {
-            needed.update(Some(need(3.5)), USUAL, 4, now, 600);
+            needed.update(Some(need(3.5)), USUAL, 4, now, hold);
         }
         needed
     }
@@ -239,7 +243,7 @@ mod tests {
 
     #[test]
     fn the_misses_of_a_change_do_not_cause_the_next_change() {
-        let mut needed = steady();
+        let mut needed = steady(600);
         let shortage = Need {
             servers: 8.5,
             is_shortage: true,
@@ -258,15 +262,39 @@ mod tests {
             ("a flush", 1_000.0, 900.0, 4),
             ("far more clients", 50_000.0, 5_000.0, 10),
         ] {
-            let mut needed = steady();
+            let mut needed = steady(600);
             needed.update(Some(need(3.5)), Traffic { gets, misses }, 5, 330, 600);
             assert_eq!(needed.servers(), Some(published), "{what}");
         }
     }
 
     #[test]
+    fn the_figure_stays_when_clients_slow_down_but_use_the_same_keys() {
+        for (what, gets, misses, servers) in [
+            ("busy clients", 500.0, 50.0, 4),
+            ("clients that wait for the database", 300.0, 200.0, 4),
+            ("a slowdown right after a change", 500.0, 50.0, 5),
+        ] {
+            let mut needed = steady(30);
+            for now in (330..=900).step_by(30) {
+                needed.update(Some(need(3.5)), Traffic { gets, misses }, servers, now, 30);
+                assert_eq!(needed.servers(), Some(4), "{what}, at {now}");
+            }
+        }
+    }
+
+    #[test]
+    fn one_low_estimate_lowers_the_figure_only_if_the_gets_fell_too() {
+        for (gets, misses, published) in [(1_000.0, 100.0, 4), (500.0, 50.0, 2)] {
+            let mut needed = steady(30);
+            needed.update(Some(need(1.8)), Traffic { gets, misses }, 4, 330, 30);
+            assert_eq!(needed.servers(), Some(published), "{gets} gets");
+        }
+    }
+
+    #[test]
     fn a_small_excess_of_misses_counts_only_if_it_lasts() {
-        let mut needed = steady();
+        let mut needed = steady(600);
         let published = [330, 360, 390, 420, 450].map(|now| {
             needed.update(Some(need(4.5)), USUAL, 4, now, 600);
             needed.servers().unwrap()
