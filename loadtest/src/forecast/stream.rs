@@ -28,8 +28,6 @@ use crate::workload::trace::Op;
 const MOMENTS: f64 = 64.0;
 /// Maximum number of gets simulated from a quick burst of gets for one key. The rest would hit anyway.
 const CLOSE_GETS_MAX: u8 = 4;
-/// If a key's first recorded request was a hit, its odds of drawing a short idle time grow by this factor.
-const WAS_THERE_ODDS: f64 = 3.0;
 
 /// Distributions of how long keys stay idle between requests, one for each group of similar keys.
 #[derive(Debug, Clone)]
@@ -248,7 +246,8 @@ impl Round<'_> {
     /// Maps each copy of a recorded key to a simulated key for this replay: an idle one or a new one.
     fn begin(&self, rests: &Rests, resting: &mut Resting, identities: &mut [u32], random: &mut Random) {
         // Among keys first requested in the same time slot, the more popular ones tend to get the shorter
-        // idle times.
+        // idle times. Idle times are exponential, as between independent requests. With less spread, the same
+        // keys would always return soonest, and a simulated cache-node would hit more often than a real one.
         let mut together: BTreeMap<_, (Vec<_>, Vec<f64>)> = BTreeMap::new();
         for &place in self.places {
             let key = self.key(place);
@@ -256,11 +255,8 @@ impl Round<'_> {
             let (places, gaps) = together
                 .entry((self.moment(f64::from(key.first)), key.kind, known))
                 .or_default();
-            let mut odds = self.traffic.kinds[key.kind].odds_of_more(key.requests);
-            if key.was_there == Some(true) {
-                odds *= WAS_THERE_ODDS;
-            }
-            places.push((random.sample::<f64, _>(Exp1).sqrt() / odds, place));
+            let odds = self.traffic.kinds[key.kind].odds_of_more(key.requests);
+            places.push((random.sample::<f64, _>(Exp1) / odds, place));
             gaps.push(rests.draw(key, random).unwrap_or(f64::INFINITY));
         }
         let mut rested = Vec::with_capacity(self.places.len());

@@ -10,7 +10,10 @@ use crate::workload::popularity::Popularity;
 use crate::workload::seed::stream;
 use crate::workload::trace::{self, Op, Trace};
 
-/// The reference fleet. Its servers are models of memcached, and each get takes a millisecond.
+/// Bytes of key and value of each item.
+const SIZE: u32 = 4_000;
+
+/// The reference fleet. Its servers are simulated, and each get takes a millisecond.
 struct Real<'a> {
     keys: &'a mut dyn FnMut(u64) -> u64,
     members: Vec<Member>,
@@ -29,10 +32,14 @@ fn members(count: usize, items: f64) -> Vec<Member> {
 
 impl<'a> Real<'a> {
     fn new(items: f64, keys: &'a mut dyn FnMut(u64) -> u64) -> Self {
+        Self::of(members(4, items), keys)
+    }
+
+    fn of(members: Vec<Member>, keys: &'a mut dyn FnMut(u64) -> u64) -> Self {
         Self {
             keys,
-            members: members(4, items),
-            caches: (0..4).map(|_| Cache::empty(Capacity::Items(items))).collect(),
+            caches: members.iter().map(|one| Cache::empty(one.capacity)).collect(),
+            members,
             gets: 0,
             misses: 0,
         }
@@ -50,7 +57,7 @@ impl<'a> Real<'a> {
             let hit = self.caches[owner].get(key.as_bytes(), now);
             if !hit {
                 self.misses += 1;
-                self.caches[owner].set(key.as_bytes(), 116, None, now);
+                self.caches[owner].set(key.as_bytes(), SIZE, None, now);
             }
             hear(self.gets, owner, &key, hit);
         }
@@ -63,7 +70,7 @@ impl<'a> Real<'a> {
         let (mut text, mut seen) = (trace::HEADER.to_owned(), Vec::new());
         let hit_rate = self.run(gets, |at, server, key, hit| {
             if server < servers {
-                trace::write_row(&mut text, at, key, 116, Op::Get, None);
+                trace::write_row(&mut text, at, key, SIZE.into(), Op::Get, None);
                 let found = if hit { Found::Hit } else { Found::Filled };
                 seen.push(Seen { found, group: 0 });
             }
@@ -72,7 +79,11 @@ impl<'a> Real<'a> {
             keys: servers as f64 / 4.0,
             gets: seen.len() as f64 / gets as f64,
         };
-        let (stored, room) = (self.misses as f64, 4.0 * self.members[0].capacity.amount());
+        let stored = self.misses as f64;
+        let room = match self.members[0].capacity {
+            Capacity::Items(items) => 4.0 * items,
+            Capacity::Bytes(bytes) | Capacity::Slabs(bytes) => 4.0 * bytes / f64::from(SIZE),
+        };
         Fleet {
             traffic: Traffic::seen(
                 &Trace::of("recording", text.as_bytes()).unwrap(),
@@ -122,6 +133,18 @@ fn what_a_fleet_loses_with_a_server_is_foreseen() {
             "{what}: {errors:?}"
         );
     }
+}
+
+#[test]
+fn simulated_cache_nodes_hit_as_often_as_the_recorded_ones() {
+    let nodes = members(4, 0.0).into_iter().map(|member| Member {
+        capacity: Capacity::Bytes(f64::from(4 << 20)),
+        ..member
+    });
+    let mut keys = zipf(25_000, 0.9);
+    let fleet = Real::of(nodes.collect(), &mut keys).recorded(50_000, 30_000, 4);
+    let missing = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap().missing();
+    assert!(missing.abs() < 0.008, "{missing}");
 }
 
 #[test]
