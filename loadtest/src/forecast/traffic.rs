@@ -1,6 +1,6 @@
 //! Prepares a recording for a forecast: its requests, its keys, and groups of similar keys ("kinds").
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cache::chunk;
 use super::gaps::Gaps;
@@ -153,10 +153,16 @@ impl Traffic {
     /// Whether clients store items of memcached's smallest chunk size.
     #[must_use]
     pub fn has_tiny_items(&self) -> bool {
+        self.chunk_sizes().contains(&chunk(0))
+    }
+
+    /// The chunk sizes in which memcached stores the clients' items, in bytes.
+    #[must_use]
+    pub fn chunk_sizes(&self) -> BTreeSet<u32> {
         let is_stored =
             |request: &&Request| request.op != Op::Delete && self.keys[request.key as usize].is_filled;
-        let mut stored = self.requests.iter().filter(is_stored);
-        stored.any(|request| chunk(request.size) == chunk(0))
+        let stored = self.requests.iter().filter(is_stored);
+        stored.map(|request| chunk(request.size)).collect()
     }
 
     /// The number of recorded requests. The forecast measures time in requests, so this is also the duration.

@@ -6,6 +6,7 @@ use super::change::{self, Planned};
 use super::evidence::Evidence;
 use super::{sizing, words};
 use crate::command::observe::Contents;
+use crate::forecast::Fleet;
 use crate::record::about::{About, Server};
 use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
@@ -107,16 +108,20 @@ fn a_change_without_a_lasting_effect_is_not_compared_with_itself() {
 }
 
 #[test]
-fn a_memcached_that_becomes_small_gets_the_warning_of_small_ones() {
+fn a_small_memcached_gets_a_warning_if_its_items_have_several_sizes() {
     let mut evidence = evidence();
     evidence
         .about
         .servers
         .iter_mut()
         .for_each(|server| server.memory = 48e6);
-    let fleet = evidence.fleet().unwrap();
-    let is_warned = |memory| words::few_pages(&fleet, &words::resized(&fleet.members, memory)).is_some();
-    assert!(is_warned(0.25) && !is_warned(0.5));
+    let one_size = evidence.fleet().unwrap();
+    evidence.trace.rows[0].value_len = 50_000;
+    let two_sizes = evidence.fleet().unwrap();
+    let is_warned =
+        |fleet: &Fleet, memory| words::few_pages(fleet, &words::resized(&fleet.members, memory)).is_some();
+    assert!(is_warned(&two_sizes, 0.25) && !is_warned(&two_sizes, 0.5));
+    assert!(!is_warned(&one_size, 0.25));
 }
 
 #[test]

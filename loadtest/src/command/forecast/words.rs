@@ -58,11 +58,12 @@ pub(super) fn resized(members: &[Member], memory: f64) -> Vec<Member> {
     members.iter().map(resized).collect()
 }
 
-/// Warns if a memcached has few slab pages, today or in the fleet `other`.
+/// Warns if items of several sizes compete for a memcached's few slab pages, today or in the fleet `other`.
 pub(super) fn few_pages(fleet: &Fleet, other: &[Member]) -> Option<String> {
     let is_small =
         |member: &Member| matches!(member.capacity, Capacity::Slabs(bytes) if bytes < PAGES_BYTES_MIN);
-    fleet.members.iter().chain(other).any(is_small).then(|| {
+    let has_few = fleet.members.iter().chain(other).any(is_small);
+    (has_few && fleet.traffic.chunk_sizes().len() > 1).then(|| {
         "memcached gives each item size whole pages of 1 MiB. On servers with less than 16 MiB, that can cost several \
          points which the forecast does not see."
             .to_owned()
