@@ -1,7 +1,7 @@
 //! Parses the command line and runs the chosen command. Without arguments, `loadtest` runs the demo.
 //!
-//! The same binary is installed as `hearth` and includes both services: `hearth cache-node …`,
-//! `hearth router …`.
+//! The same code is the program `hearth`. It includes both services (`hearth cache-node …`, `hearth router …`)
+//! and the operator's commands.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -10,17 +10,39 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::cluster::process;
-use crate::{command, former, program};
+use crate::{command, entry, former, program};
 
 /// The program's name where it is installed.
 const INSTALLED: &str = "hearth";
 
-const ABOUT_ALL: &str =
-    "A memcached-compatible cache cluster that stays warm: server, router and load tester";
+const ABOUT_ALL: &str = "A memcached-compatible cache cluster that stays warm: server, router, operator's commands and load tester";
 
 /// The last help line, which says what the program does when no command is given.
 const ALONE: &str = "Without a command: the same as `loadtest demo`.";
-const ALONE_INSTALLED: &str = "Without a command: this help. Start with `loadtest demo`.";
+
+/// The end of the help of `hearth`.
+const EXAMPLES_INSTALLED: &str = "\
+Without a command: this help. Start with `hearth demo`.
+
+Examples:
+  hearth demo                            add a server, with and without Hearth
+  export HEARTH_ROUTER=127.0.0.1:9311    the admin address of any router
+  hearth status                          is all well?
+  hearth add cache4=10.0.0.4:11211       add a server without losing hits
+  hearth remove cache4 --dry-run         do the others have room?
+  hearth delete --prefix shop:           delete all keys with this prefix
+  hearth run builtin:resize --dry-run    simulate a change of servers
+  hearth forecast --servers A,B,C        how much memory do my servers need?
+
+Exit codes:
+  0    success: all is well, and all thresholds of a run hold
+  1    the command failed, or `status` found a problem
+  2    wrong input or no confirmation, nothing was changed
+  3    some thresholds of a run were not judged, the others hold
+  99   a threshold of a run failed
+  130  a run was interrupted, the report was written
+Commands for a cluster: docs/reference/hearth.md
+How to write a scenario: docs/reference/scenarios.md";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -57,6 +79,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    #[command(flatten)]
+    Operator(operator::Command),
     /// Start a memcached server. See `cache-node --help`
     #[command(name = "cache-node", disable_help_flag = true)]
     CacheNode(ServiceArgs),
@@ -107,6 +131,18 @@ struct ServiceArgs {
     args: Vec<OsString>,
 }
 
+/// Runs the program with the command line and the environment of this process.
+#[must_use]
+pub fn start() -> ExitCode {
+    match entry::command_line(std::env::args_os().collect(), |name| std::env::var(name).ok()) {
+        Ok(args) => main(args),
+        Err(error) => {
+            eprintln!("hearth: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
 /// Runs the program: parses `args`, whose first element is the program's name, and runs the chosen command.
 #[must_use]
 pub fn main(mut args: Vec<OsString>) -> ExitCode {
@@ -125,8 +161,11 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
             return command::both_ways::main().into();
         }
     }
-    let args = normalize(is_installed, args);
-    let (args, notes) = former::flags::arguments(args);
+    // Keys and prefixes must reach the operator's commands exactly as they were typed.
+    let (args, notes) = match args[1].to_str().is_some_and(operator::Command::has_subcommand) {
+        true => (args, Vec::new()),
+        false => former::flags::arguments(normalize(is_installed, args)),
+    };
     for note in notes {
         eprintln!("{}: {note}", program::name());
     }
@@ -137,6 +176,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         .and_then(|matches| Cli::from_arg_matches(&matches))
         .map_or_else(|error| error.exit(), |cli| cli.command);
     let exit = match command {
+        Command::Operator(command) => return operator::run(&command),
         Command::CacheNode(service) => return process::serve("cache-node", service.args),
         Command::Router(service) => return process::serve("router", service.args),
         Command::Demo => command::both_ways::main(),
@@ -162,11 +202,19 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
 
 /// Builds the clap command, with the name and help texts for the name that the program was started under.
 fn command_line(is_installed: bool) -> clap::Command {
-    let alone = if is_installed { ALONE_INSTALLED } else { ALONE };
-    let mut cli = Cli::command().after_help(format!("{alone}\n\n{EXAMPLES}"));
-    if is_installed {
-        cli = cli.name(INSTALLED).about(ABOUT_ALL);
-    }
+    let cli = match is_installed {
+        true => Cli::command()
+            .name(INSTALLED)
+            .about(ABOUT_ALL)
+            .after_help(EXAMPLES_INSTALLED),
+        false => Cli::command()
+            .after_help(format!("{ALONE}\n\n{EXAMPLES}"))
+            .mut_subcommands(|command| {
+                let is_hidden =
+                    command.is_hide_set() || operator::Command::has_subcommand(command.get_name());
+                command.hide(is_hidden)
+            }),
+    };
     called(cli, program::name())
 }
 

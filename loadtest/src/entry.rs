@@ -45,6 +45,14 @@ pub(crate) fn command_line(
         "hearth" => match words.split_first() {
             Some((first, rest)) if !is_flag(first) => (file_name(first), rest),
             Some((first, _)) if OWN_FLAGS.iter().any(|flag| first == flag) => return Ok(args),
+            // `hearth --router HOST:PORT status` has the option of a command before that command.
+            Some((first, [address, command, rest @ ..])) if first == "--router" => {
+                return Ok([program, command, first, address]
+                    .into_iter()
+                    .chain(rest)
+                    .cloned()
+                    .collect());
+            }
             Some(_) => ("memcached", words),
             None => return Ok(args),
         },
@@ -150,6 +158,7 @@ mod tests {
                 "/usr/local/bin/mcrouter -p 5000",
                 "hearth router --listen :: -p 5000",
             ),
+            ("hearth --router h:1 key k", "hearth key --router h:1 k"),
             // Command lines for an earlier Hearth image.
             ("/hearth loadtest list", "hearth list"),
             ("/hearth ready 9111", "hearth ask 127.0.0.1:9111/readyz"),

@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod clock;
+mod entry;
 pub mod exit;
 pub mod number;
 pub mod program;

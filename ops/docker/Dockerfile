@@ -3,9 +3,9 @@
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN RUSTFLAGS="-C target-feature=+crt-static" cargo build --profile dist --locked -p loadtest --bin loadtest \
+RUN RUSTFLAGS="-C target-feature=+crt-static" cargo build --profile dist --locked -p hearth \
       --target "$(uname -m)-unknown-linux-gnu" && \
-    mkdir -p /made/data && strip -o /made/hearth target/*/dist/loadtest && \
+    mkdir -p /made/data && strip -o /made/hearth target/*/dist/hearth && \
     apt-get update && apt-get install -y --no-install-recommends busybox-static && cp /bin/busybox /made/
 
 FROM scratch

@@ -1,12 +1,13 @@
 //! The state that the router's threads share. What only the workers need is in `worker::common`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use cluster::transition::{Phase, ResizeRecord};
+use cluster::transition::{Phase, ResizeRecord, Server};
 use coordination::records::Delay;
 use coordination::status::Cluster;
 use discovery::Resolver;
@@ -67,6 +68,8 @@ pub(crate) struct Progress {
     pub notes: BTreeSet<String>,
     /// The copies of each pool that has several, by pool name.
     pub copies: BTreeMap<String, PoolCopies>,
+    /// The servers in force of each pool for which the file or command line lists others.
+    pub unwritten: BTreeMap<String, Vec<Server>>,
 }
 
 /// How many copies a pool should have of each key, and how many it has.
@@ -94,6 +97,7 @@ impl Default for Progress {
             unclean: 0,
             notes: BTreeSet::new(),
             copies: BTreeMap::new(),
+            unwritten: BTreeMap::new(),
         }
     }
 }
@@ -112,11 +116,24 @@ pub(crate) struct ChangeStatus {
     pub moving: Arc<MovingCounters>,
     /// The number of completed cleanups, each of which deleted the stale values from one server.
     pub cleaned: AtomicU64,
+    /// The names of the servers that have left most recently.
+    pub left: Mutex<VecDeque<String>>,
+}
+
+/// How operators and other routers know this router.
+pub(crate) struct Identity {
+    /// The ID of this process in the cluster's records.
+    pub id: String,
+    /// `HOST:PORT`
+    pub name: String,
+    /// The address on which the admin server listens.
+    pub admin: OnceLock<SocketAddr>,
 }
 
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
+    pub identity: Identity,
     /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,
@@ -166,6 +183,28 @@ impl Shared {
         let (ledger, tls) = (Arc::clone(&self.invalidations), self.settings.tls.clone());
         let key_changes = || self.config.load().key_changes.clone();
         database.run(open, ledger, tls, key_changes).await;
+    }
+
+    /// The admin address for other routers. If it is open on all addresses, this is the one that leads to the
+    /// servers. `None` while no server is known.
+    pub(crate) fn public_admin(&self) -> Option<SocketAddr> {
+        let (listener, config) = (*self.identity.admin.get()?, self.config.load());
+        if !listener.ip().is_unspecified() {
+            return Some(listener);
+        }
+        let own_towards = |server: &SocketAddr| {
+            // Connecting a UDP socket only chooses a route. It sends nothing.
+            let socket = UdpSocket::bind((listener.ip(), 0)).ok()?;
+            socket.connect(server).ok()?;
+            Some(SocketAddr::new(
+                socket.local_addr().ok()?.ip().to_canonical(),
+                listener.port(),
+            ))
+        };
+        let mut servers = Vec::from_iter(config.servers().flat_map(|(_, server)| server.at.iter()));
+        // The route to a server on loopback is of no use to other machines, so try it last.
+        servers.sort_by_key(|server| server.ip().is_loopback());
+        servers.into_iter().find_map(own_towards)
     }
 
     /// The pending deletes of each server in the current configuration.

@@ -48,6 +48,7 @@ mod manual;
 mod missed_writes;
 mod models;
 mod narrow_doubt;
+mod operator;
 mod operator_mistakes;
 mod packages;
 mod pipelining;

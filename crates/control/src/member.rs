@@ -102,6 +102,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
     let pools = seen.pools.iter();
     let copies = pools.filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
     Router {
+        admin: seen.admin,
         name: round.terms.name.clone(),
         knows: KNOWS,
         session,

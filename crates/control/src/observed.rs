@@ -106,6 +106,8 @@ pub struct Offer {
 
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
+    /// The router's admin address, as other machines reach it.
+    pub admin: Option<std::net::SocketAddr>,
     /// The coordinator session, and when it ends by this router's clock. That time is earlier than its expiry
     /// in the store.
     pub session: Option<(SessionId, Instant)>,

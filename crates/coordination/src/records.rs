@@ -248,6 +248,9 @@ const fn known_at_first() -> u32 {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Router {
+    /// The address at which other routers can ask for this router's report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin: Option<std::net::SocketAddr>,
     pub name: String,
     /// The router's feature level. 1: one pool changes at a time. 2: several pools can. 3: routes switch together,
     /// and the leader reports which changes need `force`. 4: pools have copies, and replicated pools have records.

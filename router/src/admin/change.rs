@@ -1,19 +1,22 @@
 //! Admin endpoints that change a pool's servers and report the progress.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use cluster::transition::Phase;
+use config_file::error::unknown;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tracing::warn;
 
 use super::body::Posted;
-use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
+use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe, routers};
 use crate::control::{ChangeError, KeyMigration, ListChange};
 use crate::route::config::definition::ServerList;
+use crate::route::pool::checked::PoolView;
 
 /// How long an admin request to change servers blocks. If the change is still queued behind another one by
 /// then, the reply is 202 and the change is applied later.
@@ -29,9 +32,19 @@ impl From<ChangeError> for Refusal {
 }
 
 /// Returns the progress of the current change of servers, what it waits for, and the old values that the last
-/// change left on servers.
-pub(super) async fn progress(State(admin): State<Admin>) -> Response {
-    answer(StatusCode::OK, &to_json(&admin))
+/// change left on servers. Only the leader copies items, so `?leader` fetches its estimate.
+pub(super) async fn progress(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+    let mut document = to_json(&admin);
+    if query.as_deref() == Some("leader")
+        && document["phase"] == Phase::Pull.name()
+        && let Some(theirs) = routers::ask_leader(&admin.shared, "/change").await
+        && theirs["phase"] == document["phase"]
+    {
+        for field in ["copied", "left_s"] {
+            document[field] = theirs[field].clone();
+        }
+    }
+    answer(StatusCode::OK, &document)
 }
 
 pub(super) fn to_json(admin: &Admin) -> Value {
@@ -65,6 +78,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         "unclean": progress.unclean,
         "notes": progress.notes,
         "copies": progress.copies,
+        "unlike_configuration": Vec::from_iter(progress.unwritten.keys()),
         "differing_lists": shared.server_lists.differing(&shared.config.load()),
     });
     if let (Some(document), Value::Object(more)) = (document.as_object_mut(), more) {
@@ -94,7 +108,7 @@ pub(super) struct TopologyChange {
     /// How many servers hold each key. Without `servers`, only this number changes.
     copies: Option<usize>,
     /// The pool's new server list. An empty list together with `force` forces the change that is already
-    /// waiting.
+    /// waiting. Together with `"how": "cold"`, it lets that change go on without its items.
     #[serde(default)]
     servers: Vec<ServerInput>,
     /// Skips the safety checks: servers new to this router are flushed, unreachable ones are accepted, and
@@ -162,6 +176,36 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
     ServerList { servers, weights }
 }
 
+/// Fails unless a server called `name` is in use, is leaving or is in one of the `other` pools.
+pub(super) fn expect_server(admin: &Admin, other: &[PoolView], name: &str) -> Result<(), Refusal> {
+    let (config, progress) = (
+        admin.shared.config.load(),
+        admin.shared.change.progress.borrow().clone(),
+    );
+    let used = config
+        .pools
+        .iter()
+        .chain(other)
+        .flat_map(|view| &view.pool.servers);
+    let used = used.map(|server| (server.name.as_str(), server.address.to_string()));
+    let leaving = progress.pools.values().flat_map(|record| &record.old);
+    let leaving = leaving.map(|server| (server.name.as_str(), server.address.clone()));
+    let known: BTreeMap<&str, String> = leaving.chain(used).collect();
+    if known.contains_key(name) {
+        return Ok(());
+    }
+    if let Some(why) = admin.shared.why_unready() {
+        return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
+    }
+    let why = match known.iter().find(|(_, address)| *address == name) {
+        Some((known, _)) => {
+            format!("unknown server {name:?}; the server at this address is called `{known}`")
+        }
+        None => unknown("server", name, &Vec::from_iter(known.into_keys())),
+    };
+    Err(Refusal(StatusCode::NOT_FOUND, why))
+}
+
 /// Poll interval while waiting for a server to leave.
 const LEAVE_POLL: Duration = Duration::from_millis(250);
 
@@ -169,6 +213,9 @@ const LEAVE_POLL: Duration = Duration::from_millis(250);
 /// server.
 pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
     let ServerQuery { server } = body.read()?;
+    if !admin.shared.change.left.lock().contains(&server) {
+        expect_server(&admin, &[], &server)?;
+    }
     let is_used = || {
         let config = admin.shared.config.load();
         let mut servers = config.pools.iter().flat_map(|view| &view.pool.servers);
@@ -240,6 +287,19 @@ fn reach(admin: &Admin, pool: &str) -> Reach {
     )
 }
 
+/// Warns if a change of the servers of `pool` does not reach other routers.
+pub(super) fn note_on_reach(admin: &Admin, pool: &str) -> Option<String> {
+    reach(admin, pool).note(pool)
+}
+
+/// The pool of a request that names none.
+pub(super) fn default_pool(admin: &Admin) -> String {
+    match admin.shared.config.load().pools.as_slice() {
+        [only] => only.pool.name.clone(),
+        _ => "main".to_owned(),
+    }
+}
+
 pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let change: TopologyChange = body.read()?;
     let accepted = || Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)));
@@ -248,15 +308,10 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         admin.control.force().await?;
         return accepted();
     }
-    if is_empty {
+    if is_empty && change.how == KeyMigration::Copy {
         return Err(bad("servers: a pool needs at least one server"));
     }
-    let config = admin.shared.config.load_full();
-    let pool = match (&change.pool, config.pools.as_slice()) {
-        (Some(pool), _) => pool.clone(),
-        (None, [only]) => only.pool.name.clone(),
-        (None, _) => "main".to_owned(),
-    };
+    let pool = change.pool.unwrap_or_else(|| default_pool(&admin));
     let applied = admin.control.change(ListChange {
         pool: pool.clone(),
         list: list(change.servers),

@@ -3,8 +3,16 @@
 mod body;
 mod change;
 mod changes;
+mod delete;
+mod edit;
 mod former;
+mod key;
+mod overview;
 mod page;
+mod preview;
+mod probe;
+mod routers;
+mod top;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -51,6 +59,10 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/", get(page::page))
         .route("/history", get(page::history))
         .route("/status", get(page::status))
+        .route("/cluster", get(overview::of_cluster))
+        .route("/cluster/own", get(overview::of_router))
+        .route("/top", get(top::of_cluster))
+        .route("/top/own", get(top::of_router))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/metrics", get(page))
@@ -68,6 +80,11 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/servers/undrain", post(async |admin, body: Posted| order(admin, &body, AdminState::Undrain)))
         .route("/servers/up", post(async |admin, body: Posted| order(admin, &body, AdminState::Up)))
         .route("/servers/leave", post(change::leave))
+        .route("/servers/add", post(edit::add))
+        .route("/servers/remove", post(edit::remove))
+        .route("/servers/replace", post(edit::replace))
+        .route("/keys/inspect", post(key::inspect))
+        .route("/keys/delete", post(delete::by_prefix))
         .route("/drain", post(leave))
         .route("/invalidations", get(spool))
         .route("/invalidations/discard", post(discard))
@@ -84,14 +101,19 @@ pub(crate) fn router(admin: Admin) -> Router {
             )
         })
         .layer(Extension(recorder))
+        .layer(Extension(overview::LastMinute::start(&admin.shared)))
         .with_state(admin)
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 23] = [
+const PATHS: [&str; 32] = [
     "/",
     "/history",
     "/status",
+    "/cluster",
+    "/cluster/own",
+    "/top",
+    "/top/own",
     "/healthz",
     "/readyz",
     "/metrics",
@@ -109,6 +131,11 @@ const PATHS: [&str; 23] = [
     "/servers/undrain",
     "/servers/up",
     "/servers/leave",
+    "/servers/add",
+    "/servers/remove",
+    "/servers/replace",
+    "/keys/inspect",
+    "/keys/delete",
     "/drain",
     "/invalidations",
     "/invalidations/discard",
@@ -294,8 +321,11 @@ async fn servers(State(admin): State<Admin>) -> Response {
 /// Lists the DNS and discovery names that the router resolves. In the JSON of each name, the field `found` has the
 /// result that the router uses. The field `heard` has the servers that the latest lookup returned.
 async fn names(State(admin): State<Admin>) -> Response {
-    let names: Vec<Value> = admin
-        .shared
+    answer(StatusCode::OK, &json!({"names": names_json(&admin.shared)}))
+}
+
+fn names_json(shared: &Shared) -> Vec<Value> {
+    shared
         .names
         .standings()
         .into_iter()
@@ -308,8 +338,7 @@ async fn names(State(admin): State<Admin>) -> Response {
                 "last_error": standing.last_error,
             })
         })
-        .collect();
-    answer(StatusCode::OK, &json!({"names": names}))
+        .collect()
 }
 
 /// Lists the members of the gossip clusters that supply servers: each one's state, since when, and which

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use servers::tls::ReloadMode;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::driver::{Driver, report_failure, resolve};
 use super::error::ChangeError;
-use super::order::{Answer, ListChange, Order};
+use super::order::{Answer, Latest, ListChange, Order};
 use super::watched_file::ConfigFile;
 use super::workers::Workers;
 use crate::route::config::definition::Definition;
@@ -38,6 +38,7 @@ pub(crate) struct Control {
     orders: mpsc::Sender<Order>,
     file: Option<Arc<ConfigFile>>,
     pub workers: Workers,
+    editing: Arc<Mutex<()>>,
 }
 
 impl Control {
@@ -60,6 +61,7 @@ impl Control {
                 orders,
                 file,
                 workers,
+                editing: Arc::default(),
             },
             work,
         )
@@ -141,6 +143,18 @@ impl Control {
             .with_servers(&change.pool, change.list.clone())?;
         self.resolve_names(&definition).await;
         self.order(|answer| Order::Change(change, answer)).await
+    }
+
+    /// Returns the newest requested servers. The next caller waits until the guard is dropped, so that its edit
+    /// builds on this one.
+    pub(crate) async fn begin_edit(&self) -> Result<(Latest, MutexGuard<'_, ()>), ChangeError> {
+        let turn = self.editing.lock().await;
+        Ok((self.order(Order::Latest).await?, turn))
+    }
+
+    /// Requests a new server list for a pool, and does not wait until it is in use.
+    pub(crate) async fn request(&self, change: ListChange) -> Result<(), ChangeError> {
+        self.order(|answer| Order::Request(change, answer)).await
     }
 
     /// Forces the waiting changes of servers, skipping the safety checks that delay them.

@@ -31,6 +31,6 @@ mod handle;
 pub(crate) use driver::{Driver, Place};
 pub(crate) use error::ChangeError;
 pub(crate) use handle::Control;
-pub(crate) use order::{KeyMigration, ListChange};
+pub(crate) use order::{KeyMigration, Latest, ListChange};
 pub(crate) use saved::Saved;
 pub(crate) use watched_file::ConfigFile;

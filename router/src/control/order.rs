@@ -1,5 +1,6 @@
 //! The commands that the admin API and configuration reloads send to the control loop.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::Deserialize;
@@ -33,6 +34,17 @@ pub(crate) struct ListChange {
     pub how: KeyMigration,
 }
 
+/// The servers that the pools will have when all requested changes are complete.
+#[derive(Debug, Clone)]
+pub(crate) struct Latest {
+    /// The configuration with these servers. It lists discovered servers one by one.
+    pub definition: Definition,
+    /// The entries of each pool that finds its servers by discovery.
+    pub discovered: BTreeMap<String, Vec<String>>,
+    /// The addresses of the servers that this router uses or has used.
+    pub met: BTreeSet<String>,
+}
+
 pub(super) type Answer<T> = oneshot::Sender<Result<T, ChangeError>>;
 
 pub(super) enum Order {
@@ -41,6 +53,10 @@ pub(super) enum Order {
     /// Replace a pool's server list. The reply is true once the new list is in use, or false if the change is
     /// delayed.
     Change(ListChange, Answer<bool>),
+    /// Replace a pool's server list, and reply as soon as the request is accepted.
+    Request(ListChange, Answer<()>),
+    /// Reply with the newest requested servers. Nothing changes.
+    Latest(Answer<Latest>),
     /// Force the waiting changes of servers, skipping their safety checks.
     Force(Answer<()>),
     /// Cancel the running or waiting changes of servers. The reply holds the reason if that is not possible.

@@ -5,10 +5,13 @@
 //! periodically, so that formerly hot keys cool down.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ahash::AHashMap;
 use parking_lot::Mutex;
+
+use super::recent_keys::RecentKeys;
 
 /// On average, one in this many requests is sampled.
 const SAMPLE_EVERY: u32 = 32;
@@ -69,6 +72,7 @@ impl HotKeys {
         self.random.set(random);
         self.until_next.set(random % (2 * SAMPLE_EVERY - 1));
         let mut top = self.top.lock();
+        top.recent.add(key, servers::clock::micros());
         let total = top.total;
         top.count(key);
         if top.total <= total {
@@ -106,6 +110,7 @@ struct Counter {
 /// A bounded set of counters that tracks the most requested keys.
 #[derive(Debug, Default)]
 pub(crate) struct TopKeys {
+    pub recent: RecentKeys,
     counters: Vec<Counter>,
     places: AHashMap<Box<[u8]>, usize>,
     total: u64,
@@ -195,6 +200,20 @@ impl TopKeys {
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
+}
+
+/// The keys that were sampled in the last seconds, each with its estimated requests per second.
+pub(crate) fn rates(workers: &[Arc<Mutex<TopKeys>>]) -> BTreeMap<Vec<u8>, f64> {
+    let mut rates = BTreeMap::new();
+    for top in workers {
+        // Copy the samples, so that the worker waits only briefly.
+        let recent = top.lock().recent.clone();
+        let (keys, seconds) = recent.keys(servers::clock::micros());
+        for key in keys {
+            *rates.entry(key).or_default() += f64::from(SAMPLE_EVERY) / seconds;
+        }
+    }
+    rates
 }
 
 /// The hottest keys of all workers, hottest first. Shares are relative to all workers' requests.

@@ -3,6 +3,7 @@
 //! published names.
 
 pub(crate) mod hot_keys;
+mod recent_keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -283,6 +284,11 @@ impl Registry {
     /// The most requested keys, hottest first.
     pub(crate) fn hot_keys(&self, most: usize) -> Vec<HotKey> {
         hot_keys::hottest(&self.hot_keys.lock(), most)
+    }
+
+    /// The requests per second for the keys that were sampled in the last seconds.
+    pub(crate) fn key_rates(&self) -> BTreeMap<Vec<u8>, f64> {
+        hot_keys::rates(&self.hot_keys.lock())
     }
 
     /// The counters of one worker connection to a server. Existing counters are reused.

@@ -27,7 +27,7 @@ use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::settings::Settings;
-use crate::shared::{ChangeStatus, ConfigStatus, Shared};
+use crate::shared::{ChangeStatus, ConfigStatus, Identity, Shared};
 use crate::worker::common::Common;
 
 /// A router whose options and configuration are valid. It has not touched its state folder yet.
@@ -116,6 +116,11 @@ impl Checked {
         config.epoch = 0;
         let shared = Arc::new(Shared {
             settings: self.settings,
+            identity: Identity {
+                id: terms.id.clone(),
+                name: terms.name.clone(),
+                admin: Default::default(),
+            },
             live: self.live,
             registry: Arc::default(),
             users: self.users,

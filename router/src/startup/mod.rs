@@ -71,6 +71,9 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         membership,
         file,
     } = checked.assemble(&options, ledger, disk, coordinator, name)?;
+    if let Some(address) = admin_addr {
+        shared.identity.admin.get_or_init(|| address);
+    }
     let (config, vital) = (shared.config.load_full(), Vital::default());
     let ledger = ledger::start(&shared.invalidations, membership, &vital)?;
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;

@@ -471,14 +471,14 @@ impl Driver {
                     info!(pool, phase = record.phase.name(), "change of servers");
                 }
                 Some(_) => {}
-                None => self.warn_of_other_list(pool, record),
+                None => self.warn_of_other_copies(pool, record),
             }
         }
     }
 
-    /// Logs a warning if the router's own configuration lists different servers for `pool` than the cluster has
-    /// agreed on.
-    pub(super) fn warn_of_other_list(&self, pool: &str, record: &PoolRecord) {
+    /// Logs a warning if the router's own configuration has another number of copies for `pool` than the
+    /// cluster has agreed on.
+    pub(super) fn warn_of_other_copies(&self, pool: &str, record: &PoolRecord) {
         let own = self.own.layout.pools.get(pool);
         if let Some(own) = own.filter(|own| !self.is_alone() && own.spread.copies != record.spread.copies) {
             warn!(
@@ -488,19 +488,6 @@ impl Driver {
                 "this router's configuration has another number of copies than its cluster: it uses that of the cluster, until all routers have the new one"
             );
         }
-        let Some(own) = own.filter(|own| !self.is_alone() && !own.is_discovered && own.servers != record.new)
-        else {
-            return;
-        };
-        let names = |servers: &[cluster::transition::Server]| {
-            Vec::from_iter(servers.iter().map(|server| server.name.as_str())).join(", ")
-        };
-        warn!(
-            pool,
-            cluster = names(&record.new),
-            configuration = names(&own.servers),
-            "this router's configuration has other servers than its cluster: it uses those of the cluster. To change them, send POST /topology"
-        );
     }
 
     /// Resets service discovery's current server list to the one that the cluster uses, whatever this router

@@ -1,7 +1,7 @@
 //! Turns configuration reloads and admin commands into requests for new server lists and proposals for new
 //! routes, on which the control loop then acts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cluster::Spread;
@@ -10,12 +10,12 @@ use control::{LEAVE_MAX, Offer, Pool};
 use coordination::records::{Want, fingerprint};
 use servers::clock;
 
-use super::state::{Driver, Own, Waiter};
+use super::state::{Driver, Waiter};
 use crate::control::builder::expect_same_hashes;
 use crate::control::doubts::{Doubt, Share};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
-use crate::control::order::{Answer, KeyMigration, ListChange, Order};
+use crate::control::order::{Answer, KeyMigration, Latest, ListChange, Order};
 use crate::control::renames;
 use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
@@ -26,15 +26,17 @@ impl Driver {
     pub(super) async fn obey(&mut self, order: Order) {
         // Mark a change as waiting now, because the caller may read the progress before the control loop next
         // updates it.
-        self.shared
-            .change
-            .progress
-            .send_modify(|progress| (progress.is_waiting, progress.is_unapplied) = (true, true));
+        if !matches!(order, Order::Latest(_)) {
+            let progress = &self.shared.change.progress;
+            progress.send_modify(|progress| (progress.is_waiting, progress.is_unapplied) = (true, true));
+        }
         match order {
             Order::Load(definition, file, answer) => {
                 drop(answer.send(self.load(definition, file.as_deref()).await))
             }
             Order::Change(change, answer) => self.change(change, answer).await,
+            Order::Request(change, answer) => drop(answer.send(self.begin_change(&change).await.map(drop))),
+            Order::Latest(answer) => drop(answer.send(Ok(self.all_latest()))),
             Order::Force(answer) => {
                 self.force();
                 let _ = answer.send(Ok(()));
@@ -64,19 +66,12 @@ impl Driver {
         if layout.shape != self.own.layout.shape {
             self.offer = Offer::default();
         }
-        let source = std::mem::take(&mut self.own.source);
-        let before = std::mem::replace(
-            &mut self.own,
-            Own {
-                source,
-                config,
-                layout,
-            },
-        );
+        self.own.config = config;
+        let before = std::mem::replace(&mut self.own.layout, layout);
         self.update_offer(&self.shared.config.load_full());
         self.want_names();
         self.is_unsaved = true;
-        before.layout
+        before
     }
 
     fn succeeded(&self) {
@@ -93,6 +88,7 @@ impl Driver {
         let (config, layout) = self.check(&definition, file)?;
         config.log_ignored();
         self.own.source = fingerprint(definition.written());
+        self.own.written.clone_from(&layout.pools);
         let before = self.set_own(config, layout);
         for (name, pool) in self.own.layout.pools.clone() {
             let earlier = before.pools.get(&name);
@@ -130,6 +126,25 @@ impl Driver {
             Some(want) => (want.servers.clone(), want.spread_after(record)),
             None => (record.new.clone(), record.spread.clone()),
         })
+    }
+
+    fn all_latest(&self) -> Latest {
+        let mut definition = self.own.config.definition.clone();
+        let mut discovered = BTreeMap::new();
+        for pool in self.own.config.pools.iter().map(|view| &view.pool.name) {
+            let list = definition.servers(pool).filter(|list| list.is_discovered());
+            // A router without a coordinator has the newest list in its own configuration.
+            if let Some((servers, spread)) = self.latest(pool).filter(|_| !self.is_alone() || list.is_some())
+            {
+                definition = definition.with_agreed(pool, &servers, &spread);
+            }
+            discovered.extend(list.map(|list| (pool.clone(), list.servers)));
+        }
+        Latest {
+            definition,
+            discovered,
+            met: self.doubts.met(),
+        }
     }
 
     /// Returns the fingerprint of the service discovery result from which a pool's latest server list was

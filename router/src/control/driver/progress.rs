@@ -1,8 +1,8 @@
 //! Shows the state of changes to the admin API and the metrics, and answers operators who wait for one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::transition::Phase;
+use cluster::transition::{Phase, Server};
 use control::{Decision, Job, Outcome};
 use coordination::records::Delay;
 use servers::clock;
@@ -12,9 +12,16 @@ use super::state::{Driver, Waiter};
 use crate::control::layout::Placement;
 use crate::shared::Progress;
 
+/// How many names of servers that have left are remembered.
+const LEFT_MAX: usize = 256;
+
 impl Driver {
     pub(super) fn publish(&mut self, decision: &Decision) {
         let before = self.shared.change.progress.borrow().clone();
+        if self.seen.admin.is_none() && !self.is_alone() {
+            self.seen.admin = self.shared.public_admin();
+        }
+        self.note_leaving_servers();
         let records = self
             .seen
             .followed
@@ -63,6 +70,10 @@ impl Driver {
             unclean: recorded.chain(self.watched.keys()).collect::<BTreeSet<_>>().len(),
             notes: self.notes.clone(),
             copies: self.count_copies(&before.copies),
+            unwritten: match is_waiting || phase != Phase::Steady {
+                true => before.unwritten.clone(),
+                false => self.unwritten_lists(&before.unwritten),
+            },
         };
         for delay in progress.delays.difference(&before.delays) {
             warn!(why = delay.why, "a change of servers waits");
@@ -85,6 +96,53 @@ impl Driver {
                 self.waiters.push(waiter);
             }
         }
+    }
+
+    /// Remembers the servers that leave, so that a repeated request to leave is no mistyped name.
+    fn note_leaving_servers(&self) {
+        let mut left = self.shared.change.left.lock();
+        for record in self.seen.followed.values() {
+            for server in record.old.iter().filter(|server| !record.new.contains(server)) {
+                if !left.contains(&server.name) {
+                    left.push_front(server.name.clone());
+                    left.truncate(LEFT_MAX);
+                }
+            }
+        }
+    }
+
+    /// Finds the lists in force that differ from the file or command line, and logs those that are not in `before`.
+    fn unwritten_lists(&self, before: &BTreeMap<String, Vec<Server>>) -> BTreeMap<String, Vec<Server>> {
+        let entries = |servers: &[Server]| {
+            let entry = |server: &Server| match server.name == server.address {
+                true => server.address.clone(),
+                false => format!("{}={}", server.name, server.address),
+            };
+            Vec::from_iter(servers.iter().map(entry)).join(",")
+        };
+        let mut found = BTreeMap::new();
+        for (pool, written) in self.own.written.iter().filter(|(_, pool)| !pool.is_discovered) {
+            let record = self.seen.followed.get(pool);
+            let Some(record) = record.filter(|record| record.new != written.servers) else {
+                continue;
+            };
+            if before.get(pool) != Some(&record.new) {
+                let what = match self.is_alone() {
+                    true => {
+                        "the list in force: it returns to them when the configuration is edited or reloaded"
+                    }
+                    false => "its cluster: it uses those of the cluster",
+                };
+                warn!(
+                    pool,
+                    in_force = entries(&record.new),
+                    configuration = entries(&written.servers),
+                    "this router's configuration has other servers than {what}"
+                );
+            }
+            found.insert(pool.clone(), record.new.clone());
+        }
+        found
     }
 
     pub(super) fn has_failed(&self, job: &Job) -> bool {

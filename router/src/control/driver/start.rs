@@ -51,7 +51,7 @@ impl Driver {
         let records = driver.seen.followed.clone();
         records
             .iter()
-            .for_each(|(pool, record)| driver.warn_of_other_list(pool, record));
+            .for_each(|(pool, record)| driver.warn_of_other_copies(pool, record));
         driver.take_note(driver.has_records, &config, driver.layout.clone(), records);
         driver.announce(Arc::new(config));
         if is_edited && driver.is_alone() {
@@ -75,6 +75,7 @@ impl Driver {
             builder: Builder::new(Arc::clone(&shared), mode, earlier.collect()),
             own: Own {
                 source: fingerprint(config.definition.written()),
+                written: layout.pools.clone(),
                 config,
                 layout: layout.clone(),
             },
@@ -139,7 +140,7 @@ impl Driver {
         let is_edited = is_same_source && record.own != *self.own.config.definition.written();
         if let Some(config) = is_edited.then(|| self.checked(&record.own.into())).flatten() {
             warn!(
-                "this router uses the servers that it had before its restart, not those of its configuration. To change them, send POST /topology"
+                "this router uses the servers that it had before its restart, not those of its configuration"
             );
             self.own.layout = Layout::of(&config, mode);
             self.own.config = config;

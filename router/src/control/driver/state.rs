@@ -52,6 +52,8 @@ pub(super) enum Written {
 pub(super) struct Own {
     /// A hash of the configuration file or command line, without changes made through the admin API.
     pub source: String,
+    /// The pools as the file or command line lists them.
+    pub written: BTreeMap<String, control::Pool>,
     pub config: Config,
     pub layout: Layout,
 }

@@ -94,6 +94,15 @@ impl Definition {
         Some(ServerList { servers, weights })
     }
 
+    /// Like [`Self::servers`], with the pool's weights.
+    pub(crate) fn weighted_servers(&self, pool: &str) -> Option<ServerList> {
+        let weights = self.pool(pool)?.remove("weights");
+        Some(ServerList {
+            weights: weights.and_then(|weights| serde_json::from_value(weights).ok()),
+            ..self.servers(pool)?
+        })
+    }
+
     pub(crate) fn with_list(mut self, pool: &str, list: ServerList) -> Self {
         self.state(pool).list = Some(list);
         self

@@ -19,6 +19,8 @@ pub(crate) struct Explanation {
     text: String,
     depth: usize,
     servers: Vec<Arc<Server>>,
+    /// Each server with each key that it may get. Routes can change the key.
+    places: Vec<(Arc<Server>, Vec<u8>)>,
     /// The failure domain of the first server that the request may reach.
     domain: Option<FailureDomain>,
     /// The bucket and keyspace, if the key is hashed by bucket.
@@ -112,8 +114,12 @@ impl Explanation {
         }
     }
 
-    /// Adds a server to the explanation.
-    pub(crate) fn server(&mut self, destination: &Arc<Server>) {
+    /// Adds a server to the explanation, with the key that it gets.
+    pub(crate) fn server(&mut self, destination: &Arc<Server>, key: &[u8]) {
+        let place = (Arc::clone(destination), key.to_vec());
+        if !self.places.contains(&place) {
+            self.places.push(place);
+        }
         let (name, address) = (&destination.name, destination.address.to_string());
         if *name == address {
             self.line(name);
@@ -156,6 +162,11 @@ impl Explanation {
     /// The servers that the request may reach, without duplicates.
     pub(crate) fn servers(&self) -> &[Arc<Server>] {
         &self.servers
+    }
+
+    /// The servers that the request may reach, each with the key as it arrives there.
+    pub(crate) fn places(&self) -> &[(Arc<Server>, Vec<u8>)] {
+        &self.places
     }
 
     /// The route as an indented tree, with one handle or server per line.

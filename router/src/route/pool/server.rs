@@ -81,8 +81,8 @@ impl Route for ServerRoute {
         }
     }
 
-    fn about(&self, _request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>> {
-        into.server(&self.destination);
+    fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>> {
+        into.server(&self.destination, request.key);
         into.in_domain(self.domain.as_ref());
         None
     }

@@ -28,6 +28,11 @@ pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, St
 
 /// Works out the route of a request under `config`.
 pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
+    planner(config)(op, key.as_bytes())
+}
+
+/// Returns a function that works out the routes of many requests under `config`.
+pub(crate) fn planner(config: &Config) -> impl Fn(Op, &[u8]) -> Explanation + use<> {
     // An explanation sends nothing, so its route handles are built without server connections.
     let mut connect = |_: &_, _: usize| Id::dangling();
     let mut builder = Builder {
@@ -43,6 +48,8 @@ pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
         named: ahash::AHashMap::new(),
     };
     let root = builder.once(&config.root);
-    let request = Rc::new(OwnedRequest::sample(op, key.as_bytes()));
-    Explanation::of(&root, &RequestRef::from(&request))
+    move |op, key| {
+        let request = Rc::new(OwnedRequest::sample(op, key));
+        Explanation::of(&root, &RequestRef::from(&request))
+    }
 }

@@ -1,0 +1,185 @@
+//! The command lines of the operator's commands.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A command for a running cluster.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Show the cluster and its problems. Exit code 0 means that all is well
+    Status(Target),
+    /// Add servers, and wait until their items are copied
+    #[command(after_help = "Example: hearth add cache4=10.0.0.4:11211")]
+    Add(Add),
+    /// Remove servers, and wait until they may be switched off
+    #[command(after_help = "Example: hearth remove cache4 --dry-run")]
+    Remove(Remove),
+    /// Move servers to new addresses, and wait until the old ones may be switched off
+    #[command(after_help = "Example: hearth replace cache2=10.0.0.9:11211")]
+    Replace(Replace),
+    /// Wait until no change of servers runs or waits
+    Wait(Wait),
+    /// Let a change go on that waits for your decision
+    Confirm(Confirm),
+    /// Cancel a change of servers, and return to the former ones
+    Abort(Abort),
+    /// Show the most popular keys and prefixes, live
+    Top(Top),
+    /// Show where a key is, and what each copy holds
+    #[command(after_help = "Example: hearth key user:1")]
+    Key(Key),
+    /// Delete all keys with a prefix. They are misses at once
+    #[command(after_help = "Example: hearth delete --prefix shop:")]
+    Delete(Delete),
+}
+
+impl Command {
+    pub(crate) const fn target(&self) -> &Target {
+        match self {
+            Self::Status(target)
+            | Self::Wait(Wait { target, .. })
+            | Self::Top(Top { target, .. })
+            | Self::Key(Key { target, .. })
+            | Self::Delete(Delete { target, .. }) => target,
+            Self::Add(Add { change, .. })
+            | Self::Remove(Remove { change, .. })
+            | Self::Replace(Replace { change, .. }) => &change.wait.target,
+            Self::Confirm(Confirm { wait, .. }) | Self::Abort(Abort { wait, .. }) => &wait.target,
+        }
+    }
+}
+
+/// The options of every command.
+#[derive(Debug, clap::Args)]
+pub struct Target {
+    /// Admin address of any router of the cluster. Example: 127.0.0.1:9311
+    #[arg(long, env = "HEARTH_ROUTER", value_name = "HOST:PORT")]
+    pub(crate) router: Option<String>,
+    /// File with the admin token of the router
+    #[arg(long, env = "HEARTH_ADMIN_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) admin_token: Option<PathBuf>,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// The options of the commands that wait for a change.
+#[derive(Debug, clap::Args)]
+pub struct Wait {
+    /// Longest time to wait. The change goes on afterwards. Example: 10m [default: no limit]
+    #[arg(long, alias = "timeout", value_name = "TIME", value_parser = service::amount::time)]
+    pub(crate) within: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
+/// The options of the commands that change servers.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Change {
+    /// Only show which share of the keys would move, and whether the servers have room
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    pub yes: bool,
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+/// The arguments of `hearth add`.
+#[derive(Debug, clap::Args)]
+pub struct Add {
+    /// The new servers. With a zone: NAME=HOST:PORT@ZONE
+    #[arg(value_name = "NAME=HOST:PORT", required = true)]
+    pub(crate) servers: Vec<String>,
+    /// The pool that gets them [default: the only pool, or main]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) pool: Option<String>,
+    /// Their weight [default: the mean of the pool]
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) weight: Option<f64>,
+    #[command(flatten)]
+    pub(crate) change: Change,
+}
+
+/// The arguments of `hearth remove`.
+#[derive(Debug, clap::Args)]
+pub struct Remove {
+    /// The servers. They leave all their pools
+    #[arg(value_name = "NAME", required = true)]
+    pub(crate) servers: Vec<String>,
+    #[command(flatten)]
+    pub(crate) change: Change,
+}
+
+/// The arguments of `hearth replace`.
+#[derive(Debug, clap::Args)]
+pub struct Replace {
+    /// The name of a server, and its new address
+    #[arg(value_name = "NAME=HOST:PORT", required = true)]
+    pub(crate) servers: Vec<String>,
+    #[command(flatten)]
+    pub(crate) change: Change,
+}
+
+/// The arguments of `hearth confirm`.
+#[derive(Debug, clap::Args)]
+pub struct Confirm {
+    /// Go on without the items that are not copied yet. Their keys are missed once
+    #[arg(long)]
+    pub(crate) cold: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+/// The arguments of `hearth abort`.
+#[derive(Debug, clap::Args)]
+pub struct Abort {
+    /// Do not ask
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+/// The arguments of `hearth top`.
+#[derive(Debug, clap::Args)]
+pub struct Top {
+    /// Print one screen and end. This is the default if the output is no terminal
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Rows in each table
+    #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=20))]
+    pub(crate) rows: u8,
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
+/// The arguments of `hearth key`.
+#[derive(Debug, clap::Args)]
+pub struct Key {
+    /// The key, as clients send it
+    #[arg(value_name = "KEY")]
+    pub(crate) key: String,
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
+/// The arguments of `hearth delete`.
+#[derive(Debug, clap::Args)]
+pub struct Delete {
+    /// The beginning of the keys. Example: shop:
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) prefix: String,
+    /// Only count the keys
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) target: Target,
+}

@@ -1,0 +1,270 @@
+//! The commands that change servers, and that wait for a change.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use host::clock;
+use serde_json::{Value, json};
+
+use crate::answers::{Change, Server, Topology};
+use crate::args;
+use crate::preview::Preview;
+use crate::progress::{Goal, Verdict, Watch, activity, bar};
+use crate::session::{Failure, Session, pause, read};
+use crate::text::{paragraph, sentence, time};
+
+const POLL: Duration = Duration::from_millis(200);
+/// How long a new server may take to answer. It has often just been started.
+const START_PATIENCE: Duration = Duration::from_secs(5);
+/// How long the router may be away during a change, for example for a restart.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+/// How often the progress is printed if there is no terminal.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) fn add(session: &Session, args: &args::Add) -> Result<(), Failure> {
+    let body = json!({"servers": args.servers, "pool": args.pool, "weight": args.weight});
+    edit(session, "/servers/add", body, &args.change, Vec::new())
+}
+
+pub(super) fn remove(session: &Session, args: &args::Remove) -> Result<(), Failure> {
+    let body = json!({"servers": args.servers});
+    edit(
+        session,
+        "/servers/remove",
+        body,
+        &args.change,
+        args.servers.clone(),
+    )
+}
+
+pub(super) fn replace(session: &Session, args: &args::Replace) -> Result<(), Failure> {
+    edit(
+        session,
+        "/servers/replace",
+        json!({"servers": args.servers}),
+        &args.change,
+        Vec::new(),
+    )
+}
+
+/// Previews an edit of the servers, asks if it is destructive, requests it and waits for it.
+fn edit(
+    session: &Session,
+    path: &str,
+    mut body: Value,
+    args: &args::Change,
+    absent: Vec<String>,
+) -> Result<(), Failure> {
+    body["dry_run"] = json!(true);
+    if args.dry_run {
+        let answer = session.post(path, &body)?;
+        session.result(
+            &answer,
+            &(read::<Preview>(&answer)?.text() + "This was a dry run. Nothing was changed.\n"),
+        );
+        return Ok(());
+    }
+    let (previewed, preview) = await_new_servers(session, path, &body)?;
+    let facts = preview.text();
+    session.say(&facts);
+    if !args.yes && (preview.leaving().next().is_some() || preview.empties_a_server()) {
+        session.ask(&facts, "Make this change?")?;
+    }
+    (body["dry_run"], body["force"]) = (json!(false), json!(preview.empties_a_server()));
+    let accepted: Topology = read(&session.post(path, &body)?)?;
+    let named = Vec::from_iter(
+        body["servers"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str),
+    );
+    let is_named = |server: &&Server| {
+        let name = |entry: &str| entry.split('=').next().map(str::trim) == Some(&server.name);
+        named.iter().copied().any(name) || preview.joining().any(|new| new.name == server.name)
+    };
+    let present = accepted.pools.iter().flat_map(|pool| {
+        let servers = pool.servers.iter().filter(is_named);
+        servers.map(|server| (pool.name.clone(), server.clone()))
+    });
+    let present = present.collect();
+    let (mut result, change) = follow(session, Goal { present, absent }, &args.wait)?;
+    let free = BTreeSet::from_iter(preview.leaving().map(|server| (&server.name, &server.address)));
+    let free = Vec::from_iter(free.into_iter().filter(|(_, address)| !is_used(&result, address)));
+    let mut text = "The change is complete.\n".to_owned();
+    for (name, address) in &free {
+        let server = if name == address {
+            (*name).clone()
+        } else {
+            format!("{name} at {address}")
+        };
+        text += &paragraph("", &format!("You may switch off {server}."));
+    }
+    let notes = [accepted.notes, change.notes].concat();
+    text.extend(notes.iter().map(|note| paragraph("Note: ", &sentence(note))));
+    result["preview"] = previewed["pools"].clone();
+    result["may_switch_off"] = json!(Vec::from_iter(free.iter().map(|(_, address)| address)));
+    result["notes"] = json!(notes);
+    session.result(&result, &text);
+    Ok(())
+}
+
+/// Whether a pool of `topology` has a server at `address`, perhaps under another name.
+fn is_used(topology: &Value, address: &str) -> bool {
+    let pools = read::<Topology>(topology).unwrap_or_default().pools;
+    pools
+        .iter()
+        .flat_map(|pool| &pool.servers)
+        .any(|server| server.address == address)
+}
+
+/// Previews a change until its new servers answer. A mistyped address thus leaves no change that waits for ever.
+fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Value, Preview), Failure> {
+    let until = clock::now() + START_PATIENCE;
+    loop {
+        let answer = session.post(path, body)?;
+        let preview: Preview = read(&answer)?;
+        let silent = preview.joining().find_map(|server| {
+            let (name, address, why) = (&server.name, &server.address, server.error.as_ref()?);
+            Some(format!(
+                "{name} does not answer at {address}: {why}. Nothing was changed. Start the server first"
+            ))
+        });
+        match silent {
+            None => return Ok((answer, preview)),
+            Some(why) if until <= clock::now() => return Err(Failure::Failed(why)),
+            Some(_) => session.draw("Waiting for the new server"),
+        };
+        pause(POLL);
+    }
+}
+
+pub(super) fn wait(session: &Session, args: &args::Wait) -> Result<(), Failure> {
+    let (result, change) = follow(session, Goal::default(), args)?;
+    let notes = change
+        .notes
+        .iter()
+        .map(|note| paragraph("Note: ", &sentence(note)));
+    session.result(
+        &result,
+        &format!("No change runs or waits.\n{}", String::from_iter(notes)),
+    );
+    Ok(())
+}
+
+pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Failure> {
+    let change: Change = read(&session.get("/change")?)?;
+    if !change.is_over() {
+        let effect = match args.cold {
+            true => "The items that are not copied yet will be lost.",
+            false => "The items on servers which are new to the pool will be deleted.",
+        };
+        decide(session, &change, effect, "Go on?", args.yes)?;
+        if args.cold {
+            let wanted = change.cluster.iter().flat_map(|cluster| cluster.wanted.keys());
+            let mut pools = BTreeSet::from_iter(change.pools.keys().chain(wanted).map(Some));
+            pools.extend(pools.is_empty().then_some(None));
+            for pool in pools {
+                session.post("/topology", &json!({"pool": pool, "how": "cold"}))?;
+            }
+        } else {
+            session.post("/topology", &json!({"force": true}))?;
+        }
+    }
+    wait(session, &args.wait)
+}
+
+pub(super) fn abort(session: &Session, args: &args::Abort) -> Result<(), Failure> {
+    let change: Change = read(&session.get("/change")?)?;
+    if !change.is_over() {
+        let effect = "Values that were written to moved keys during the change will be missed once.";
+        decide(session, &change, effect, "Cancel the change?", args.yes)?;
+        session.post("/change/abort", &Value::Null)?;
+    }
+    wait(session, &args.wait)
+}
+
+/// Shows why a change waits and what the command does to it, and asks.
+fn decide(
+    session: &Session,
+    change: &Change,
+    effect: &str,
+    question: &str,
+    yes: bool,
+) -> Result<(), Failure> {
+    let reasons = change
+        .delays
+        .iter()
+        .map(|delay| paragraph("The change waits: ", delay.reason()));
+    let facts = String::from_iter(reasons) + &paragraph("", effect);
+    session.say(&facts);
+    if yes {
+        Ok(())
+    } else {
+        session.ask(&facts, question)
+    }
+}
+
+/// Shows the progress until `goal` is reached and no change runs or waits. Returns `GET /topology` and `GET /change`.
+fn follow(session: &Session, goal: Goal, args: &args::Wait) -> Result<(Value, Change), Failure> {
+    let (began, mut watch) = (clock::now(), Watch::new(goal));
+    let (mut answered, mut logged, mut told) = (None, (began, String::new()), BTreeSet::new());
+    loop {
+        let answers = session
+            .get("/topology")
+            .and_then(|topology| Ok((topology, session.get("/change?leader")?)));
+        let now = clock::now();
+        match answers {
+            Ok((topology, change)) => {
+                let change: Change = read(&change)?;
+                answered = Some(now);
+                match watch.look(&read(&topology)?, &change, now) {
+                    Verdict::Runs => {}
+                    Verdict::Complete => {
+                        let seconds = (now - began).as_secs();
+                        return Ok((json!({"seconds": seconds, "pools": topology["pools"]}), change));
+                    }
+                    Verdict::Overtaken => {
+                        let why = "the change was cancelled, or another one has replaced it. Switch off no server, and run `hearth status`";
+                        return Err(Failure::Failed(why.to_owned()));
+                    }
+                }
+                let reasons = change
+                    .delays
+                    .iter()
+                    .map(|delay| format!("{}. {}", delay.reason(), delay.cure()));
+                let trouble = change
+                    .cluster
+                    .iter()
+                    .filter_map(|cluster| cluster.trouble.clone());
+                for reason in reasons
+                    .chain(trouble)
+                    .filter(|reason| told.insert(reason.clone()))
+                {
+                    session.remark(&paragraph("Waiting: ", &reason));
+                }
+                let is_news = logged.1 != activity(&change) || logged.0 + LOG_EVERY <= now;
+                if !change.is_over() && !session.draw(&bar(&change)) && is_news {
+                    session.remark(&(bar(&change) + "\n"));
+                    logged = (now, activity(&change));
+                }
+            }
+            Err(Failure::Unavailable(why)) if answered.is_some_and(|at| now < at + ABSENCE_MAX) => {
+                if told.insert(why.clone()) {
+                    session.remark(&paragraph("Waiting: ", &why));
+                }
+            }
+            Err(failure) => return Err(failure),
+        }
+        if let Some(within) = args
+            .within
+            .filter(|within| began + *within <= now && !watch.seems_complete())
+        {
+            return Err(Failure::Failed(format!(
+                "the change is not complete after {}. It goes on: switch off no server before `hearth wait` ends",
+                time(within.as_secs())
+            )));
+        }
+        pause(POLL);
+    }
+}

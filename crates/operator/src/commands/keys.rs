@@ -1,0 +1,102 @@
+//! `hearth key` and `hearth delete`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use host::clock;
+use serde_json::json;
+
+use crate::answers::Invalidations;
+use crate::args;
+use crate::delete::{self, Deletion};
+use crate::key::Inspection;
+use crate::session::{Failure, Session, pause, read};
+use crate::text::paragraph;
+
+const POLL: Duration = Duration::from_millis(100);
+/// How long a delete waits for the servers if it is saved, and if it would end with the router.
+const SAVED_PATIENCE: Duration = Duration::from_secs(5);
+const UNSAVED_PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) fn inspect(session: &Session, args: &args::Key) -> Result<(), Failure> {
+    let answer = session.post("/keys/inspect", &json!({"key": args.key}))?;
+    session.result(&answer, &read::<Inspection>(&answer)?.text());
+    Ok(())
+}
+
+pub(super) fn delete(session: &Session, args: &args::Delete) -> Result<(), Failure> {
+    delete::check(&args.prefix).map_err(Failure::Input)?;
+    let request = |dry_run| {
+        session.post(
+            "/keys/delete",
+            &json!({"prefix": args.prefix, "dry_run": dry_run}),
+        )
+    };
+    if args.dry_run || !args.yes {
+        let answer = request(true)?;
+        let facts = read::<Deletion>(&answer)?.preview();
+        if args.dry_run {
+            session.result(&answer, &facts);
+            return Ok(());
+        }
+        session.say(&facts);
+        session.ask(
+            &facts,
+            &format!("Delete these keys in the cluster of {}?", session.address),
+        )?;
+    }
+    let mut answer = request(false)?;
+    let deletion: Deletion = read(&answer)?;
+    if let Some(gap) = deletion.gap() {
+        return Err(Failure::Failed(gap));
+    }
+    session.say(&deletion.result());
+    if deletion.saved && deletion.at_all_routers {
+        let text = "The servers delete them in the background. Until then, new values are misses too.";
+        session.result(&answer, &paragraph("", text));
+        return Ok(());
+    }
+    // Routers without a coordinator, and this one after a restart, read the keys until the servers have deleted them.
+    let behind = await_servers(
+        session,
+        if deletion.saved {
+            SAVED_PATIENCE
+        } else {
+            UNSAVED_PATIENCE
+        },
+    )?;
+    answer["pending_at"] = json!(behind);
+    let text = match Vec::from_iter(behind).join(", ") {
+        names if names.is_empty() => "All servers have deleted them.".to_owned(),
+        names if deletion.saved => format!(
+            "The delete is saved, and still pending at {names}. Other routers, if there are any, can read the keys there until it is done."
+        ),
+        names => {
+            return Err(Failure::Failed(format!(
+                "the delete is still pending at {names}. The router has no --state, so the keys return if it restarts now"
+            )));
+        }
+    };
+    session.result(&answer, &paragraph("", &text));
+    Ok(())
+}
+
+/// Waits until no server has pending deletes. Returns those that still have some after `patience`.
+fn await_servers(session: &Session, patience: Duration) -> Result<BTreeSet<String>, Failure> {
+    let until = clock::now() + patience;
+    loop {
+        let servers = read::<Invalidations>(&session.get("/invalidations")?)?
+            .servers
+            .into_iter();
+        let behind = BTreeSet::from_iter(
+            servers
+                .filter(|server| server.pending > 0)
+                .map(|server| server.server),
+        );
+        if behind.is_empty() || until <= clock::now() {
+            return Ok(behind);
+        }
+        session.draw("The servers are deleting them");
+        pause(POLL);
+    }
+}

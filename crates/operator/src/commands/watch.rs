@@ -1,0 +1,42 @@
+//! `hearth status` and `hearth top`.
+
+use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::args;
+use crate::session::{Failure, Session, pause, read};
+use crate::status::{self, Overview};
+use crate::text::paragraph;
+use crate::top::Top;
+
+const REFRESH: Duration = Duration::from_secs(2);
+const ERASE_SCREEN: &str = "\x1b[H\x1b[J";
+
+pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
+    let mut answer = session.get("/cluster")?;
+    let cluster: Overview = read(&answer)?;
+    let (problems, notes) = (status::problems(&cluster), status::notes(&cluster));
+    answer["ok"] = json!(problems.is_empty());
+    (answer["problems"], answer["notes"]) = (json!(problems), json!(notes));
+    session.result(&answer, &status::text(&cluster, &problems, &notes));
+    Ok(ExitCode::from(u8::from(!problems.is_empty())))
+}
+
+pub(super) fn top(session: &Session, args: &args::Top) -> Result<(), Failure> {
+    let screen = |answer: &_| Ok(read::<Top>(answer)?.text(args.rows.into()));
+    let answer = session.get("/top")?;
+    let mut text = screen(&answer)?;
+    if args.once || session.is_json || !io::stdout().is_terminal() {
+        session.result(&answer, &text);
+        return Ok(());
+    }
+    loop {
+        session.say(&format!("{ERASE_SCREEN}{text}Ctrl-C ends. "));
+        pause(REFRESH);
+        let next = session.get("/top").and_then(|answer| screen(&answer));
+        text = next.unwrap_or_else(|why: Failure| paragraph("Waiting: ", &why.to_string()));
+    }
+}

@@ -1,0 +1,147 @@
+//! What the servers hold under one key, as text.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+use crate::text::{WIDTH, bytes, paragraph, printable, shortened, table, time};
+
+/// `POST /keys/inspect`
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Inspection {
+    key: String,
+    copies: Vec<Place>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Place {
+    server: String,
+    address: String,
+    key: String,
+    readable: bool,
+    item: Option<Item>,
+    error: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Item {
+    bytes: u64,
+    flags: u32,
+    ttl_seconds: Option<i64>,
+    checksum: String,
+    /// The first bytes of the value, with escapes.
+    start: String,
+}
+
+impl Place {
+    fn row(&self) -> [String; 7] {
+        let state = match (&self.item, &self.error) {
+            (_, Some(_)) => "no answer",
+            (Some(_), None) if !self.readable => "blocked",
+            (Some(_), None) => "hit",
+            (None, None) => "miss",
+        };
+        let of_item = |cell: fn(&Item) -> String| self.item.as_ref().map(cell).unwrap_or_default();
+        [
+            self.server.clone(),
+            if self.address == self.server {
+                ""
+            } else {
+                &self.address
+            }
+            .to_owned(),
+            state.to_owned(),
+            of_item(|item| bytes(item.bytes)),
+            of_item(|item| item.flags.to_string()),
+            of_item(|item| match item.ttl_seconds.map(u64::try_from) {
+                Some(Ok(seconds)) => format!("in {}", time(seconds)),
+                Some(Err(_)) => "never".to_owned(),
+                None => "?".to_owned(),
+            }),
+            of_item(|item| item.checksum.chars().take(8).collect()),
+        ]
+    }
+}
+
+impl Inspection {
+    pub(crate) fn text(&self) -> String {
+        if self.copies.is_empty() {
+            return "The routes send this key to no server.\n".to_owned();
+        }
+        let headings = [
+            "SERVER", "ADDRESS", "STATE", ">SIZE", ">FLAGS", "EXPIRES", "CHECKSUM",
+        ];
+        let mut out = table(headings, &Vec::from_iter(self.copies.iter().map(Place::row))) + "\n";
+        let mut values = BTreeSet::new();
+        for copy in &self.copies {
+            if let Some(item) = copy
+                .item
+                .as_ref()
+                .filter(|item| values.insert((&item.checksum, item.flags)))
+            {
+                let line = printable(&format!("Value at {}: {}", copy.server, item.start));
+                let more = if item.bytes > 64 { "…" } else { "" };
+                out += &(shortened(&(line + more), WIDTH) + "\n");
+            }
+        }
+        let mut notes = Vec::new();
+        for copy in &self.copies {
+            let server = &copy.server;
+            notes.extend(
+                copy.error
+                    .as_ref()
+                    .map(|why| format!("{server} does not answer: {why}")),
+            );
+            if copy.key != self.key {
+                notes.push(format!("{server} gets this key as {}", copy.key));
+            }
+            if copy.item.is_some() && !copy.readable {
+                notes.push(format!(
+                    "The item at {server} may be old. Clients do not get it, and the router will delete it."
+                ));
+            }
+        }
+        let readable = self.copies.iter().filter(|copy| copy.readable);
+        let readable = readable.filter_map(|copy| copy.item.as_ref());
+        notes.extend(
+            match BTreeSet::from_iter(readable.map(|item| (&item.checksum, item.flags))).len() {
+                0 => Some("Clients get a miss.".to_owned()),
+                1 => None,
+                _ => Some("The copies DIFFER. A write may be under way: look again.".to_owned()),
+            },
+        );
+        out.extend(notes.iter().map(|note| paragraph("", note)));
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::Inspection;
+
+    fn text(copies: &[(&str, bool)]) -> String {
+        let copy = |(value, readable): &(&str, bool)| -> Value {
+            let item = json!({"bytes": 3, "ttl_seconds": -1, "checksum": value, "start": value});
+            json!({"server": "a", "key": "k", "readable": readable, "item": item})
+        };
+        let answer = json!({"key": "k", "copies": Vec::from_iter(copies.iter().map(copy))});
+        from_value::<Inspection>(answer).unwrap().text()
+    }
+
+    #[test]
+    fn only_copies_that_clients_can_read_count_as_different() {
+        assert!(text(&[("old", true), ("new", true)]).contains("DIFFER"));
+        assert_eq!(text(&[("new", true), ("new", true)]).matches("Value").count(), 1);
+        let blocked = text(&[("old", false), ("new", true)]);
+        assert!(
+            blocked.contains("blocked") && !blocked.contains("DIFFER"),
+            "{blocked}"
+        );
+        assert!(text(&[("old", false)]).contains("Clients get a miss"));
+    }
+}

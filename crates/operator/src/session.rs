@@ -1,0 +1,181 @@
+//! The I/O of one command: requests to the router, the terminal, and pauses.
+
+use std::cell::Cell;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use service::admin::Token;
+use service::admin::client::{RequestError, request_within};
+
+use crate::args::Target;
+use crate::text::{paragraph, printable_json};
+
+/// Longer than the router takes for its slowest answer, which may wait for DNS.
+const PATIENCE: Duration = Duration::from_secs(20);
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// Why a command failed, by what the user can do next.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    /// The command must be corrected or confirmed. Nothing was changed.
+    #[error("{0}")]
+    Input(String),
+    /// The router did not answer, or not yet. The same request may succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+pub(crate) struct Session {
+    pub address: String,
+    token: Option<Token>,
+    pub is_json: bool,
+    /// Whether the last line of the terminal is a progress bar.
+    has_bar: Cell<bool>,
+}
+
+impl Session {
+    pub(crate) fn new(target: &Target) -> Result<Self, Failure> {
+        let written = target.router.as_deref().unwrap_or_default().trim();
+        let address = written.trim_start_matches("http://").trim_end_matches('/');
+        if address
+            .rsplit_once(':')
+            .is_none_or(|(_, port)| port.parse::<u16>().is_err())
+        {
+            let why = "name the admin address of a router: --router HOST:PORT, or HEARTH_ROUTER=HOST:PORT";
+            return Err(Failure::Input(why.to_owned()));
+        }
+        let token = target.admin_token.as_deref().map(Token::new).transpose();
+        Ok(Self {
+            address: address.to_owned(),
+            token: token.map_err(|why| Failure::Input(why.to_string()))?,
+            is_json: target.json,
+            has_bar: Cell::new(false),
+        })
+    }
+
+    pub(crate) fn get(&self, path: &str) -> Result<Value, Failure> {
+        self.request("GET", path, "")
+    }
+
+    pub(crate) fn post(&self, path: &str, body: &Value) -> Result<Value, Failure> {
+        self.request("POST", path, &body.to_string())
+    }
+
+    fn request(&self, method: &str, path: &str, body: &str) -> Result<Value, Failure> {
+        let answer = request_within(PATIENCE, method, &self.address, path, body, self.token.as_ref());
+        let answer = answer.map_err(|error| self.explain(error))?;
+        serde_json::from_str(&answer).map_err(|_no_json| self.no_router())
+    }
+
+    fn no_router(&self) -> Failure {
+        Failure::Input(format!(
+            "{} is not the admin address of a router. Use the address of its option --admin",
+            self.address
+        ))
+    }
+
+    fn explain(&self, error: RequestError) -> Failure {
+        let address = &self.address;
+        let (status, body) = match error {
+            RequestError::Io { source, .. } if source.to_string().contains("no HTTP") => {
+                return self.no_router();
+            }
+            RequestError::Io { source, .. } => {
+                return Failure::Unavailable(format!("the router at {address} does not answer: {source}"));
+            }
+            RequestError::Token(why) => return Failure::Input(why.to_string()),
+            RequestError::Status { status, body, .. } => (status, body),
+        };
+        let json: Value = serde_json::from_str(&body).unwrap_or_default();
+        let why = json["error"].as_str().unwrap_or(&body).to_owned();
+        match status {
+            401 => Failure::Input(
+                "the router needs its token: add --admin-token FILE, or set HEARTH_ADMIN_TOKEN_FILE"
+                    .to_owned(),
+            ),
+            404 if why.starts_with("unknown path") => Failure::Failed(format!(
+                "the router at {address} is too old for this command: upgrade it"
+            )),
+            404 if json.is_null() => self.no_router(),
+            400..500 => Failure::Input(why),
+            _ => Failure::Unavailable(why),
+        }
+    }
+
+    /// Prints a part of the result for people. With `--json` it prints nothing.
+    pub(crate) fn say(&self, text: &str) {
+        if !self.is_json {
+            self.erase_bar();
+            // The command goes on if nobody reads its output.
+            let _ = service::print(text);
+        }
+    }
+
+    /// Prints the result: `json` with `--json`, and else `text`.
+    pub(crate) fn result(&self, json: &Value, text: &str) {
+        self.erase_bar();
+        let json = self.is_json.then(|| printable_json(&format!("{json:#}\n")));
+        let _ = service::print(json.as_deref().unwrap_or(text));
+    }
+
+    /// Prints a message that is no part of the result.
+    pub(crate) fn remark(&self, text: &str) {
+        self.erase_bar();
+        let _ = write!(io::stderr(), "{text}");
+    }
+
+    /// Draws a progress bar over the last one. Returns false if there is no terminal for it.
+    pub(crate) fn draw(&self, bar: &str) -> bool {
+        if io::stderr().is_terminal() {
+            self.remark(bar);
+            self.has_bar.set(true);
+        }
+        self.has_bar.get()
+    }
+
+    pub(crate) fn erase_bar(&self) {
+        if self.has_bar.take() {
+            let _ = write!(io::stderr(), "{ERASE_LINE}");
+        }
+    }
+
+    /// Asks a question, and fails unless the answer is yes. `facts` were printed with [`Self::say`].
+    pub(crate) fn ask(&self, facts: &str, question: &str) -> Result<(), Failure> {
+        if self.is_json {
+            self.remark(facts);
+        }
+        self.remark(&format!(
+            "{} ",
+            paragraph("", &format!("{question} [y/N]")).trim_end()
+        ));
+        let mut answer = String::new();
+        let length = io::stdin().read_line(&mut answer).unwrap_or(0);
+        if length == 0 || !io::stdin().is_terminal() {
+            self.remark("\n");
+        }
+        match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ if length == 0 => Err(Failure::Input(
+                "nothing was changed. In a script, add --yes".to_owned(),
+            )),
+            _ => Err(Failure::Input("nothing was changed".to_owned())),
+        }
+    }
+}
+
+/// Reads the parts of an answer that a command needs.
+pub(crate) fn read<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+    T::deserialize(answer).map_err(|why| Failure::Failed(format!("cannot read the router's answer: {why}")))
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a command has one thread and no runtime"
+)]
+pub(crate) fn pause(time: Duration) {
+    std::thread::sleep(time);
+}

@@ -1,0 +1,111 @@
+//! The answer to `GET /cluster`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::answers::{Change, Invalidations};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Overview {
+    pub last_minute: Traffic,
+    pub since_start: Traffic,
+    pub pools: Vec<Pool>,
+    /// The router that was asked comes first.
+    pub routers: Vec<Router>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Traffic {
+    pub hits: u64,
+    pub misses: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Pool {
+    pub name: String,
+    pub copies: usize,
+    pub servers: Vec<Server>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Server {
+    pub name: String,
+    pub address: String,
+    pub zone: Option<String>,
+    /// Why it did not answer just now.
+    pub error: Option<String>,
+    pub items: Option<u64>,
+    pub bytes: Option<u64>,
+    pub limit_bytes: Option<u64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Router {
+    pub name: String,
+    /// `answers`, `private`, `silent` or `lost`.
+    pub contact: String,
+    pub error: Option<String>,
+    pub report: Option<Report>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub zone: Option<String>,
+    pub uptime_seconds: u64,
+    pub clients: u64,
+    pub requests_per_second: f64,
+    pub last_minute: Traffic,
+    pub unready: Option<String>,
+    pub config_error: Option<String>,
+    pub tls_error: Option<String>,
+    /// `down`, `ejected` or `drained`, by server.
+    pub unused_servers: BTreeMap<String, String>,
+    pub names: Vec<Name>,
+    pub invalidations: Invalidations,
+    pub database: Option<Database>,
+    pub change: Change,
+}
+
+/// A name in DNS or another source of servers.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Name {
+    pub name: String,
+    pub last_error: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Database {
+    pub rules_error: Option<String>,
+    pub log: Option<Log>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Log {
+    pub error: Option<String>,
+    pub behind_seconds: Option<f64>,
+}
+
+impl Overview {
+    /// The routers that have answered, with their names.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (&str, &Report)> {
+        let routers = self.routers.iter();
+        routers.filter_map(|router| Some((router.name.as_str(), router.report.as_ref()?)))
+    }
+
+    /// The change of servers, as the router knows it that has copied the most. Only the leader copies.
+    pub(crate) fn change(&self) -> Change {
+        let changes = self.reports().map(|(_, report)| &report.change);
+        let furthest = changes.reduce(|first, other| if other.copied > first.copied { other } else { first });
+        furthest.cloned().unwrap_or_default()
+    }
+}

@@ -1,0 +1,203 @@
+//! Text for a terminal of 80 columns: numbers, tables, paragraphs, and keys that cannot control the terminal.
+
+#![expect(clippy::cast_precision_loss, reason = "numbers are shown rounded")]
+
+use std::fmt::Write as _;
+
+pub(crate) const WIDTH: usize = 80;
+
+/// Whether a terminal would obey the character, hide it, or reorder the text around it.
+fn is_unsafe(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Replaces control characters by escapes such as `\x1b`. All text from the cluster passes through here.
+pub(crate) fn printable(text: &str) -> String {
+    let mut out = String::new();
+    for letter in text.chars() {
+        let _ = match letter {
+            _ if !is_unsafe(letter) => out.write_char(letter),
+            '\0'..='\x7f' => write!(out, "\\x{:02x}", u32::from(letter)),
+            _ => write!(out, "{}", letter.escape_unicode()),
+        };
+    }
+    out
+}
+
+/// Escapes the control characters that JSON allows as they are. The document keeps its meaning.
+pub(crate) fn printable_json(json: &str) -> String {
+    let escape = |letter: char| match letter != '\n' && is_unsafe(letter) {
+        true => format!("\\u{:04x}", u32::from(letter)),
+        false => letter.to_string(),
+    };
+    json.chars().map(escape).collect()
+}
+
+fn width(text: &str) -> usize {
+    text.chars().count()
+}
+
+/// Cuts the middle out of a text that is too long. Keys and host names differ at both ends.
+pub(crate) fn shortened(text: &str, columns: usize) -> String {
+    let length = width(text);
+    if length <= columns {
+        return text.to_owned();
+    }
+    let (head, tail) = (columns / 2, columns.saturating_sub(1) / 2);
+    let letters = text.chars().take(head).chain(['…']);
+    letters.chain(text.chars().skip(length - tail)).collect()
+}
+
+/// Breaks `text` into lines. The first begins with `lead`, and the others are indented as far.
+pub(crate) fn paragraph(lead: &str, text: &str) -> String {
+    let (indent, mut out) = (width(lead), lead.to_owned());
+    let mut column = indent;
+    for word in printable(text).split(' ').filter(|word| !word.is_empty()) {
+        if column > indent && column + 1 + width(word) > WIDTH {
+            let _ = write!(out, "\n{:indent$}", "");
+            column = indent;
+        } else if column > indent {
+            out.push(' ');
+            column += 1;
+        }
+        out += word;
+        column += width(word);
+    }
+    out + "\n"
+}
+
+/// Makes a sentence of one of the router's messages, which are fragments.
+pub(crate) fn sentence(fragment: &str) -> String {
+    let fragment = fragment.trim_end_matches('.');
+    // Other first words may be the names of servers.
+    let starts = [
+        "the ", "this ", "a ", "pool ", "only ", "cannot ", "some ", "items ",
+    ];
+    match starts.iter().any(|start| fragment.starts_with(start)) {
+        true => format!("{}{}.", fragment[..1].to_uppercase(), &fragment[1..]),
+        false => format!("{fragment}."),
+    }
+}
+
+/// Lays out rows under `headings`. A heading that begins with `>` aligns its column to the right. Empty columns are
+/// left out, and the widest are shortened until the table fits.
+pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> String {
+    let names = headings.map(|heading| heading.trim_start_matches('>').to_owned());
+    let cells = rows.iter().map(|row| row.each_ref().map(|cell| printable(cell)));
+    let lines: Vec<[String; N]> = [names].into_iter().chain(cells).collect();
+    let used = (0..N).filter(|column| rows.iter().any(|row| !row[*column].is_empty()));
+    let widest = |column: usize| lines.iter().map(|line| width(&line[column])).max();
+    let mut columns: Vec<(usize, usize)> = used.map(|column| (column, widest(column).unwrap_or(0))).collect();
+    let needed: usize = columns.iter().map(|(_, width)| width + 2).sum();
+    for _ in WIDTH + 2..needed {
+        if let Some((_, width)) = columns.iter_mut().max_by_key(|(_, width)| *width) {
+            *width -= 1;
+        }
+    }
+    let mut out = String::new();
+    for line in &lines {
+        let cell = |&(column, width): &(usize, usize)| {
+            let text = shortened(&line[column], width);
+            match headings[column].starts_with('>') {
+                true => format!("{text:>width$}"),
+                false => format!("{text:<width$}"),
+            }
+        };
+        let _ = writeln!(
+            out,
+            "{}",
+            Vec::from_iter(columns.iter().map(cell)).join("  ").trim_end()
+        );
+    }
+    out
+}
+
+/// `1,234,567`
+pub(crate) fn count(number: u64) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        _ => format!("{},{:03}", count(number / 1000), number % 1000),
+    }
+}
+
+/// `1 server`, `2 servers`
+pub(crate) fn several(number: usize, thing: &str) -> String {
+    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
+}
+
+/// `12.5 MiB`
+pub(crate) fn bytes(number: u64) -> String {
+    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let power = (number.max(1).ilog(1024) as usize).min(units.len() - 1);
+    let amount = number as f64 / (1_u64 << (10 * power)) as f64;
+    let decimals = usize::from(power > 0 && amount < 100.0);
+    format!("{amount:.decimals$} {}", units[power])
+}
+
+/// `97.5 %`, for 0.975
+pub(crate) fn percent(share: f64) -> String {
+    format!("{:.1} %", share * 100.0)
+}
+
+/// The share of `part` in `whole`, if there is a whole.
+pub(crate) fn share(part: u64, whole: u64) -> Option<f64> {
+    (whole > 0).then(|| part as f64 / whole as f64)
+}
+
+/// `45 s`, `12 min`, `3 h`, `2 days`
+pub(crate) fn time(seconds: u64) -> String {
+    match seconds {
+        0..100 => format!("{seconds} s"),
+        100..6000 => format!("{} min", (seconds + 30) / 60),
+        6000..172_800 => format!("{} h", (seconds + 1800) / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{WIDTH, bytes, count, paragraph, printable, printable_json, table, time, width};
+
+    const HOSTILE: &str = "a\x1b[2J\x07\r\n\u{9b}1m\u{202e}é\\";
+
+    #[test]
+    fn a_key_cannot_control_the_terminal() {
+        assert_eq!(printable(HOSTILE), r"a\x1b[2J\x07\x0d\x0a\u{9b}1m\u{202e}é\");
+        for text in [paragraph("", HOSTILE), table(["KEY"], &[[HOSTILE.to_owned()]])] {
+            assert!(text.contains(&printable(HOSTILE)), "{text}");
+        }
+        let json = printable_json(&serde_json::json!([HOSTILE]).to_string());
+        assert_eq!(printable(&json), json);
+        assert_eq!(serde_json::from_str::<[String; 1]>(&json).unwrap(), [HOSTILE]);
+    }
+
+    #[test]
+    fn a_wide_table_keeps_both_ends_of_its_cells() {
+        let key = format!("start{}end", "x".repeat(240));
+        let text = table(
+            ["KEY", "ZONE", ">SHARE"],
+            &[[key, String::new(), "1 %".to_owned()]],
+        );
+        assert!(text.lines().all(|line| width(line) == WIDTH), "{text}");
+        assert!(text.contains("\nstartx") && text.ends_with("xend    1 %\n") && !text.contains("ZONE"));
+    }
+
+    #[test]
+    fn a_paragraph_hangs_under_its_lead() {
+        let text = paragraph("Note: ", &"word ".repeat(40));
+        assert!(text.lines().all(|line| width(line) <= WIDTH));
+        assert!(text.lines().skip(1).all(|line| line.starts_with("      word")));
+        assert_eq!(text.matches("word").count(), 40);
+    }
+
+    #[test]
+    fn numbers_have_their_units() {
+        assert_eq!([7, 1_002_003].map(count), ["7", "1,002,003"]);
+        assert_eq!([0, 1536, 300 << 20].map(bytes), ["0 B", "1.5 KiB", "300 MiB"]);
+        assert_eq!(
+            [5, 170, 7200, 300_000].map(time),
+            ["5 s", "3 min", "2 h", "3 days"]
+        );
+    }
+}

@@ -1,0 +1,164 @@
+//! The dry run of a change of servers: which share of the keys would move, and how full each server would be.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use servers::server::{Address, Server};
+
+use super::probe::{Contents, probe};
+use crate::route::pool::checked::PoolView;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::shared::Shared;
+
+/// How many made-up keys are placed. The shares are then exact to about half a point.
+const SAMPLES: u32 = 20_000;
+
+/// Previews the change of a pool from `before` to `after`. `met` has the addresses that the router has used.
+pub(super) async fn of(
+    shared: &Shared,
+    before: &PoolView,
+    after: &PoolView,
+    met: &BTreeSet<String>,
+) -> Value {
+    let has =
+        |view: &PoolView, server: &Server| view.pool.servers.iter().any(|one| one.address == server.address);
+    let joining = after.pool.servers.iter().filter(|server| !has(before, server));
+    let servers: Vec<_> = before.pool.servers.iter().chain(joining).collect();
+    let reports = join_all(servers.iter().map(|server| probe(shared, server))).await;
+    let memory = |place: usize| reports[place].as_ref().ok().and_then(|report| report.memory);
+    let foreign_items = |place: usize| match &reports[place] {
+        Ok(Contents {
+            memory: Some(_),
+            items,
+        }) if !met.contains(&servers[place].address.to_string()) => *items,
+        _ => 0,
+    };
+    let used = (0..servers.len()).map(|place| (&servers[place].address, memory(place).map(|(used, _)| used)));
+    let rings = before.ring().zip(after.ring());
+    let outcome = rings.map(|(before, after)| Outcome::of(before, after, &Vec::from_iter(used)));
+    let described = servers.iter().enumerate().map(|(place, server)| {
+        json!({
+            "name": server.name,
+            "address": server.address.to_string(),
+            "change": match (has(before, server), has(after, server)) {
+                (false, _) => "joins",
+                (true, false) => "leaves",
+                (true, true) => "stays",
+            },
+            "error": reports[place].as_ref().err().map(ToString::to_string),
+            "foreign_items": foreign_items(place),
+            "bytes": memory(place).map(|(used, _)| used),
+            "limit_bytes": memory(place).map(|(_, limit)| limit),
+            "bytes_after": outcome.as_ref().map(|outcome| outcome.bytes[place]),
+            "share_after": outcome.as_ref().map(|outcome| outcome.shares[place]),
+        })
+    });
+    let staying = (0..servers.len()).filter(|place| has(after, servers[*place]));
+    let excess = staying.map(|place| Some(outcome.as_ref()?.bytes[place].saturating_sub(memory(place)?.1)));
+    let excess: Option<u64> = excess.sum();
+    json!({
+        "name": after.pool.name,
+        "copies": after.copies(),
+        "moved_share": outcome.as_ref().map(|outcome| outcome.moved),
+        "has_room": excess.map(|bytes| bytes == 0),
+        "excess_bytes": excess,
+        "servers": Vec::from_iter(described),
+    })
+}
+
+/// The state after a change. The lists have one entry for each server.
+#[derive(Debug)]
+struct Outcome {
+    /// The share of the keys that get a server which does not hold them yet.
+    moved: f64,
+    /// The share of the keys that each server holds.
+    shares: Vec<f64>,
+    bytes: Vec<u64>,
+}
+
+impl Outcome {
+    /// `servers` has the servers of both rings, each with its bytes in use if they are known.
+    #[expect(
+        clippy::cast_precision_loss,
+        clippy::cast_possible_truncation,
+        reason = "an estimate"
+    )]
+    fn of(before: &KeyRing, after: &KeyRing, servers: &[(&Address, Option<u64>)]) -> Self {
+        let owners = |ring: &KeyRing| -> Vec<Vec<usize>> {
+            let place = |address| servers.iter().position(|(known, _)| *known == address);
+            let places: Vec<Option<usize>> = ring.addresses().map(place).collect();
+            let keys = (0..SAMPLES).map(|number| format!("sample:{number}").into_bytes());
+            let of = |key: Vec<u8>| {
+                ring.owners(&key, &key)
+                    .into_iter()
+                    .filter_map(|owner| places[owner])
+                    .collect()
+            };
+            keys.map(of).collect()
+        };
+        let (old, new) = (owners(before), owners(after));
+        let mut held = vec![0_u32; servers.len()];
+        old.iter().flatten().for_each(|place| held[*place] += 1);
+        // Each sample stands for an equal part of its server's bytes.
+        let size = |place: usize| {
+            Some(servers[place].1.filter(|_| held[place] > 0)? as f64 / f64::from(held[place]))
+        };
+        let mean =
+            |sizes: Vec<f64>| (!sizes.is_empty()).then(|| sizes.iter().sum::<f64>() / sizes.len() as f64);
+        // The keys of a server that does not answer will be stored again, and are taken to have the usual size.
+        let usual = mean((0..servers.len()).filter_map(size).collect()).unwrap_or(0.0);
+        let (mut moved, mut holds, mut bytes) = (0_u32, vec![0_u32; servers.len()], vec![0.0; servers.len()]);
+        for (old, new) in old.iter().zip(&new) {
+            moved += u32::from(new.iter().any(|place| !old.contains(place)));
+            let copied = mean(old.iter().copied().filter_map(size).collect()).unwrap_or(usual);
+            for place in new.iter().copied() {
+                holds[place] += 1;
+                bytes[place] += size(place).filter(|_| old.contains(&place)).unwrap_or(copied);
+            }
+        }
+        let share = |count: u32| f64::from(count) / f64::from(SAMPLES);
+        Self {
+            moved: share(moved),
+            shares: holds.into_iter().map(share).collect(),
+            bytes: bytes.into_iter().map(|bytes| bytes as u64).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use servers::server::Address;
+
+    use super::Outcome;
+    use crate::route::tree::Config;
+
+    /// The outcome of a change between lists of the servers a to d, of which the old ones hold 3,000 bytes each.
+    fn outcome(copies: usize, before: &str, after: &str) -> Outcome {
+        let ring = |names: &str| {
+            let servers = Vec::from_iter(names.chars().map(|name| format!("{name}:1")));
+            let pool = json!({"servers": servers, "hash": "rendezvous", "copies": copies});
+            let config = Config::for_tests(json!({"pools": {"p": pool}, "route": "PoolRoute|p"})).unwrap();
+            config.pools[0].ring().unwrap().clone()
+        };
+        let all = ['a', 'b', 'c', 'd'].map(|name| (Address::Tcp(format!("{name}:1")), before.contains(name)));
+        let used = (all.iter()).map(|(address, is_old)| (address, Some(u64::from(*is_old) * 3000)));
+        Outcome::of(&ring(before), &ring(after), &Vec::from_iter(used))
+    }
+
+    #[test]
+    fn a_preview_has_the_moved_share_and_the_bytes_of_each_server() {
+        for (copies, before, after, moved, bytes) in [
+            (1, "abc", "abcd", 0.25, [2250, 2250, 2250, 2250]),
+            (1, "abcd", "abc", 0.25, [4000, 4000, 4000, 0]),
+            (2, "abcd", "abc", 0.5, [4000, 4000, 4000, 0]),
+            (2, "ab", "a", 0.0, [3000, 0, 0, 0]),
+        ] {
+            let found = outcome(copies, before, after);
+            assert!((found.moved - moved).abs() < 0.02, "{found:?}");
+            let is_near = |(found, bytes): (&u64, u64)| found.abs_diff(bytes) < 150;
+            assert!(found.bytes.iter().zip(bytes).all(is_near), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Asks a server now whether it answers and how full it is. A router without traffic would not know.
+
+use std::io;
+use std::time::Duration;
+
+use servers::plain::connection;
+use servers::server::Server;
+
+use crate::shared::Shared;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+
+pub(super) struct Contents {
+    /// The bytes in use and their limit. A proxy reports none.
+    pub memory: Option<(u64, u64)>,
+    pub items: u64,
+}
+
+pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
+    let mut connection = connection(server, &shared.settings.tls, PATIENCE).await?;
+    let stats = match connection.stats().await {
+        // Some proxies answer `stats` with an error.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Default::default(),
+        stats => stats?,
+    };
+    let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
+    Ok(Contents {
+        memory: number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0)),
+        items: number("curr_items").unwrap_or(0),
+    })
+}
