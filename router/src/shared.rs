@@ -1,9 +1,8 @@
 //! The state that the router's threads share. What only the workers need is in `worker::common`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -120,20 +119,11 @@ pub(crate) struct ChangeStatus {
     pub left: Mutex<VecDeque<String>>,
 }
 
-/// How operators and other routers know this router.
-pub(crate) struct Identity {
-    /// The ID of this process in the cluster's records.
-    pub id: String,
-    /// `HOST:PORT`
-    pub name: String,
-    /// The address on which the admin server listens.
-    pub admin: OnceLock<SocketAddr>,
-}
-
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
-    pub identity: Identity,
+    /// This router's name and addresses, and its part in a cluster.
+    pub terms: ::control::Terms,
     /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,
@@ -183,28 +173,6 @@ impl Shared {
         let (ledger, tls) = (Arc::clone(&self.invalidations), self.settings.tls.clone());
         let key_changes = || self.config.load().key_changes.clone();
         database.run(open, ledger, tls, key_changes).await;
-    }
-
-    /// The admin address for other routers. If it is open on all addresses, this is the one that leads to the
-    /// servers. `None` while no server is known.
-    pub(crate) fn public_admin(&self) -> Option<SocketAddr> {
-        let (listener, config) = (*self.identity.admin.get()?, self.config.load());
-        if !listener.ip().is_unspecified() {
-            return Some(listener);
-        }
-        let own_towards = |server: &SocketAddr| {
-            // Connecting a UDP socket only chooses a route. It sends nothing.
-            let socket = UdpSocket::bind((listener.ip(), 0)).ok()?;
-            socket.connect(server).ok()?;
-            Some(SocketAddr::new(
-                socket.local_addr().ok()?.ip().to_canonical(),
-                listener.port(),
-            ))
-        };
-        let mut servers = Vec::from_iter(config.servers().flat_map(|(_, server)| server.at.iter()));
-        // The route to a server on loopback is of no use to other machines, so try it last.
-        servers.sort_by_key(|server| server.ip().is_loopback());
-        servers.into_iter().find_map(own_towards)
     }
 
     /// The pending deletes of each server in the current configuration.

@@ -181,9 +181,9 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
     store(router, "k");
     store(fleet.server(2), "foreign");
     for (words, expected) in [
-        ("remove n-1 --yes".to_owned(), "did you mean `n1`"),
+        ("remove N1 --yes".to_owned(), "did you mean `n1`"),
         (format!("remove {first} --yes"), "called `n0`"),
-        (format!("replace n-1={third} --yes"), "did you mean `n1`"),
+        (format!("replace N1={third} --yes"), "did you mean `n1`"),
         (format!("add n1={third} --yes"), "n1 exists"),
         (format!("add n2={first} --yes"), "the server n0"),
         (format!("add n2={third} --pool mian"), "did you mean `main`"),
@@ -198,7 +198,7 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
         let (code, text) = hearth(router, &words);
         assert!(code == 2 && text.contains(expected), "{words}: {code} {text}");
     }
-    let (code, _, errors) = run(router, &format!("leave n-1 --router {}", router.admin()));
+    let (code, _, errors) = run(router, &format!("leave N1 --router {}", router.admin()));
     assert!(code == 1 && errors.contains("did you mean `n1`"), "{errors}");
     assert_eq!(
         (servers(router), hits(router, "k")),
@@ -242,28 +242,23 @@ fn status_top_and_key_show_what_the_clients_of_other_routers_do() {
     client.set("large:1", "x".repeat(2000));
     let mut line = vec!["hot:\x1b[2J".to_owned(); 6];
     line.extend(["large:1", "large:1", "none:1", "none:2"].map(str::to_owned));
-    for _ in 0..400 {
-        client.try_get_all(&line).expect("a reply").expect("no error");
-    }
-    let total = &succeeds(asked, "status")["since_start"];
-    assert_eq!((&total["hits"], &total["misses"]), (&json!(3200), &json!(800)));
-    eventually(PATIENCE, "top finds the keys", || {
-        for _ in 0..100 {
+    eventually(PATIENCE, "status and top show the traffic", || {
+        for _ in 0..200 {
             client.try_get_all(&line).expect("a reply").expect("no error");
         }
-        let top = succeeds(asked, "top");
-        let tables = [
-            "keys_by_requests",
-            "keys_by_bytes",
-            "prefixes_by_requests",
-            "prefixes_by_bytes",
+        let text = hearth(asked, "status").1 + &hearth(asked, "top").1;
+        let firsts = [
+            ("KEYS BY REQUESTS", r"hot:\x1b[2J"),
+            ("KEYS BY BYTES", "large:1"),
+            ("PREFIXES BY REQUESTS", "hot:"),
+            ("PREFIXES BY BYTES", "large:"),
         ];
-        let first = tables.map(|table| top[table][0]["name"].as_str().unwrap_or_default());
-        (first == ["hot:\x1b[2J", "large:1", "hot:", "large:"])
-            .then_some(())
-            .ok_or(top.to_string())
+        let mut rows = firsts
+            .iter()
+            .map(|(title, first)| format!("{title} SHARE REQUESTS/S BYTES/S {first} "));
+        let is_shown = text.contains("Hit rate 80.0 %") && rows.all(|row| text.contains(&row));
+        is_shown.then_some(()).ok_or(text)
     });
-    assert!(hearth(asked, "top").1.contains(r"hot:\x1b[2J"));
     eventually(PATIENCE, "both copies hold the value", || {
         let (_, text) = hearth(asked, "key hot:\x1b[2J");
         (text.matches(" hit ").count() == 2 && text.contains(r"value\x07"))

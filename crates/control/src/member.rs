@@ -102,7 +102,6 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
     let pools = seen.pools.iter();
     let copies = pools.filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
     Router {
-        admin: seen.admin,
         name: round.terms.name.clone(),
         knows: KNOWS,
         session,
@@ -113,6 +112,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
         on_partition: round.terms.on_partition,
         finds: finds.collect(),
         copies: copies.collect(),
+        addresses: round.terms.addresses,
         waits: Vec::new(),
         waits_for_force: Vec::new(),
         routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),

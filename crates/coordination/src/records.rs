@@ -11,6 +11,7 @@
 //! The crate `invalidation` keeps its own records under the same prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::ops::Deref;
 
 use cluster::Spread;
@@ -248,9 +249,6 @@ const fn known_at_first() -> u32 {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Router {
-    /// The address at which other routers can ask for this router's report.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub admin: Option<std::net::SocketAddr>,
     pub name: String,
     /// The router's feature level. 1: one pool changes at a time. 2: several pools can. 3: routes switch together,
     /// and the leader reports which changes need `force`. 4: pools have copies, and replicated pools have records.
@@ -276,6 +274,18 @@ pub struct Router {
     pub waits_for_force: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<Routes>,
+    #[serde(default)]
+    pub addresses: Addresses,
+}
+
+/// Where other machines reach a router. Routers of earlier releases name no addresses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Addresses {
+    pub admin: Option<SocketAddr>,
+    pub clients: Option<SocketAddr>,
+    /// The address for clients that use TLS.
+    pub tls: Option<SocketAddr>,
 }
 
 /// Why a requested server list cannot be used yet.

@@ -84,6 +84,13 @@ impl Session {
             RequestError::Io { source, .. } if source.to_string().contains("no HTTP") => {
                 return self.no_router();
             }
+            // A port for clients closes the connection when it gets HTTP. So does a router that stops.
+            RequestError::Io { source, .. } if source.to_string().contains("closed before") => {
+                let why = format!(
+                    "{address} has closed the connection. Is it the --admin address of a running router?"
+                );
+                return Failure::Unavailable(why);
+            }
             RequestError::Io { source, .. } => {
                 return Failure::Unavailable(format!("the router at {address} does not answer: {source}"));
             }

@@ -2,23 +2,34 @@
 
 use serde::Deserialize;
 
-use crate::text::{bytes, count, paragraph, percent, printable, several, shortened, table};
+use crate::text::{bytes, count, percent, printable, several, shortened, table};
 
 /// The columns for a key. All tables use the same, so that their numbers line up.
 const NAME_COLUMNS: usize = 44;
 
-/// `GET /top`
+/// `GET /cluster`
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Top {
-    routers: usize,
-    missing_routers: Vec<String>,
+    routers: Vec<Router>,
+    /// The routers that use the same servers without a coordinator.
+    unlisted_routers: usize,
+    traffic: Traffic,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Router {
+    /// Why its figures are missing.
+    missing: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Traffic {
     requests_per_second: f64,
-    bytes_per_second: f64,
-    keys_by_requests: Vec<Row>,
-    keys_by_bytes: Vec<Row>,
-    prefixes_by_requests: Vec<Row>,
-    prefixes_by_bytes: Vec<Row>,
+    keys: Vec<Row>,
+    prefixes: Vec<Row>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -29,8 +40,8 @@ struct Row {
     bytes_per_second: f64,
 }
 
-/// A row's share of the total by which its table is sorted.
-type Share = fn(&Top, &Row) -> f64;
+/// The figure by which a table is sorted.
+type Figure = fn(&Row) -> f64;
 
 #[expect(clippy::cast_possible_truncation, reason = "an estimate")]
 fn whole(rate: f64) -> u64 {
@@ -39,43 +50,61 @@ fn whole(rate: f64) -> u64 {
 
 impl Top {
     pub(crate) fn text(&self, rows: usize) -> String {
-        let routers = several(self.routers.saturating_sub(self.missing_routers.len()), "router");
-        let (requests, traffic) = (
-            count(whole(self.requests_per_second)),
-            bytes(whole(self.bytes_per_second)),
-        );
-        let mut out = match self.keys_by_requests.is_empty() {
-            true => format!("Too few requests at {routers} in the last 30 s.\n"),
-            false => format!("About {requests} requests/s and {traffic}/s at {routers}, from a sample.\n"),
+        let Traffic {
+            requests_per_second,
+            keys,
+            prefixes,
+        } = &self.traffic;
+        let counted = self
+            .routers
+            .iter()
+            .filter(|router| router.missing.is_none())
+            .count();
+        let routers = match self.routers.len() + self.unlisted_routers {
+            all if all == counted => several(all, "router"),
+            all => format!("only {counted} of {all} routers"),
         };
-        if !self.missing_routers.is_empty() {
-            out += &paragraph("Not counted: ", &self.missing_routers.join(", "));
+        let requests = count(whole(*requests_per_second));
+        let mut out = format!("{requests} requests/s at {routers} in the last minute\n");
+        if keys.is_empty() {
+            out += "No key is requested often.\n";
         }
-        let by_requests: Share = |top, row| row.requests_per_second / top.requests_per_second;
-        let by_bytes: Share = |top, row| row.bytes_per_second / top.bytes_per_second;
+        let (by_requests, by_bytes): (Figure, Figure) =
+            (|row| row.requests_per_second, |row| row.bytes_per_second);
         let tables = [
-            ("KEYS BY REQUESTS", &self.keys_by_requests, by_requests),
-            ("KEYS BY BYTES", &self.keys_by_bytes, by_bytes),
-            ("PREFIXES BY REQUESTS", &self.prefixes_by_requests, by_requests),
-            ("PREFIXES BY BYTES", &self.prefixes_by_bytes, by_bytes),
+            ("KEYS BY REQUESTS", keys, by_requests),
+            ("KEYS BY BYTES", keys, by_bytes),
+            ("PREFIXES BY REQUESTS", prefixes, by_requests),
+            ("PREFIXES BY BYTES", prefixes, by_bytes),
         ];
-        for (title, all, share) in tables.into_iter().filter(|(_, all, _)| !all.is_empty()) {
-            let line = |row: &Row| {
+        for (title, all, figure) in tables {
+            // The prefixes cover all keys. Both are estimates, so the keys can add up to more.
+            let [listed, of_prefixes] = [all, prefixes].map(|rows| rows.iter().map(figure).sum::<f64>());
+            let total = listed.max(of_prefixes);
+            let line = |row: &&Row| {
                 let name = if row.name.is_empty() {
-                    "(no prefix)"
+                    "(other keys)"
                 } else {
                     &row.name
                 };
                 [
                     format!("  {}", shortened(&printable(name), NAME_COLUMNS - 2)),
-                    percent(share(self, row)),
+                    percent(figure(row) / total),
                     count(whole(row.requests_per_second)),
                     bytes(whole(row.bytes_per_second)),
                 ]
             };
-            let title = format!("{title:NAME_COLUMNS$}");
-            let lines = Vec::from_iter(all.iter().take(rows).map(line));
-            out += &table([&title, ">  SHARE", "> REQUESTS/S", ">   BYTES/S"], &lines);
+            let mut sorted = Vec::from_iter(all.iter().filter(|row| figure(row) > 0.0));
+            sorted.sort_by(|one, other| figure(other).total_cmp(&figure(one)));
+            if !sorted.is_empty() {
+                let headings = [
+                    &format!("{title:NAME_COLUMNS$}"),
+                    ">  SHARE",
+                    "> REQUESTS/S",
+                    ">   BYTES/S",
+                ];
+                out += &table(headings, &Vec::from_iter(sorted.iter().take(rows).map(line)));
+            }
         }
         out
     }
@@ -88,19 +117,22 @@ mod tests {
     use super::Top;
 
     #[test]
-    fn the_tables_fit_on_one_screen_and_show_keys_as_text() {
-        let row = json!({"name": format!("\x1b[2J{}", "k".repeat(240)), "requests_per_second": 5e6, "bytes_per_second": 5e9});
-        let rows = vec![row; 20];
-        let answer = json!({
-            "routers": 3, "missing_routers": ["c:9311"], "requests_per_second": 1e7, "bytes_per_second": 5e9,
-            "keys_by_requests": rows, "keys_by_bytes": rows, "prefixes_by_requests": rows, "prefixes_by_bytes": rows,
-        });
+    fn the_tables_are_sorted_fit_on_one_screen_and_show_keys_as_text() {
+        let name = format!("\x1b[2J{}", "k".repeat(240));
+        let mut rows = vec![json!({"name": name, "requests_per_second": 5e6, "bytes_per_second": 1e8}); 19];
+        rows.push(json!({"name": "large", "requests_per_second": 5e6, "bytes_per_second": 1.9e9}));
+        let traffic = json!({"requests_per_second": 1e8, "keys": rows, "prefixes": rows});
+        let answer = json!({"routers": [{}, {}, {"missing": "refused"}], "traffic": traffic});
         let text = from_value::<Top>(answer).unwrap().text(4);
-        assert!(
-            text.lines().count() < 24 && text.lines().all(|line| line.chars().count() <= 80),
-            "{text}"
-        );
-        for fact in ["2 routers", "c:9311", r"\x1b[2J", "50.0 %", "100.0 %"] {
+        let fits = text.lines().count() < 24 && text.lines().all(|line| line.chars().count() <= 80);
+        assert!(fits, "{text}");
+        for fact in [
+            "2 of 3 routers",
+            r"\x1b[2J",
+            " 5.0 %",
+            "BYTES/S\n  large ",
+            "50.0 %",
+        ] {
             assert!(text.contains(fact), "{fact}: {text}");
         }
     }

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use tracing::warn;
 
 use super::body::Posted;
-use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe, routers};
+use super::page::routers;
+use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
 use crate::control::{ChangeError, KeyMigration, ListChange};
 use crate::route::config::definition::ServerList;
 use crate::route::pool::checked::PoolView;
@@ -32,16 +33,18 @@ impl From<ChangeError> for Refusal {
 }
 
 /// Returns the progress of the current change of servers, what it waits for, and the old values that the last
-/// change left on servers. Only the leader copies items, so `?leader` fetches its estimate.
+/// change left on servers. Only the leader copies items, so `?leader` adds its estimate and its notes.
 pub(super) async fn progress(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+    let leaders = match query.as_deref() {
+        Some("leader") => routers::ask_leader(&admin, "/change").await,
+        _ => None,
+    };
     let mut document = to_json(&admin);
-    if query.as_deref() == Some("leader")
-        && document["phase"] == Phase::Pull.name()
-        && let Some(theirs) = routers::ask_leader(&admin.shared, "/change").await
-        && theirs["phase"] == document["phase"]
-    {
-        for field in ["copied", "left_s"] {
-            document[field] = theirs[field].clone();
+    if let Some(leaders) = leaders.filter(|leaders| leaders["phase"] == document["phase"]) {
+        for field in ["copied", "left_s", "notes"] {
+            if let Some(value) = leaders.get(field) {
+                document[field] = value.clone();
+            }
         }
     }
     answer(StatusCode::OK, &document)
@@ -70,6 +73,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         }
     };
     let more = json!({
+        "process": shared.terms.id,
         "epoch": shared.config.load().epoch,
         "delays": progress.delays,
         "cluster": shared.cluster.as_ref().map(|cluster| cluster.to_json()),

@@ -3,16 +3,14 @@
 mod body;
 mod change;
 mod changes;
+mod checks;
 mod delete;
 mod edit;
 mod former;
 mod key;
-mod overview;
 mod page;
 mod preview;
 mod probe;
-mod routers;
-mod top;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,17 +50,27 @@ pub(crate) struct Admin {
     pub leave: Arc<dyn Fn() + Send + Sync>,
 }
 
+impl Admin {
+    fn why_unready(&self) -> Option<&'static str> {
+        let is_draining = self.draining.load(Ordering::Relaxed);
+        is_draining
+            .then_some("draining")
+            .or_else(|| self.shared.why_unready())
+    }
+}
+
 /// Builds the admin server's routes.
 pub(crate) fn router(admin: Admin) -> Router {
     let recorder = page::Recorder::start(&admin.shared);
     Router::new()
         .route("/", get(page::page))
-        .route("/history", get(page::history))
+        .route("/history", get(page::routers::own_history))
+        .route("/traffic", get(page::routers::own))
+        .route("/cluster", get(page::routers::cluster))
+        .route("/cluster/history", get(page::routers::history))
+        .route("/checks", get(checks::of_router))
+        .route("/cluster/checks", get(checks::of_cluster))
         .route("/status", get(page::status))
-        .route("/cluster", get(overview::of_cluster))
-        .route("/cluster/own", get(overview::of_router))
-        .route("/top", get(top::of_cluster))
-        .route("/top/own", get(top::of_router))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/metrics", get(page))
@@ -101,19 +109,19 @@ pub(crate) fn router(admin: Admin) -> Router {
             )
         })
         .layer(Extension(recorder))
-        .layer(Extension(overview::LastMinute::start(&admin.shared)))
         .with_state(admin)
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 32] = [
+const PATHS: [&str; 33] = [
     "/",
     "/history",
-    "/status",
+    "/traffic",
     "/cluster",
-    "/cluster/own",
-    "/top",
-    "/top/own",
+    "/cluster/history",
+    "/checks",
+    "/cluster/checks",
+    "/status",
     "/healthz",
     "/readyz",
     "/metrics",
@@ -142,12 +150,9 @@ const PATHS: [&str; 32] = [
 ];
 
 async fn readyz(State(admin): State<Admin>) -> Response {
-    if admin.draining.load(Ordering::Relaxed) {
-        (StatusCode::SERVICE_UNAVAILABLE, "draining\n").into_response()
-    } else if let Some(why) = admin.shared.why_unready() {
-        (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
-    } else {
-        "ready\n".into_response()
+    match admin.why_unready() {
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+        None => "ready\n".into_response(),
     }
 }
 

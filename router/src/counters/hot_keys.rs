@@ -5,7 +5,6 @@
 //! periodically, so that formerly hot keys cool down.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ahash::AHashMap;
@@ -15,6 +14,8 @@ use super::recent_keys::RecentKeys;
 
 /// On average, one in this many requests is sampled.
 const SAMPLE_EVERY: u32 = 32;
+/// On average, one in this many requests is also followed to its reply: every second sample.
+pub(crate) const FOLLOW_EVERY: u64 = 2 * SAMPLE_EVERY as u64;
 /// Number of counters. A key with more than `1 / COUNTERS` of the samples is certain to be found.
 const COUNTERS: usize = 4096;
 /// Number of sampled requests after which all hot key counts are halved.
@@ -52,17 +53,20 @@ pub(crate) struct HotKeys {
 }
 
 impl HotKeys {
-    /// Records a request for `key`.
+    /// Records a request for `key`. Returns true for one request in [`FOLLOW_EVERY`].
     #[inline]
-    pub(crate) fn seen(&self, key: &[u8]) {
+    pub(crate) fn seen(&self, key: &[u8]) -> bool {
         match self.until_next.get() {
             0 => self.sample(key),
-            left => self.until_next.set(left - 1),
+            left => {
+                self.until_next.set(left - 1);
+                false
+            }
         }
     }
 
     #[cold]
-    fn sample(&self, key: &[u8]) {
+    fn sample(&self, key: &[u8]) -> bool {
         // Draw a random number of requests to skip until the next sample (Marsaglia's xorshift), so that
         // periodic request patterns are sampled too.
         let mut random = self.random.get().max(1);
@@ -80,6 +84,7 @@ impl HotKeys {
         }
         let peak = &self.peaks.as_flattened()[group(key)];
         peak.set(peak.get().max(top.share(key)));
+        !total.is_multiple_of(2)
     }
 
     /// Whether at least `share` of the worker's requests are for `key`.
@@ -105,12 +110,14 @@ struct Counter {
     count: u64,
     /// The possible overcount: the part of `count` inherited from the key that this counter tracked before.
     error: u64,
+    /// The size of the last sampled write or hit.
+    bytes: usize,
 }
 
 /// A bounded set of counters that tracks the most requested keys.
 #[derive(Debug, Default)]
 pub(crate) struct TopKeys {
-    pub recent: RecentKeys,
+    recent: RecentKeys,
     counters: Vec<Counter>,
     places: AHashMap<Box<[u8]>, usize>,
     total: u64,
@@ -126,6 +133,8 @@ pub(crate) struct HotKey {
     pub key: Box<[u8]>,
     /// The key's share of all sampled requests, from 0 to 1.
     pub share: f64,
+    /// The size of a recent write or hit. 0 if none was sampled.
+    pub bytes: usize,
 }
 
 impl TopKeys {
@@ -139,6 +148,7 @@ impl TopKeys {
                 key: key.into(),
                 count: 1,
                 error: 0,
+                bytes: 0,
             });
         } else {
             let place = self.smallest();
@@ -148,6 +158,7 @@ impl TopKeys {
             smallest.key = key.into();
             smallest.error = smallest.count;
             smallest.count += 1;
+            smallest.bytes = 0;
         }
         if self.total >= WINDOW {
             self.total /= 2;
@@ -196,30 +207,53 @@ impl TopKeys {
         certain as f64 / self.total as f64
     }
 
+    pub(crate) fn note_size(&mut self, key: &[u8], bytes: usize) {
+        if let Some(place) = self.places.get(key) {
+            self.counters[*place].bytes = bytes;
+        }
+    }
+
     /// Clears all hot key counts.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 }
 
-/// The keys that were sampled in the last seconds, each with its estimated requests per second.
-pub(crate) fn rates(workers: &[Arc<Mutex<TopKeys>>]) -> BTreeMap<Vec<u8>, f64> {
-    let mut rates = BTreeMap::new();
+/// The popular keys of the last minute, in no order. With little traffic, [`hottest`] looks back for hours.
+pub(crate) fn recent(workers: &[Arc<Mutex<TopKeys>>]) -> Vec<HotKey> {
+    let mut found: AHashMap<Vec<u8>, (u64, f64)> = AHashMap::new();
+    let mut total = 0.0;
     for top in workers {
         // Copy the samples, so that the worker waits only briefly.
         let recent = top.lock().recent.clone();
         let (keys, seconds) = recent.keys(servers::clock::micros());
         for key in keys {
-            *rates.entry(key).or_default() += f64::from(SAMPLE_EVERY) / seconds;
+            let (samples, rate) = found.entry(key).or_default();
+            (*samples, *rate, total) = (*samples + 1, *rate + seconds.recip(), total + seconds.recip());
         }
     }
-    rates
+    let popular = found
+        .into_iter()
+        .filter(|(_, (samples, _))| *samples >= COUNT_MIN);
+    let mut keys = Vec::from_iter(popular.map(|(key, (_, rate))| HotKey {
+        key: key.into(),
+        share: rate / total,
+        bytes: 0,
+    }));
+    for top in workers {
+        let top = top.lock();
+        for hot in &mut keys {
+            let size = top.places.get(&hot.key).map(|place| top.counters[*place].bytes);
+            hot.bytes = hot.bytes.max(size.unwrap_or(0));
+        }
+    }
+    keys
 }
 
 /// The hottest keys of all workers, hottest first. Shares are relative to all workers' requests.
 #[expect(clippy::cast_precision_loss, reason = "shares")]
 pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKey> {
-    let mut counts: AHashMap<Box<[u8]>, f64> = AHashMap::new();
+    let mut counts: AHashMap<Box<[u8]>, (f64, usize)> = AHashMap::new();
     let mut total = 0.0;
     for top in workers {
         let top = top.lock();
@@ -227,14 +261,17 @@ pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKe
         for counter in &top.counters {
             let share = top.share_of(counter);
             if share > 0.0 {
-                *counts.entry(counter.key.clone()).or_default() += share * top.total as f64;
+                let (count, bytes) = counts.entry(counter.key.clone()).or_default();
+                *count += share * top.total as f64;
+                *bytes = counter.bytes.max(*bytes);
             }
         }
     }
     let mut found: Vec<HotKey> = counts
         .into_iter()
-        .map(|(key, count)| HotKey {
+        .map(|(key, (count, bytes))| HotKey {
             key,
+            bytes,
             share: count / total,
         })
         .collect();

@@ -2,7 +2,9 @@
 //! They are summed on demand for `stats` and /metrics. Each worker counter is declared together with its
 //! published names.
 
+pub(crate) mod closed;
 pub(crate) mod hot_keys;
+pub(crate) mod prefixes;
 mod recent_keys;
 
 use std::collections::BTreeMap;
@@ -11,6 +13,7 @@ use std::sync::atomic::AtomicU64;
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use parking_lot::Mutex;
+use prefixes::{ByPrefix, Prefixes};
 use servers::health::ServerState;
 use servers::health::eject::Seen;
 use servers::server::Server;
@@ -252,6 +255,7 @@ impl ServerCounters {
 pub(crate) struct Registry {
     workers: Mutex<Vec<Arc<WorkerCounters>>>,
     hot_keys: Mutex<Vec<Arc<Mutex<TopKeys>>>>,
+    pub by_prefix: Arc<Mutex<Prefixes>>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
     /// The sums of the workers' counters at the last `stats reset`.
     at_reset: Mutex<WorkerCounters>,
@@ -286,9 +290,13 @@ impl Registry {
         hot_keys::hottest(&self.hot_keys.lock(), most)
     }
 
-    /// The requests per second for the keys that were sampled in the last seconds.
-    pub(crate) fn key_rates(&self) -> BTreeMap<Vec<u8>, f64> {
-        hot_keys::rates(&self.hot_keys.lock())
+    /// The popular keys of the last minute.
+    pub(crate) fn recent_keys(&self) -> Vec<HotKey> {
+        hot_keys::recent(&self.hot_keys.lock())
+    }
+
+    pub(crate) fn prefixes(&self) -> ByPrefix {
+        self.by_prefix.lock().all()
     }
 
     /// The counters of one worker connection to a server. Existing counters are reused.

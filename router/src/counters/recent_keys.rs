@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 /// Room for about 4,000 usual keys.
 const BUFFER_BYTES: usize = 128 * 1024;
 /// Older samples are ignored.
-const WINDOW_MICROS: u64 = 30_000_000;
+const WINDOW_MICROS: u64 = 60_000_000;
 /// A sample is its time in microseconds, the length of its key, and the key.
 const HEADER_BYTES: usize = 9;
 
@@ -49,7 +49,7 @@ impl RecentKeys {
     }
 
     /// Returns the key of each recent sample, and the seconds in which they were taken.
-    #[expect(clippy::cast_precision_loss, reason = "at most 30 seconds")]
+    #[expect(clippy::cast_precision_loss, reason = "at most a minute")]
     pub(crate) fn keys(&self, now_micros: u64) -> (Vec<Vec<u8>>, f64) {
         let since = now_micros
             .saturating_sub(WINDOW_MICROS)

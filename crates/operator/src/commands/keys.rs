@@ -13,6 +13,8 @@ use crate::key::Inspection;
 use crate::session::{Failure, Session, pause, read};
 use crate::text::paragraph;
 
+/// A router that has just died cannot confirm a delete. These attempts outlast its session at the coordinator.
+const RETRIES: usize = 4;
 const POLL: Duration = Duration::from_millis(100);
 /// How long a delete waits for the servers if it is saved, and if it would end with the router.
 const SAVED_PATIENCE: Duration = Duration::from_secs(5);
@@ -45,7 +47,13 @@ pub(super) fn delete(session: &Session, args: &args::Delete) -> Result<(), Failu
             &format!("Delete these keys in the cluster of {}?", session.address),
         )?;
     }
-    let mut answer = request(false)?;
+    let mut answer = request(false);
+    for _ in 0..RETRIES {
+        if let Err(Failure::Unavailable(_)) = answer {
+            answer = request(false);
+        }
+    }
+    let mut answer = answer?;
     let deletion: Deletion = read(&answer)?;
     if let Some(gap) = deletion.gap() {
         return Err(Failure::Failed(gap));

@@ -6,22 +6,16 @@ mod problems;
 use std::collections::BTreeSet;
 
 pub(crate) use overview::Overview;
-use overview::{Pool, Router, Server, Traffic};
+use overview::{Pool, Router, Server, hit_rate};
 pub(crate) use problems::{Problem, notes, problems};
 
 use crate::answers::{self, Change};
 use crate::progress::bar;
-use crate::text::{bytes, count, paragraph, percent, several, share, table, time};
+use crate::text::{bytes, count, paragraph, percent, several, table, time};
 
 /// Longer tables show only this many rows, first those that are not in order. `--json` has all.
 const SERVER_ROWS: usize = 8;
 const ROUTER_ROWS: usize = 4;
-
-impl Traffic {
-    fn hit_rate(self) -> Option<String> {
-        share(self.hits, self.hits + self.misses).map(percent)
-    }
-}
 
 pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>) -> String {
     let change = cluster.change();
@@ -30,7 +24,8 @@ pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<St
         Some(known) => paragraph("Cluster   ", &format!("{}, {routers}", known.name)),
         None => paragraph("Cluster   ", "one router without a coordinator"),
     };
-    out += &paragraph("Hit rate  ", &hit_rate(cluster));
+    let rate = cluster.hit_rate().map_or_else(|| "no gets".to_owned(), percent);
+    out += &format!("Hit rate  {rate} in the last minute\n");
     for pool in &cluster.pools {
         let copies = match change.copies.get(&pool.name) {
             Some(copies) => format!("{} of {} copies are full", copies.full, copies.wanted),
@@ -70,15 +65,6 @@ pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<St
         out += &(paragraph("Problem: ", &problem.what) + &paragraph("   Cure: ", &problem.cure));
     }
     out + if problems.is_empty() { "All is well.\n" } else { "" }
-}
-
-fn hit_rate(cluster: &Overview) -> String {
-    let gets = count(cluster.last_minute.hits + cluster.last_minute.misses);
-    match (cluster.last_minute.hit_rate(), cluster.since_start.hit_rate()) {
-        (Some(rate), _) => format!("{rate} of {gets} gets in the last minute"),
-        (None, Some(rate)) => format!("{rate} since the start, no gets in the last minute"),
-        (None, None) => "no gets yet".to_owned(),
-    }
 }
 
 /// The lines on the change of servers.
@@ -160,7 +146,7 @@ fn router_row(router: &Router) -> [String; 7] {
         cell(|report| report.zone.clone()),
         cell(|report| Some(count(report.clients))),
         cell(|report| Some(count(report.requests_per_second.round() as u64))),
-        cell(|report| report.last_minute.hit_rate()),
+        cell(|report| hit_rate([report].into_iter()).map(percent)),
         cell(|report| Some(time(report.uptime_seconds))),
     ]
 }
@@ -188,11 +174,10 @@ mod tests {
 
     fn healthy() -> Value {
         let server = |number| json!({"name": format!("cache{number}"), "address": format!("cache{number}.cache.default.svc.cluster.local:11211"), "zone": "eu-west-1a", "items": 12_000_000, "bytes": 1_u64 << 32, "limit_bytes": 1_u64 << 33});
-        let report = json!({"change": {"phase": "steady", "cluster": {"name": "shop"}}});
+        let report = json!({"hits_per_second": 900, "misses_per_second": 100, "change": {"phase": "steady", "cluster": {"name": "shop"}}});
         let router =
             |number| json!({"name": format!("router{number}:9311"), "contact": "answers", "report": report});
         json!({
-            "last_minute": {"hits": 900, "misses": 100},
             "pools": [{"name": "main", "copies": 1, "servers": Vec::from_iter((0..30).map(server))}],
             "routers": Vec::from_iter((0..10).map(router)),
         })
@@ -214,7 +199,7 @@ mod tests {
     fn a_large_cluster_fits_on_one_screen() {
         let (problems, screen) = status(healthy());
         assert!(
-            problems == 0 && screen.contains("90.0 % of 1,000 gets") && screen.ends_with("All is well."),
+            problems == 0 && screen.contains("Hit rate 90.0 %") && screen.ends_with("All is well."),
             "{screen}"
         );
     }

@@ -1,4 +1,4 @@
-//! The answer to `GET /cluster`.
+//! The answer to `GET /cluster/checks`.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,9 @@ use crate::answers::{Change, Invalidations};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overview {
-    pub last_minute: Traffic,
-    pub since_start: Traffic,
     pub pools: Vec<Pool>,
     /// The router that was asked comes first.
     pub routers: Vec<Router>,
-}
-
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Traffic {
-    pub hits: u64,
-    pub misses: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -61,7 +52,8 @@ pub(crate) struct Report {
     pub uptime_seconds: u64,
     pub clients: u64,
     pub requests_per_second: f64,
-    pub last_minute: Traffic,
+    pub hits_per_second: f64,
+    pub misses_per_second: f64,
     pub unready: Option<String>,
     pub config_error: Option<String>,
     pub tls_error: Option<String>,
@@ -95,7 +87,23 @@ pub(crate) struct Log {
     pub behind_seconds: Option<f64>,
 }
 
+/// The share of the gets at these routers that were hits in the last minute. `None` without gets.
+pub(crate) fn hit_rate<'r>(reports: impl Iterator<Item = &'r Report>) -> Option<f64> {
+    let (hits, gets) = reports.fold((0.0, 0.0), |(hits, gets), report| {
+        (
+            hits + report.hits_per_second,
+            gets + report.hits_per_second + report.misses_per_second,
+        )
+    });
+    (gets > 0.0).then(|| hits / gets)
+}
+
 impl Overview {
+    /// The hit rate of all clients.
+    pub(crate) fn hit_rate(&self) -> Option<f64> {
+        hit_rate(self.reports().map(|(_, report)| report))
+    }
+
     /// The routers that have answered, with their names.
     pub(crate) fn reports(&self) -> impl Iterator<Item = (&str, &Report)> {
         let routers = self.routers.iter();

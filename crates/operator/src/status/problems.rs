@@ -243,7 +243,7 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
 pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
     if cluster.routers.iter().any(|router| router.contact == "private") {
-        notes.insert("The figures lack the routers whose state is \"unknown\". They need this release, and an --admin address that the others reach.".to_owned());
+        notes.insert("The figures lack the routers whose state is \"unknown\". Up to 64 routers are asked, at --admin addresses that other machines reach.".to_owned());
     }
     for (_, report) in cluster.reports() {
         let change = &report.change;

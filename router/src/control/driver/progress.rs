@@ -18,9 +18,6 @@ const LEFT_MAX: usize = 256;
 impl Driver {
     pub(super) fn publish(&mut self, decision: &Decision) {
         let before = self.shared.change.progress.borrow().clone();
-        if self.seen.admin.is_none() && !self.is_alone() {
-            self.seen.admin = self.shared.public_admin();
-        }
         self.note_leaving_servers();
         let records = self
             .seen
