@@ -1,12 +1,12 @@
 //! The state that the router's threads share. What only the workers need is in `worker::common`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use cluster::transition::{Phase, ResizeRecord};
+use cluster::transition::{Phase, ResizeRecord, Server};
 use coordination::records::Delay;
 use coordination::status::Cluster;
 use discovery::Resolver;
@@ -67,6 +67,8 @@ pub(crate) struct Progress {
     pub notes: BTreeSet<String>,
     /// The copies of each pool that has several, by pool name.
     pub copies: BTreeMap<String, PoolCopies>,
+    /// The servers in force of each pool for which the file or command line lists others.
+    pub unwritten: BTreeMap<String, Vec<Server>>,
 }
 
 /// How many copies a pool should have of each key, and how many it has.
@@ -94,6 +96,7 @@ impl Default for Progress {
             unclean: 0,
             notes: BTreeSet::new(),
             copies: BTreeMap::new(),
+            unwritten: BTreeMap::new(),
         }
     }
 }
@@ -112,6 +115,8 @@ pub(crate) struct ChangeStatus {
     pub moving: Arc<MovingCounters>,
     /// The number of completed cleanups, each of which deleted the stale values from one server.
     pub cleaned: AtomicU64,
+    /// The names of the servers that have left most recently.
+    pub left: Mutex<VecDeque<String>>,
 }
 
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.

@@ -3,8 +3,14 @@
 mod body;
 mod change;
 mod changes;
+mod checks;
+mod delete;
+mod edit;
 mod former;
+mod key;
 mod page;
+mod preview;
+mod probe;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,6 +68,8 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/traffic", get(page::routers::own))
         .route("/cluster", get(page::routers::cluster))
         .route("/cluster/history", get(page::routers::history))
+        .route("/checks", get(checks::of_router))
+        .route("/cluster/checks", get(checks::of_cluster))
         .route("/status", get(page::status))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
@@ -80,6 +88,11 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/servers/undrain", post(async |admin, body: Posted| order(admin, &body, AdminState::Undrain)))
         .route("/servers/up", post(async |admin, body: Posted| order(admin, &body, AdminState::Up)))
         .route("/servers/leave", post(change::leave))
+        .route("/servers/add", post(edit::add))
+        .route("/servers/remove", post(edit::remove))
+        .route("/servers/replace", post(edit::replace))
+        .route("/keys/inspect", post(key::inspect))
+        .route("/keys/delete", post(delete::by_prefix))
         .route("/drain", post(leave))
         .route("/invalidations", get(spool))
         .route("/invalidations/discard", post(discard))
@@ -100,12 +113,14 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 26] = [
+const PATHS: [&str; 33] = [
     "/",
     "/history",
     "/traffic",
     "/cluster",
     "/cluster/history",
+    "/checks",
+    "/cluster/checks",
     "/status",
     "/healthz",
     "/readyz",
@@ -124,6 +139,11 @@ const PATHS: [&str; 26] = [
     "/servers/undrain",
     "/servers/up",
     "/servers/leave",
+    "/servers/add",
+    "/servers/remove",
+    "/servers/replace",
+    "/keys/inspect",
+    "/keys/delete",
     "/drain",
     "/invalidations",
     "/invalidations/discard",
@@ -306,8 +326,11 @@ async fn servers(State(admin): State<Admin>) -> Response {
 /// Lists the DNS and discovery names that the router resolves. In the JSON of each name, the field `found` has the
 /// result that the router uses. The field `heard` has the servers that the latest lookup returned.
 async fn names(State(admin): State<Admin>) -> Response {
-    let names: Vec<Value> = admin
-        .shared
+    answer(StatusCode::OK, &json!({"names": names_json(&admin.shared)}))
+}
+
+fn names_json(shared: &Shared) -> Vec<Value> {
+    shared
         .names
         .standings()
         .into_iter()
@@ -320,8 +343,7 @@ async fn names(State(admin): State<Admin>) -> Response {
                 "last_error": standing.last_error,
             })
         })
-        .collect();
-    answer(StatusCode::OK, &json!({"names": names}))
+        .collect()
 }
 
 /// Lists the members of the gossip clusters that supply servers: each one's state, since when, and which

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use ahash::AHashMap;
 use parking_lot::Mutex;
 
+use super::recent_keys::RecentKeys;
+
 /// On average, one in this many requests is sampled.
 const SAMPLE_EVERY: u32 = 32;
 /// On average, one in this many requests is also followed to its reply: every second sample.
@@ -74,6 +76,7 @@ impl HotKeys {
         self.random.set(random);
         self.until_next.set(random % (2 * SAMPLE_EVERY - 1));
         let mut top = self.top.lock();
+        top.recent.add(key, servers::clock::micros());
         let total = top.total;
         top.count(key);
         if top.total <= total {
@@ -114,6 +117,7 @@ struct Counter {
 /// A bounded set of counters that tracks the most requested keys.
 #[derive(Debug, Default)]
 pub(crate) struct TopKeys {
+    recent: RecentKeys,
     counters: Vec<Counter>,
     places: AHashMap<Box<[u8]>, usize>,
     total: u64,
@@ -215,6 +219,37 @@ impl TopKeys {
     }
 }
 
+/// The popular keys of the last minute, in no order. With little traffic, [`hottest`] looks back for hours.
+pub(crate) fn recent(workers: &[Arc<Mutex<TopKeys>>]) -> Vec<HotKey> {
+    let mut found: AHashMap<Vec<u8>, (u64, f64)> = AHashMap::new();
+    let mut total = 0.0;
+    for top in workers {
+        // Copy the samples, so that the worker waits only briefly.
+        let recent = top.lock().recent.clone();
+        let (keys, seconds) = recent.keys(servers::clock::micros());
+        for key in keys {
+            let (samples, rate) = found.entry(key).or_default();
+            (*samples, *rate, total) = (*samples + 1, *rate + seconds.recip(), total + seconds.recip());
+        }
+    }
+    let popular = found
+        .into_iter()
+        .filter(|(_, (samples, _))| *samples >= COUNT_MIN);
+    let mut keys = Vec::from_iter(popular.map(|(key, (_, rate))| HotKey {
+        key: key.into(),
+        share: rate / total,
+        bytes: 0,
+    }));
+    for top in workers {
+        let top = top.lock();
+        for hot in &mut keys {
+            let size = top.places.get(&hot.key).map(|place| top.counters[*place].bytes);
+            hot.bytes = hot.bytes.max(size.unwrap_or(0));
+        }
+    }
+    keys
+}
+
 /// The hottest keys of all workers, hottest first. Shares are relative to all workers' requests.
 #[expect(clippy::cast_precision_loss, reason = "shares")]
 pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKey> {
@@ -280,9 +315,9 @@ mod tests {
     #[test]
     fn a_key_that_is_no_longer_asked_for_cools_down() {
         let hot = HotKeys::default();
-        (0..200_000).for_each(|_| hot.seen(b"old"));
+        (0..200_000).for_each(|_| _ = hot.seen(b"old"));
         assert!(hot.share(b"old") > 0.9);
-        (0..1_600_000_u32).for_each(|request| hot.seen(format!("new{}", request % 7).as_bytes()));
+        (0..1_600_000_u32).for_each(|request| _ = hot.seen(format!("new{}", request % 7).as_bytes()));
         assert!(hot.share(b"old") < 0.2, "{}", hot.share(b"old"));
     }
 }

@@ -5,6 +5,7 @@
 pub(crate) mod closed;
 pub(crate) mod hot_keys;
 pub(crate) mod prefixes;
+mod recent_keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -291,6 +292,11 @@ impl Registry {
     /// The most requested keys, hottest first.
     pub(crate) fn hot_keys(&self, most: usize) -> Vec<HotKey> {
         hot_keys::hottest(&self.hot_keys.lock(), most)
+    }
+
+    /// The popular keys of the last minute.
+    pub(crate) fn recent_keys(&self) -> Vec<HotKey> {
+        hot_keys::recent(&self.hot_keys.lock())
     }
 
     pub(crate) fn prefixes(&self) -> ByPrefix {

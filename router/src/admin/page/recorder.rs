@@ -117,7 +117,7 @@ impl Recorder {
 
     /// What clients have requested from this router in the last minute.
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
-        let hot_keys = shared.registry.hot_keys(usize::MAX);
+        let hot_keys = shared.registry.recent_keys();
         self.readings.lock().until(&reading(shared), &hot_keys)
     }
 

@@ -20,12 +20,12 @@ use super::traffic::Traffic;
 use crate::admin::Admin;
 
 /// The most other routers that are asked for their figures.
-const ASKED_MAX: usize = 64;
+pub(crate) const ASKED_MAX: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What a router says about itself.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// The id of the process. It shows that an address has led to the router that was meant.
     process: String,
     version: String,
@@ -38,7 +38,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn of(admin: &Admin, recorder: &Recorder) -> Self {
+    pub(crate) fn of(admin: &Admin, recorder: &Recorder) -> Self {
         let shared = &admin.shared;
         Self {
             process: shared.terms.id.clone(),
@@ -52,13 +52,13 @@ impl Report {
 }
 
 /// Another router of the cluster.
-struct Other {
+pub(crate) struct Other {
     process: String,
-    record: Router,
-    has_session: bool,
+    pub record: Router,
+    pub has_session: bool,
 }
 
-fn others(admin: &Admin) -> Vec<Other> {
+pub(crate) fn others(admin: &Admin) -> Vec<Other> {
     let Some(cluster) = &admin.shared.cluster else {
         return Vec::new();
     };
@@ -93,7 +93,7 @@ impl Other {
     }
 }
 
-async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, String>> {
+pub(crate) async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, String>> {
     join_all(
         others
             .iter()
@@ -101,6 +101,13 @@ async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, String>> {
             .map(|(place, other)| other.ask(place, path)),
     )
     .await
+}
+
+/// Asks the router that leads changes. `None` if that is this router, or if it does not answer.
+pub(crate) async fn ask_leader(admin: &Admin, path: &str) -> Option<Value> {
+    let leader = admin.shared.cluster.as_ref()?.view.lock().leader()?.to_owned();
+    let leader = others(admin).into_iter().find(|other| other.process == leader)?;
+    leader.ask(0, path).await.ok()
 }
 
 /// `GET /traffic`: the figures of this router alone.

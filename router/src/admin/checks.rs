@@ -1,0 +1,106 @@
+//! The admin endpoints `GET /checks` and `GET /cluster/checks`: the facts from which `hearth status` finds problems.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::page::Recorder;
+use super::page::routers::{self, ASKED_MAX, Other, Report};
+use super::probe::probe;
+use super::{Admin, answer, change, changes};
+use crate::route::pool::checked::PoolView;
+use crate::shared::Shared;
+
+pub(super) async fn of_router(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    answer(StatusCode::OK, &report(&admin, &recorder))
+}
+
+/// The traffic of this router, and all that may be wrong with it.
+fn report(admin: &Admin, recorder: &Recorder) -> Value {
+    let (shared, config) = (&admin.shared, admin.shared.config.load());
+    let (ejected, drained) = (shared.ejected.load(), shared.drained.lock().clone());
+    let unused = config.servers().filter_map(|(pool, server)| {
+        let why = match shared.registry.state(&server.name).name() {
+            _ if drained.contains(&server.name) => "drained",
+            _ if ejected.get(pool).is_some_and(|out| out.contains(&server.name)) => "ejected",
+            "soft_tko" | "hard_tko" => "down",
+            _ => return None,
+        };
+        Some((server.name.clone(), json!(why)))
+    });
+    let mut report = json!({
+        "zone": config.zone,
+        "config_error": shared.status.lock().last_error.clone(),
+        "tls_error": shared.settings.tls.last_reload().last_error.lock().clone(),
+        "unused_servers": serde_json::Map::from_iter(unused),
+        "names": super::names_json(shared),
+        "invalidations": super::pending(admin),
+        "database": changes::to_json(admin),
+        "change": change::to_json(admin),
+    });
+    if let (Some(report), Value::Object(traffic)) =
+        (report.as_object_mut(), json!(Report::of(admin, recorder)))
+    {
+        report.extend(traffic.into_iter().filter(|(_, figure)| !figure.is_array()));
+    }
+    report
+}
+
+pub(super) async fn of_cluster(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    let (shared, config, others) = (
+        &admin.shared,
+        admin.shared.config.load_full(),
+        routers::others(&admin),
+    );
+    let (answers, pools) = tokio::join!(
+        routers::ask_all(&others, "/checks"),
+        join_all(Vec::from_iter(config.pools.iter().map(|view| pool(view, shared)))),
+    );
+    let own = json!({"name": shared.terms.name, "contact": "answers", "report": report(&admin, &recorder)});
+    let others = others.iter().zip(answers).enumerate().map(|(place, (other, answer))| {
+        let contact = match answer {
+            _ if !other.has_session => "lost",
+            Ok(_) => "answers",
+            Err(_) if place < ASKED_MAX && is_in_reach(other, &shared.terms.name) => "silent",
+            Err(_) => "private",
+        };
+        json!({"name": other.record.name, "contact": contact, "error": answer.as_ref().err(), "report": answer.as_ref().ok()})
+    });
+    let document = json!({"pools": pools, "routers": Vec::from_iter([own].into_iter().chain(others))});
+    answer(StatusCode::OK, &document)
+}
+
+/// Whether the router `asker` can expect an answer: the other has an admin address, and not on the loopback of
+/// another machine.
+fn is_in_reach(other: &Other, asker: &str) -> bool {
+    let host = |name: &str| name.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let admin = other.record.addresses.admin;
+    admin.is_some_and(|admin| !admin.ip().is_loopback() || host(&other.record.name) == host(asker))
+}
+
+/// A pool as in `GET /topology`, with what each server answers now.
+async fn pool(view: &PoolView, shared: &Shared) -> Value {
+    let probes = join_all(Vec::from_iter(
+        view.pool.servers.iter().map(|server| probe(shared, server)),
+    ))
+    .await;
+    let mut pool = super::pool(view, shared);
+    for (server, probed) in pool["servers"].as_array_mut().into_iter().flatten().zip(probes) {
+        let memory = probed.as_ref().ok().and_then(|contents| contents.memory);
+        server["error"] = json!(probed.as_ref().err().map(ToString::to_string));
+        server["items"] = json!(
+            probed
+                .ok()
+                .filter(|_| memory.is_some())
+                .map(|contents| contents.items)
+        );
+        server["bytes"] = json!(memory.map(|(used, _)| used));
+        server["limit_bytes"] = json!(memory.map(|(_, limit)| limit));
+    }
+    pool
+}
