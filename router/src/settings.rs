@@ -42,6 +42,8 @@ pub(crate) struct Settings {
     /// How long a server keeps its place when it does not answer and discovery no longer lists it.
     pub replace_after: Duration,
     pub warm_rate: Option<u32>,
+    /// The Kubernetes Service that lists the routers of the cluster.
+    pub expect_routers: Option<servers::server::Source>,
     /// The keys that the router may delete on servers.
     pub own_keys: OwnKeys,
     /// How long fewer servers must have been enough before `router_pool_servers_needed` falls.
@@ -81,6 +83,7 @@ impl Settings {
             threads,
             warm_for: options.warm_for,
             scale_down_after: options.scale_down_after,
+            expect_routers: options.expect_routers.clone(),
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
             own_keys: OwnKeys::beginning_with(options.own_keys.clone()),

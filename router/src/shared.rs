@@ -149,10 +149,17 @@ pub(crate) struct Shared {
 impl Shared {
     /// Why the load balancer should not send clients here, or `None` if it should.
     pub(crate) fn why_unready(&self) -> Option<&'static str> {
+        let awaits_hand_over = |cluster: &Cluster| {
+            cluster
+                .awaits_hand_over
+                .load(std::sync::atomic::Ordering::Relaxed)
+        };
         if !self.gate.is_ready() {
             Some("the list of servers is unknown or may be outdated: see \"trouble\" in GET /change")
         } else if !self.invalidations.is_informed() {
             Some("the pending deletes of the other routers are not known yet")
+        } else if self.cluster.as_deref().is_some_and(awaits_hand_over) {
+            Some("a server is handing over its items through a router of an earlier release")
         } else {
             None
         }

@@ -1,9 +1,9 @@
 //! A fake Kubernetes API that lists and watches a service's `EndpointSlice` objects (`discovery.k8s.io/v1`),
-//! following the API documentation.
+//! following the API documentation. It also keeps `ConfigMap` objects.
 
 use std::{
     collections::BTreeMap,
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     sync::{Arc, Condvar, Mutex},
     thread,
@@ -11,6 +11,8 @@ use std::{
 };
 
 use serde_json::{Value, json};
+
+use crate::config_maps::ConfigMaps;
 
 /// A pod as the fake API reports it.
 #[derive(Clone, Debug)]
@@ -27,6 +29,9 @@ struct State {
     services: BTreeMap<&'static str, Vec<Pod>>,
     /// The zone of each pod that has one.
     zones: BTreeMap<String, String>,
+    config_maps: ConfigMaps,
+    /// How many requests have written a `ConfigMap`, and how many have listed one.
+    requests: (usize, usize),
 }
 
 /// A fake Kubernetes API on loopback without TLS, as `kubectl proxy` offers it.
@@ -77,6 +82,16 @@ impl Api {
         self.change(|state| state.zones.extend(zones));
     }
 
+    /// Deletes all `ConfigMap` objects.
+    pub fn lose_config_maps(&self) {
+        self.change(|state| state.config_maps.clear());
+    }
+
+    /// How many requests have written a `ConfigMap`, and how many have listed one.
+    pub fn requests(&self) -> (usize, usize) {
+        self.state.0.lock().expect("no holder panics").requests
+    }
+
     /// Changes the state and notifies watchers.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let (state, changed) = &*self.state;
@@ -116,9 +131,14 @@ impl State {
 /// Serves a single HTTP request and closes the connection.
 fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
     let Ok(clone) = client.try_clone() else { return };
-    let mut lines = BufReader::new(clone).lines().map_while(Result::ok);
-    let request = lines.next().unwrap_or_default();
-    lines.by_ref().find(String::is_empty);
+    let mut input = BufReader::new(clone);
+    let head = input.by_ref().lines().map_while(Result::ok);
+    let head = Vec::from_iter(head.take_while(|line| !line.is_empty()));
+    let request = head.first().cloned().unwrap_or_default();
+    let length = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let body = serde_json::from_reader(input.take(length.unwrap_or(0))).unwrap_or_default();
     let parameter = |name: &str| {
         let query = request.split([' ', '?', '&']);
         query
@@ -131,15 +151,37 @@ fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
         .strip_prefix("kubernetes.io%2Fservice-name%3D")
         .unwrap_or_default();
     let mut state = state.lock().expect("no holder panics");
+    let since: u64 = parameter("resourceVersion").map_or(0, |version| version.parse().unwrap_or(0));
+    let patience = Duration::from_secs(30);
+    if let Some((method, rest)) = request.split_once(" /api/v1/namespaces/shop/configmaps") {
+        let selected = parameter("fieldSelector").unwrap_or_default();
+        let selected = selected.trim_start_matches("metadata.name%3D");
+        let (status, answer) = if method != "GET" {
+            state.requests.0 += 1;
+            changed.notify_all();
+            let name = rest.split(['/', ' ']).nth(1).unwrap_or_default();
+            state.config_maps.write(method, name, body)
+        } else if parameter("watch").is_some() {
+            let is_quiet = |state: &mut State| !state.config_maps.has_changed(selected, since);
+            state = changed
+                .wait_timeout_while(state, patience, is_quiet)
+                .expect("no holder panics")
+                .0;
+            (200, json!({"type": "MODIFIED"}))
+        } else {
+            state.requests.1 += 1;
+            (200, state.config_maps.list(selected))
+        };
+        drop(state);
+        let reply = format!("HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{answer}\n");
+        let _ = client.write_all(reply.as_bytes());
+        return;
+    }
     let body = if !request.starts_with(&format!("GET {path}")) || !state.services.contains_key(service) {
         let _ = client.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
         return;
     } else if parameter("watch").is_some() {
-        let seen: u64 = parameter("resourceVersion")
-            .and_then(|version| version.parse().ok())
-            .unwrap_or(0);
-        let patience = Duration::from_secs(30);
-        let waited = changed.wait_timeout_while(state, patience, |state| state.version <= seen);
+        let waited = changed.wait_timeout_while(state, patience, |state| state.version <= since);
         state = waited.expect("no holder panics").0;
         let event = |slice| json!({"type": "MODIFIED", "object": slice}).to_string() + "\n";
         state.slices(service).into_iter().map(event).collect()

@@ -9,6 +9,7 @@
 pub mod client;
 pub mod clock;
 pub mod cluster;
+mod config_maps;
 pub mod database;
 pub mod etcd;
 pub mod eventually;

@@ -46,5 +46,5 @@ pub use change::differs;
 pub use copies::Copies;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
 pub use member::{LEAVE_MAX, next};
-pub use observed::{Mode, Move, Observed, Offer, Pool, Terms};
+pub use observed::{Expected, Mode, Move, Observed, Offer, Pool, Terms};
 pub use round::Timers;

@@ -11,7 +11,7 @@ use coordination::records::{KNOWS, OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
-use crate::observed::{Observed, Terms};
+use crate::observed::{Expected, Observed, Terms};
 use crate::round::{Round, Timers};
 pub use crate::wishes::LEAVE_MAX;
 use crate::{begin, change, cleaning, copies, routes, wishes};
@@ -48,6 +48,9 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         let says = statement(round, session);
         if says.routes != own.record.routes {
             return round.write(("router", &terms.id), own.revision, &says);
+        }
+        if seen.followed.is_empty() && !have_expected_routers_joined(round) {
+            return;
         }
     }
     if found_missing_records(round) && (view.published() > seen.heard || seen.heard == 0) {
@@ -91,6 +94,29 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         round.write(("router", &terms.id), own.revision, &says);
     }
     round.decision.action = round.decision.action.take().or(after);
+}
+
+/// Whether all routers that serve clients have registered, and have had the time to store the list that they use.
+///
+/// When a cluster moves to another store, this router is the first one there. No change begins until it follows the
+/// records, so none can begin without the others.
+fn have_expected_routers_joined(round: &mut Round<'_>) -> bool {
+    let (view, seen) = (round.view, round.seen);
+    let Expected::Hosts(hosts) = &seen.expected else {
+        round.delay("the source of --expect-routers has not answered yet".to_owned());
+        return false;
+    };
+    let is_missing = |host: &&str| view.routers().all(|router| router.host() != *host);
+    let missing = Vec::from_iter(hosts.iter().map(String::as_str).filter(is_missing));
+    if !missing.is_empty() {
+        round.delay(format!(
+            "the router {} serves clients, but does not use this coordinator: this router starts when it does, or when it has stopped",
+            missing.join(", ")
+        ));
+        return false;
+    }
+    // The others may wait for one TTL themselves, in `found_missing_records`.
+    hosts.is_empty() || !view.rings.is_empty() || round.has_lasted("expected".to_owned(), SESSION_TTL * 2)
 }
 
 fn statement(round: &Round<'_>, session: SessionId) -> Router {

@@ -104,6 +104,21 @@ pub struct Offer {
     pub leaving: BTreeSet<String>,
 }
 
+/// The other routers that serve clients, according to `--expect-routers`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Expected {
+    /// Their source has not answered yet.
+    Unknown,
+    /// The names of their machines or pods.
+    Hosts(BTreeSet<String>),
+}
+
+impl Default for Expected {
+    fn default() -> Self {
+        Self::Hosts(BTreeSet::new())
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
     /// The coordinator session, and when it ends by this router's clock. That time is earlier than its expiry
@@ -147,6 +162,9 @@ pub struct Observed {
     /// The pools for which other routers already use a record. They announce that in an item on the cache
     /// servers.
     pub used_by_others: BTreeSet<String>,
+    pub expected: Expected,
+    /// The addresses of the servers that discovery lists as shutting down.
+    pub leaving: BTreeSet<String>,
     /// The servers that missed writes from this router, by pool and address. The value is true if the router
     /// knows which keys they missed.
     pub gaps: BTreeMap<(String, String), bool>,

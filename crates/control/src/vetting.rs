@@ -72,6 +72,7 @@ pub(crate) fn is_harmless(
     let mut spared = addresses(&change.new);
     let is_dispensable = |address: &&String| probes.is_silent(address) && !host::without("guard");
     spared.extend(old.iter().filter(is_dispensable).chain(leaving).cloned());
+    spared.extend(round.seen.leaving.iter().cloned());
     if let Some(loss) = AlarmingLoss::between(&old, &spared) {
         round.delay_until_forced(format!("pool {}: {loss}", change.pool));
         return false;

@@ -80,7 +80,14 @@ fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
     let Some(stored) = stored.filter(is_same) else {
         // The record must still learn of an edit that is replaced. The next edit of that file is based on it.
         let edit = want.edit.clone().or_else(|| stored?.edit.clone());
-        return Some(Want { edit, ..want.clone() });
+        // Servers that leave together ask at different routers, and each router knows only of its own.
+        let has_left = stored.into_iter().flat_map(|stored| &stored.leaving);
+        let leaving = has_left.chain(&want.leaving).cloned().collect();
+        return Some(Want {
+            edit,
+            leaving,
+            ..want.clone()
+        });
     };
     let merged = Want {
         force: stored.force || want.force,

@@ -35,10 +35,11 @@ pub struct Secured {
 /// An HTTP request, and how much of the response to wait for.
 #[derive(Debug, Clone, Copy)]
 pub struct Question<'q> {
+    pub method: &'q str,
     pub path: &'q str,
     /// The value of the `Authorization` header, if any.
     pub authorization: Option<&'q str>,
-    /// The JSON body of a POST request, if any.
+    /// The JSON body of the request, if any.
     pub body: Option<&'q str>,
     /// Whether the body received so far is enough. A streaming response may never end.
     pub enough: fn(&[u8]) -> bool,
@@ -48,9 +49,10 @@ pub struct Question<'q> {
 }
 
 impl<'q> Question<'q> {
-    /// A request that expects a prompt, complete response.
+    /// A GET, or a POST of `body`, that expects a prompt, complete response.
     pub fn new(path: &'q str, body: Option<&'q str>) -> Self {
         Self {
+            method: if body.is_some() { "POST" } else { "GET" },
             path,
             authorization: None,
             body,
@@ -114,7 +116,7 @@ impl Servers {
             }
         };
         let request = Request {
-            method: if question.body.is_some() { "POST" } else { "GET" },
+            method: question.method,
             path: question.path,
             authorization: question.authorization,
             body: question.body.unwrap_or_default(),

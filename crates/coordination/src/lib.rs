@@ -1,8 +1,8 @@
-//! Coordination between routers, through a few small records in a store: etcd, another router, or this
-//! router. Client requests never touch the store.
+//! Coordination between routers, through a few small records in a store: etcd, the Kubernetes API, another
+//! router, or this router. Client requests never touch the store.
 //!
-//! [`store`] defines the interface, and [`own`], [`peer`] and [`etcd`] implement it. [`records`] defines what
-//! routers write there. How a router reacts is in the router's module `control`.
+//! [`store`] defines the interface, and [`own`], [`peer`], [`etcd`] and [`kubernetes`] implement it. [`records`]
+//! defines what routers write there. How a router reacts is in the router's module `control`.
 //!
 //! Example: a router creates a record, unless another router was faster.
 //!
@@ -25,6 +25,7 @@ pub mod http;
 pub mod own;
 
 pub mod etcd;
+pub mod kubernetes;
 pub mod peer;
 
 pub mod reading;

@@ -237,7 +237,10 @@ impl Want {
 }
 
 /// The feature level of this release, see [`Router::knows`].
-pub const KNOWS: u32 = 4;
+pub const KNOWS: u32 = 5;
+
+/// The feature level from which the command `leave` of the same release outlasts the router that it asks.
+pub const KNOWS_PATIENT_HOOK: u32 = 5;
 
 /// The feature level from which a leader reports the changes that need `force`.
 const KNOWS_FORCE: u32 = 3;
@@ -251,6 +254,7 @@ pub struct Router {
     pub name: String,
     /// The router's feature level. 1: one pool changes at a time. 2: several pools can. 3: routes switch together,
     /// and the leader reports which changes need `force`. 4: pools have copies, and replicated pools have records.
+    /// 5: the command `leave` asks again when its router stops.
     #[serde(default = "known_at_first")]
     pub knows: u32,
     pub session: SessionId,
@@ -273,6 +277,18 @@ pub struct Router {
     pub waits_for_force: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<Routes>,
+}
+
+impl Router {
+    /// The name of the router's machine or pod.
+    pub fn host(&self) -> &str {
+        host_of(&self.name)
+    }
+}
+
+/// The host in a router's name, which is `HOST:PORT`.
+pub fn host_of(name: &str) -> &str {
+    name.rsplit_once(':').map_or(name, |(host, _)| host)
 }
 
 /// Why a requested server list cannot be used yet.

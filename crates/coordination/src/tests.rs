@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
 use super::etcd::Etcd;
+use super::kubernetes::{Kubernetes, api::Api};
 use super::own::{Own, served};
 use super::peer::Peer;
 use super::records::View;
@@ -158,6 +159,79 @@ async fn another_routers_store_passes() {
     server.abort();
     let _ = server.await;
     assert!(matches!(peer.read("/").await, Err(StoreError::Unreachable(_))));
+}
+
+fn in_kubernetes(api: &::tests::kubernetes::Api) -> Kubernetes {
+    let api = Api::new(Some(&api.url()), &servers::tls::Tls::default()).unwrap();
+    Kubernetes::open(api, "shop", "cache").unwrap()
+}
+
+#[tokio::test]
+async fn kubernetes_passes_and_its_revisions_grow_after_it_lost_everything() {
+    let api = ::tests::kubernetes::Api::start(&[]);
+    let (store, other) = (in_kubernetes(&api), in_kubernetes(&api));
+    check(&store).await;
+    let before = until(&other, "/suite/", |found| values(found) == [("/suite/b", "4")]).await;
+    let session = store.open_session(PATIENCE).await.unwrap();
+
+    api.lose_config_maps();
+    until(&other, "/suite/", |found| found.records.is_empty()).await;
+    assert!(matches!(
+        store.renew(session).await,
+        Err(StoreError::SessionEnded)
+    ));
+    assert!(write(&store, "/suite/b", 0, "5").await > before.revision);
+}
+
+#[tokio::test]
+async fn routers_that_write_to_kubernetes_together_lose_no_update() {
+    let api = ::tests::kubernetes::Api::start(&[]);
+    let count = async || {
+        let (store, mut revisions) = (in_kubernetes(&api), Vec::new());
+        while revisions.len() < 5 {
+            let found = store.read("/count").await.unwrap().records.pop();
+            let (expected, marks) =
+                found.map_or((0, String::new()), |record| (record.revision, record.value));
+            if let Ok(Swapped::Done(revision)) = store
+                .swap(swap("/count", expected, Some(&(marks + "x")), None))
+                .await
+            {
+                revisions.push(revision);
+            }
+        }
+        revisions
+    };
+    let all: [_; 3] = tokio::join!(count(), count(), count()).into();
+    assert_eq!(std::collections::BTreeSet::from_iter(all.concat()).len(), 15);
+    let found = in_kubernetes(&api).read("/count").await.unwrap();
+    // A write that timed out may have been applied too.
+    assert!(found.records[0].value.len() >= 15, "{found:?}");
+}
+
+#[tokio::test]
+async fn kubernetes_gets_one_request_for_a_renewal_and_few_for_reads() {
+    let api = ::tests::kubernetes::Api::start(&[]);
+    let store = in_kubernetes(&api);
+    let session = store.open_session(PATIENCE).await.unwrap();
+    let (writes, lists) = api.requests();
+    store.renew(session).await.unwrap();
+    for _ in 0..1000 {
+        store.read("/").await.unwrap();
+    }
+    assert_eq!(api.requests().0, writes + 1);
+    assert!(api.requests().1 < lists + 100);
+}
+
+#[tokio::test]
+async fn large_records_leave_room_for_small_ones_in_kubernetes() {
+    let api = ::tests::kubernetes::Api::start(&[]);
+    let (store, large) = (in_kubernetes(&api), "k".repeat(300 << 10));
+    let first = write(&store, "/notice/1", 0, &large).await;
+    let refused = store.swap(swap("/notice/2", 0, Some(&large), None)).await;
+    assert!(matches!(refused, Err(StoreError::Refused(_))), "{refused:?}");
+    write(&store, "/ring", 0, "small").await;
+    write(&store, "/notice/1", first, "the whole server").await;
+    write(&store, "/notice/2", 0, &large).await;
 }
 
 /// An etcd process on loopback that is killed on drop.

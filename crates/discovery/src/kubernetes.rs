@@ -2,30 +2,24 @@
 //! the pod's service account, which needs `list` and `watch` permission on them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
-use coordination::http::{Question, Secured, Servers};
+use coordination::http::Question;
+use coordination::kubernetes::api::{Api, with_port};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use servers::server::{Source, read_zone};
-use servers::tls::{ServerFiles, Tls};
-use url::Url;
+use servers::tls::Tls;
 
 use super::error::LookupError;
 use super::table::{Answer, DiscoveredServer};
 
-/// The folder with the pod's service account token and CA certificate.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// How long a watch request lasts before the Kubernetes API ends it.
 const WATCH_MAX: Duration = Duration::from_secs(30);
-/// Extra time allowed for a watch response beyond `WATCH_MAX`.
-const MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Kubernetes {
-    servers: Result<Servers, String>,
+    api: Result<Api, String>,
     /// The Kubernetes resource version of each service's last endpoint list.
     versions: Mutex<BTreeMap<Source, String>>,
 }
@@ -81,57 +75,11 @@ struct Port {
     port: Option<u16>,
 }
 
-/// Joins a host and a port. An IPv6 address gets brackets.
-fn with_port(host: &str, port: impl std::fmt::Display) -> String {
-    match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    }
-}
-
-/// Returns the `HOST:PORT` of the API's URL, and whether it uses TLS.
-fn api_address(text: &str) -> Result<(String, bool), String> {
-    // Check for a login in the URL first, because the next error message would show it.
-    if text.contains('@') {
-        return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
-    }
-    let url = Url::parse(text).ok();
-    let url = url
-        .filter(|url| ["http", "https"].contains(&url.scheme()) && url.path().trim_matches('/').is_empty());
-    let address = url.and_then(|url| {
-        let address = with_port(url.host_str()?, url.port_or_known_default()?);
-        Some((address, url.scheme() == "https"))
-    });
-    address.ok_or_else(|| format!("{text:?} is not http://HOST:PORT or https://HOST:PORT"))
-}
-
 impl Kubernetes {
     /// A client for the API at `url`. The default is the cluster that this pod runs in.
     pub(super) fn new(url: Option<&str>, tls: &Tls) -> Self {
-        let in_a_pod = || {
-            let [host, port] =
-                ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")));
-            Some(format!("https://{}", with_port(&host.ok()?, port.ok()?)))
-        };
-        let url = url.map(str::to_owned).or_else(in_a_pod);
-        let servers = url
-            .ok_or_else(|| {
-                "this is no pod of Kubernetes: --kubernetes-api URL says where its API is".to_owned()
-            })
-            .and_then(|url| {
-                let (address, is_secure) = api_address(&url)?;
-                let files = ServerFiles {
-                    ca: Some(Path::new(ACCOUNT).join("ca.crt")),
-                    ..ServerFiles::default()
-                };
-                let tls = tls.clone();
-                Ok(Servers::new(
-                    vec![address],
-                    is_secure.then_some(Secured { tls, files }),
-                ))
-            });
         Self {
-            servers,
+            api: Api::new(url, tls),
             versions: Mutex::default(),
         }
     }
@@ -151,47 +99,23 @@ impl Kubernetes {
         let path = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3D{service}"
         );
+        let api = self.api.as_ref();
+        let api = api.map_err(|why| LookupError::NotConfigured(why.clone()))?;
         let known = self.versions.lock().get(source).cloned();
         if let Some(version) = known {
-            let seconds = WATCH_MAX.as_secs();
-            let watch = format!("{path}&watch=true&resourceVersion={version}&timeoutSeconds={seconds}");
-            // Ignore the watch's result. After an event or a timeout, list the endpoints again.
-            let _ = self
-                .ask(Question {
-                    enough: |answer| answer.contains(&b'\n'),
-                    patience: WATCH_MAX + MARGIN,
-                    ..Question::new(&watch, None)
-                })
-                .await;
+            // List the endpoints again, however the watch ends.
+            api.watch(&path, &version, WATCH_MAX).await;
         }
-        let answer = self.ask(Question::new(&path, None)).await?;
-        let list: List = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
+        let answer = api.ask(Question::new(&path, None)).await;
+        let answer = answer.map_err(|error| error.to_string())?;
+        if !answer.status.is_success() {
+            return Err(format!("the Kubernetes API returned an error: {}", answer.text()).into());
+        }
+        let list: List = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
         self.versions
             .lock()
             .insert(source.clone(), list.metadata.resource_version.clone());
         Ok(members(&list, port))
-    }
-
-    async fn ask(&self, question: Question<'_>) -> Result<Vec<u8>, LookupError> {
-        let servers = self
-            .servers
-            .as_ref()
-            .map_err(|why| LookupError::NotConfigured(why.clone()))?;
-        // Read the token each time, because Kubernetes rotates it.
-        let token = fs::read_to_string(Path::new(ACCOUNT).join("token")).ok();
-        let authorization = token.map(|token| format!("Bearer {}", token.trim()));
-        let authorization = authorization.as_deref();
-        let answer = servers
-            .ask(Question {
-                authorization,
-                ..question
-            })
-            .await
-            .map_err(|error| error.to_string())?;
-        match answer.status.is_success() {
-            true => Ok(answer.body),
-            false => Err(format!("the Kubernetes API returned an error: {}", answer.text()).into()),
-        }
     }
 }
 
@@ -286,28 +210,8 @@ fn members(list: &List, port: &str) -> Answer {
 mod tests {
     use serde_json::json;
 
-    use super::{api_address, members};
+    use super::members;
     use crate::table::Answer;
-
-    #[test]
-    fn the_url_of_the_api_gives_its_address() {
-        for (url, address, is_secure) in [
-            ("http://127.0.0.1:8001/", "127.0.0.1:8001", false),
-            ("https://api.local:443", "api.local:443", true),
-            ("https://api.local", "api.local:443", true),
-            ("https://[fd00::1]:6443", "[fd00::1]:6443", true),
-        ] {
-            assert_eq!(api_address(url), Ok((address.to_owned(), is_secure)));
-        }
-        for wrong in [
-            "api.local:443",
-            "ftp://h:1",
-            "https://h:1/apis",
-            "https://u:secret@h:1",
-        ] {
-            assert!(!api_address(wrong).expect_err(wrong).contains("secret"));
-        }
-    }
 
     #[test]
     fn endpoints_are_servers_by_their_hosts_names() {

@@ -66,6 +66,9 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How often `/etc/hosts` and `/etc/resolv.conf` are checked for changes.
 const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
 
+/// The error of a lookup whose source lists nothing.
+const EMPTY: &str = "an empty answer";
+
 /// The state of one recurring lookup.
 #[derive(Debug, Clone, Default)]
 pub struct LookupState {
@@ -158,7 +161,7 @@ impl Querier {
             Query::Members(Source::Cluster(name)) => (self.clusters.members(name).await?, clock::now()),
         };
         match found.is_empty() {
-            true => Err(LookupError::Unavailable("an empty answer".to_owned())),
+            true => Err(LookupError::Unavailable(EMPTY.to_owned())),
             false => Ok((found, until)),
         }
     }
@@ -221,6 +224,29 @@ impl Resolver {
             .iter()
             .map(|(query, standing)| (query.clone(), standing.clone(), table.get(query).cloned()))
             .collect()
+    }
+
+    /// The addresses of the servers that the sources of `queries` list as shutting down.
+    pub fn leaving(&self, queries: &BTreeSet<Query>) -> BTreeSet<String> {
+        let standings = self.0.standings.lock();
+        let lists = queries
+            .iter()
+            .filter_map(|query| standings.get(query)?.latest.as_ref());
+        let leaving = lists
+            .flat_map(|(members, _)| members)
+            .filter(|member| member.is_leaving);
+        leaving.map(|member| member.address.clone()).collect()
+    }
+
+    /// The names in the latest answer to `query`, whether in use or not. `None` until the source has answered.
+    pub fn latest_names(&self, query: &Query) -> Option<BTreeSet<String>> {
+        let standings = self.0.standings.lock();
+        let standing = standings.get(query)?;
+        if standing.last_error.as_deref() == Some(EMPTY) {
+            return Some(BTreeSet::new());
+        }
+        let (members, _) = standing.latest.as_ref()?;
+        Some(members.iter().map(|member| member.name.clone()).collect())
     }
 
     /// The clusters that this router is a member of.

@@ -24,7 +24,9 @@
 
 pub use host::clock;
 
+pub mod login;
 pub mod stream;
+
 pub mod tls;
 
 pub mod health;

@@ -20,11 +20,11 @@ const UNANSWERED_MAX: u32 = 3;
 /// A simple request-reply connection, separate from client traffic.
 pub type Connection = client::Connection<Box<dyn Stream>>;
 
-/// Opens a separate connection, including the TLS handshake, within the server's connect timeout. `patience`
-/// is its read timeout.
+/// Opens a separate connection, including the TLS handshake and the login, within the server's connect
+/// timeout. `patience` is its read timeout.
 pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> io::Result<Connection> {
     let open = async {
-        let stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
+        let mut stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
             #[cfg(feature = "simulation")]
             _ if host::simulation::is_running() => Box::new(simulated(destination).await?),
             (Address::Unix(path), _) => Box::new(UnixStream::connect(path).await?),
@@ -34,6 +34,7 @@ pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> 
                 Box::new(tls.stream(how, destination.address.host(), stream).await?)
             }
         };
+        tls.log_in(&mut stream, &destination.name).await?;
         Ok(client::Connection::over(stream, patience))
     };
     timeout(destination.connect_timeout.min(patience), open).await?

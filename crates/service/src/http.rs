@@ -20,7 +20,7 @@ pub struct Request<'r> {
     pub path: &'r str,
     /// The value of the `Authorization` header, if any.
     pub authorization: Option<&'r str>,
-    /// The request's JSON body. Empty if it has none.
+    /// The request's JSON body. Empty if it has none. The body of a `PATCH` is a JSON patch.
     pub body: &'r str,
     /// Whether the body received so far is enough. A streaming response may never end.
     pub enough: fn(&[u8]) -> bool,
@@ -55,12 +55,16 @@ impl Request<'_> {
         stream: impl AsyncRead + AsyncWrite + Unpin,
         peer: SocketAddr,
     ) -> io::Result<Answer> {
+        let kind = match self.method {
+            "PATCH" => "application/json-patch+json",
+            _ => "application/json",
+        };
         let mut request = hyper::Request::builder()
             .method(self.method)
             .uri(self.path)
             // Send the IP address as `Host`, because an admin port rejects host names that it does not know.
             .header(header::HOST, peer.to_string())
-            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::CONTENT_TYPE, kind)
             .header(header::CONTENT_LENGTH, self.body.len());
         if let Some(authorization) = self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);

@@ -6,7 +6,14 @@ use std::time::Duration;
 use service::admin::{Token, client};
 
 use crate::exit::Exit;
-use crate::program;
+use crate::{clock, program};
+
+/// How long one request to leave may last. A router whose machine is lost never closes the connection.
+const ATTEMPT_MAX: Duration = Duration::from_secs(10);
+/// The pause before a failed request is repeated.
+const REST: Duration = Duration::from_millis(500);
+/// `leave` gives up when no router has answered for this long, for example because all were removed.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The arguments of `loadtest ask`.
 #[derive(Debug, Clone, clap::Args)]
@@ -57,15 +64,39 @@ pub fn leave(args: &LeaveArgs) -> Exit {
     let name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
     let server = args.server.clone().unwrap_or_else(name);
     let body = serde_json::json!({ "server": server }).to_string();
-    let path = "/servers/leave";
-    print(client::request_within(
-        args.within,
-        "POST",
-        &args.router,
-        path,
-        &body,
-        token.as_ref(),
-    ))
+    print(ask_to_leave(args, &body, token.as_ref()))
+}
+
+/// Repeats the request until a router confirms or refuses it. Behind a Kubernetes Service, another router takes
+/// over when one is replaced.
+fn ask_to_leave(args: &LeaveArgs, body: &str, token: Option<&Token>) -> Result<String, client::RequestError> {
+    let (began, router) = (clock::now(), args.router.as_str());
+    let (mut answered, mut has_warned) = (began, false);
+    let patience = || args.within.saturating_sub(began.elapsed()).min(ATTEMPT_MAX);
+    loop {
+        let error = match client::request_within(patience(), "POST", router, "/servers/leave", body, token) {
+            Err(
+                error @ (client::RequestError::Io { .. }
+                | client::RequestError::Status {
+                    status: 502..=504, ..
+                }),
+            ) => error,
+            outcome => return outcome,
+        };
+        if client::request_within(patience(), "GET", router, "/healthz", "", None).is_ok() {
+            answered = clock::now();
+        } else if !std::mem::replace(&mut has_warned, true) && patience() > REST {
+            eprintln!("{}: {error}; trying again", program::name());
+        }
+        if patience() <= REST || answered.elapsed() >= SILENCE_MAX {
+            return Err(error);
+        }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "this command has no runtime and nothing else to do"
+        )]
+        std::thread::sleep(REST);
+    }
 }
 
 fn print(answer: Result<String, client::RequestError>) -> Exit {

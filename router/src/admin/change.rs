@@ -174,7 +174,19 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         let mut servers = config.pools.iter().flat_map(|view| &view.pool.servers);
         servers.any(|used| used.name == server)
     };
-    while is_used() || admin.shared.change.progress.borrow().phase != Phase::Steady {
+    // A router that is not ready may have an outdated list. The records change before the progress does.
+    let is_unsettled = || {
+        let mut cluster = admin.shared.cluster.iter();
+        cluster.any(|cluster| {
+            cluster
+                .rings
+                .lock()
+                .values()
+                .any(|ring| ring.phase != Phase::Steady)
+        }) || admin.shared.change.progress.borrow().phase != Phase::Steady
+            || !admin.shared.gate.is_ready()
+    };
+    while is_used() || is_unsettled() {
         // Request the server's removal again, because a server list that an operator sent to another router
         // may have replaced the earlier request.
         if is_used() {

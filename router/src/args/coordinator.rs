@@ -1,5 +1,7 @@
 //! The options of the coordinator, where several routers agree on changes of servers.
 
+use servers::server::{Listed, Source};
+
 /// Where the routers of a cluster agree on their servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Coordinator {
@@ -9,9 +11,13 @@ pub enum Coordinator {
     Router(String),
     /// The coordinator is an etcd cluster with these members.
     Etcd { members: Vec<String>, over_tls: bool },
+    /// The records are in the Kubernetes API, in `ConfigMap` objects whose names begin with `name`. The default
+    /// namespace is that of the router's pod.
+    Kubernetes { namespace: Option<String>, name: String },
 }
 
-/// Parses `--coordinator`: `own`, `http://HOST:PORT`, `etcd://HOST:PORT,…`, or `etcds://…` for etcd over TLS.
+/// Parses `--coordinator`: `own`, `http://HOST:PORT`, `etcd://HOST:PORT,…`, `etcds://…` for etcd over TLS,
+/// `kubernetes`, or `kubernetes://NAMESPACE/NAME`.
 pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
     let addresses = |listed: &str| -> Result<Vec<String>, String> {
         let addresses = listed.trim_end_matches('/').split(',');
@@ -32,7 +38,12 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
     if text == "own" {
         return Ok(Coordinator::Own);
     }
+    if text == "kubernetes" {
+        let (namespace, name) = (None, "hearth".to_owned());
+        return Ok(Coordinator::Kubernetes { namespace, name });
+    }
     match text.split_once("://") {
+        Some(("kubernetes", place)) => kubernetes(place),
         Some(("http", address)) => match addresses(address)?.as_slice() {
             [address] => Ok(Coordinator::Router(address.clone())),
             _ => Err("name only one router: http://HOST:PORT".to_owned()),
@@ -42,9 +53,32 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
             over_tls: scheme == "etcds",
         }),
         _ => Err(
-            "expected own, http://HOST:PORT (a router's admin address), etcd://HOST:PORT,… or etcds://HOST:PORT,…"
+            "expected own, kubernetes, http://HOST:PORT (a router's admin address), etcd://HOST:PORT,… or etcds://HOST:PORT,…"
                 .to_owned(),
         ),
+    }
+}
+
+fn kubernetes(place: &str) -> Result<Coordinator, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
+    let is_name = |name: &str| name.starts_with(char::is_alphanumeric) && name.bytes().all(is_allowed);
+    match place.split_once('/') {
+        Some((namespace, name)) if is_name(namespace) && is_name(name) => Ok(Coordinator::Kubernetes {
+            namespace: Some(namespace.to_owned()),
+            name: name.to_owned(),
+        }),
+        _ => Err("expected kubernetes://NAMESPACE/NAME, with small letters, digits and dashes".to_owned()),
+    }
+}
+
+/// Parses `--expect-routers`.
+pub(super) fn routers(text: &str) -> Result<Source, String> {
+    match Listed::read(text) {
+        Ok(Listed::Several {
+            source: source @ Source::Endpoints { .. },
+            ..
+        }) => Ok(source),
+        _ => Err("expected k8s+NAMESPACE/SERVICE:PORT".to_owned()),
     }
 }
 
@@ -53,7 +87,7 @@ mod tests {
     use super::{Coordinator, coordinator};
 
     #[test]
-    fn a_coordinator_is_this_router_another_one_or_etcd() {
+    fn a_coordinator_is_this_router_another_one_etcd_or_kubernetes() {
         let etcd = |over_tls| Coordinator::Etcd {
             members: vec!["h1:2379".to_owned(), "h2:2379".to_owned()],
             over_tls,
@@ -65,7 +99,20 @@ mod tests {
         );
         assert_eq!(coordinator("etcd://h1:2379,h2:2379"), Ok(etcd(false)));
         assert_eq!(coordinator("etcds://h1:2379,h2:2379"), Ok(etcd(true)));
-        for wrong in ["", "etcd", "etcd://", "etcd://h1", "http://a:1,b:2", "zk://h:1"] {
+        let (namespace, name) = (Some("shop".to_owned()), "cache".to_owned());
+        let named = coordinator("kubernetes://shop/cache");
+        assert_eq!(named, Ok(Coordinator::Kubernetes { namespace, name }));
+        for wrong in [
+            "kubernetes://shop",
+            "kubernetes://shop/a/b",
+            "kubernetes://../a",
+            "",
+            "etcd",
+            "etcd://",
+            "etcd://h1",
+            "http://a:1,b:2",
+            "zk://h:1",
+        ] {
             assert!(coordinator(wrong).is_err(), "{wrong}");
         }
     }

@@ -494,11 +494,23 @@ pub struct Options {
     ///
     /// - etcd://HOST:PORT,... or etcds://HOST:PORT,...: etcd, without or with TLS.
     ///
+    /// - kubernetes: the ConfigMaps hearth-records and hearth-sessions in the pod's namespace.
+    ///
+    /// - kubernetes://NAMESPACE/NAME: the ConfigMaps NAME-records and NAME-sessions.
+    ///
     /// Without a coordinator, each router has its own list of servers.
     ///
     /// Example: --coordinator etcd://10.0.0.5:2379
     #[arg(long, value_parser = coordinator::coordinator, value_name = "URL", help_heading = heading::ROUTERS)]
     pub coordinator: Option<Coordinator>,
+    /// Kubernetes Service that lists the routers of this cluster
+    ///
+    /// A new router waits until all routers that are ready there use its coordinator.
+    ///
+    /// Example: --expect-routers k8s+caches/cache-router-admin:9311
+    #[arg(long, value_parser = coordinator::routers, value_name = "SERVICE", requires = "coordinator")]
+    #[arg(help_heading = heading::ROUTERS, hide_short_help = true)]
+    pub expect_routers: Option<servers::server::Source>,
     /// File with USER:PASSWORD for etcd
     ///
     /// Example: --coordinator-login /etc/hearth/etcd-login
@@ -620,6 +632,14 @@ pub struct Options {
     /// Example: -Y /etc/hearth/users
     #[arg(short = 'Y', long, value_name = "FILE", help_heading = heading::SECURITY)]
     pub auth_file: Option<PathBuf>,
+    /// File with USER:PASSWORD for servers that require a login
+    ///
+    /// The router uses the first line, and reads the file again when it changes. It sends the password only to servers
+    /// that ask for a login, such as `cache-node -Y` and `memcached -Y`.
+    ///
+    /// Example: --server-login /etc/hearth/server-login
+    #[arg(long, value_name = "FILE", help_heading = heading::SECURITY, hide_short_help = true)]
+    pub server_login: Option<PathBuf>,
     /// Require a SASL login, and the binary protocol
     ///
     /// Users come from the file of -Y, or from the file that the environment variable MEMCACHED_SASL_PWDB names.
@@ -951,7 +971,7 @@ impl From<GetErrors> for FailureReply {
 }
 
 impl Options {
-    /// Reads the certificates and keys that the options name.
+    /// Reads the certificates, the keys and the login that the options name.
     pub(crate) fn load_tls(&self) -> Result<Tls, TlsError> {
         let clients = ClientFiles {
             is_enabled: self.tls_port.is_some(),
@@ -964,7 +984,12 @@ impl Options {
             cert: self.tls_upstream_cert.clone().or_else(|| self.tls_cert.clone()),
             key: self.tls_upstream_key.clone().or_else(|| self.tls_key.clone()),
         };
-        Tls::new(clients, servers)
+        let tls = Tls::new(clients, servers)?;
+        if let Some(file) = &self.server_login {
+            let login = servers::login::Login::read(file);
+            tls.use_login(login.map_err(|error| TlsError::Login(file.clone(), error))?);
+        }
+        Ok(tls)
     }
 }
 

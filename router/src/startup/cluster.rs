@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use coordination::etcd::{Etcd, Login};
 use coordination::http::Secured;
+use coordination::kubernetes::Kubernetes;
+use coordination::kubernetes::api::{Api, own_namespace};
 use coordination::own::{Own, served};
 use coordination::peer::Peer;
 use coordination::store::Store;
@@ -38,24 +40,36 @@ pub(super) fn resolver(
     }))
 }
 
-/// Returns the coordinator's record store. If this router is the coordinator, also returns the HTTP endpoints
-/// that serve the store to other routers.
+/// Returns the coordinator's record store. If other routers can use this one as their coordinator, also returns the
+/// HTTP endpoints that serve the store to them.
 pub(super) fn coordinator(
     options: &Options,
     etcd: Option<Arc<Etcd>>,
+    tls: &Tls,
     access: &Access,
     disk: &Disk,
-) -> (Option<Arc<dyn Store>>, axum::Router) {
+) -> Result<(Option<Arc<dyn Store>>, axum::Router), StartError> {
     let store: Arc<dyn Store> = match (&options.coordinator, etcd) {
-        (None, _) => return (None, axum::Router::new()),
+        (None, _) => return Ok((None, axum::Router::new())),
         (Some(Coordinator::Router(address)), _) => Arc::new(Peer::new(address.clone(), access.token.clone())),
+        (Some(Coordinator::Kubernetes { namespace, name }), _) => {
+            let api = Api::new(options.kubernetes_api.as_deref(), tls).map_err(StartError::Kubernetes)?;
+            let namespace = namespace.clone().or_else(own_namespace).ok_or_else(|| {
+                StartError::Kubernetes(
+                    "the namespace is unknown: write kubernetes://NAMESPACE/NAME".to_owned(),
+                )
+            })?;
+            let store = Kubernetes::open(api, &namespace, name).map_err(StartError::Thread)?;
+            let routes = served::routes(Arc::new(store.for_other_routers()));
+            return Ok((Some(Arc::new(store)), routes));
+        }
         (_, Some(etcd)) => etcd,
         (_, None) => {
             let own = Arc::new(Own::open(options.spool.as_deref().map(|folder| (disk, folder))));
-            return (Some(Arc::clone(&own) as _), served::routes(own));
+            return Ok((Some(Arc::clone(&own) as _), served::routes(own)));
         }
     };
-    (Some(store), axum::Router::new())
+    Ok((Some(store), axum::Router::new()))
 }
 
 /// The etcd client, if etcd is the coordinator.

@@ -33,13 +33,15 @@ pub(crate) enum StartError {
     Users { path: PathBuf, source: io::Error },
     #[error("--coordinator etcds://…: add --coordinator-ca FILE with the CA certificates that verify etcd")]
     NobodyVouches,
+    #[error("--coordinator kubernetes: {0}")]
+    Kubernetes(String),
     #[error("--coordinator-login {}: {source}", path.display())]
     CoordinatorLogin { path: PathBuf, source: io::Error },
     #[error("--enable-sasl: no users are configured; add --auth-file FILE with lines of user:password")]
     NobodyMayLogIn,
     #[error("{0}")]
     Database(#[from] DatabaseError),
-    #[error("TLS: {0}")]
+    #[error("{kind}{0}", kind = if matches!(.0, TlsError::Login(..)) { "" } else { "TLS: " })]
     Tls(#[from] TlsError),
     #[error("{0}")]
     Spool(#[from] SpoolError),

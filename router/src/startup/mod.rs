@@ -63,7 +63,8 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
 
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let name = format!("{host}:{}", admin_addr.unwrap_or(sockets.addr).port());
-    let (coordinator, store_routes) = cluster::coordinator(&options, checked.etcd.clone(), &access, &disk);
+    let (etcd, tls) = (checked.etcd.clone(), &checked.settings.tls);
+    let (coordinator, store_routes) = cluster::coordinator(&options, etcd, tls, &access, &disk)?;
     let Assembled {
         shared,
         common,

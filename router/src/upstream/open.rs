@@ -17,7 +17,7 @@ use crate::net::socket::Socket;
 /// client then gets an error, so the write must not arrive when the network is back.
 const RESEND_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connects to `destination` and completes the TLS handshake, if any.
+/// Connects to `destination` and completes the TLS handshake and the login, if any.
 pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {
     #[cfg_attr(not(any(test, target_os = "linux")), expect(unused_variables))]
     let unacknowledged_max = destination.server_timeout + RESEND_AFTER_TIMEOUT;
@@ -29,15 +29,20 @@ pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socke
             Socket::Simulated(stream)
         }
         Address::Tcp(_) => {
-            let stream = tcp(&destination.at).await?;
+            let mut stream = tcp(&destination.at).await?;
             #[cfg(target_os = "linux")]
             socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(unacknowledged_max))?;
             if let Some(how) = &destination.tls {
                 let session = tls.connect(how, destination.address.host(), stream).await?;
                 return Ok(Socket::Tls(Box::new(session)));
             }
+            tls.log_in(&mut stream, &destination.name).await?;
             Socket::Tcp(stream)
         }
-        Address::Unix(path) => Socket::Unix(UnixStream::connect(path).await?),
+        Address::Unix(path) => {
+            let mut stream = UnixStream::connect(path).await?;
+            tls.log_in(&mut stream, &destination.name).await?;
+            Socket::Unix(stream)
+        }
     })
 }

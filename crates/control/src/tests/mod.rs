@@ -387,6 +387,50 @@ fn a_file_may_return_to_a_list_although_the_edit_in_between_was_never_made() {
 }
 
 #[test]
+fn servers_that_leave_together_pass_the_guard() {
+    let set = |names: &str| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b c d e f");
+    cluster.want(0, "a b c", |_| {});
+    cluster.run(2);
+    assert!(cluster.waits_for("would go at once", true));
+    for router in &mut cluster.routers {
+        router.seen.leaving = set("d e f");
+    }
+    cluster.run(10);
+    assert_eq!(cluster.ring(), "steady: a b c", "discovery says that they stop");
+
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b c d e f");
+    cluster.want(0, "a b c", |want| want.leaving = set("d"));
+    cluster.want(1, "a", |want| want.leaving = set("b c"));
+    cluster.run(2);
+    cluster.want(0, "a", |want| want.leaving = set("e"));
+    cluster.run(10);
+    assert_eq!(cluster.ring(), "steady: a", "they asked at different routers");
+}
+
+#[test]
+fn a_new_router_takes_the_list_of_the_routers_that_served_before_the_store_changed() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b c");
+    cluster.store = Table::new(5000);
+    for router in &mut cluster.routers {
+        router.is_running = false;
+    }
+    cluster.add_router(Mode::Cluster, OnPartition::Serve, "a b");
+    cluster.routers[2].seen.expected = crate::Expected::Hosts(["r0".to_owned(), "r1".to_owned()].into());
+    cluster.run(60);
+    assert!(cluster.view().rings.is_empty() && cluster.waits_for("r0, r1 serves clients", false));
+
+    cluster.routers[0].is_running = true;
+    cluster.want(0, "a b c d", |_| {});
+    cluster.run(60);
+    assert_eq!(cluster.ring(), "steady: a b c", "no change begins without r1");
+    cluster.routers[1].is_running = true;
+    cluster.run(20);
+    assert_eq!(cluster.ring(), "steady: a b c d");
+    assert!(cluster.routers[2].seen.heard > 0);
+}
+
+#[test]
 fn the_guard_protects_only_servers_that_answer_and_have_not_asked_to_leave() {
     for (silent, leaving, is_guarded) in [
         ("", "", true),

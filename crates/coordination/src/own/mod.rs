@@ -30,11 +30,8 @@ impl Own {
     /// Opens the built-in coordination store. With a disk and a folder, it is loaded from and saved to that folder.
     pub fn open(saved_in: Option<(&Disk, &Path)>) -> Self {
         let file = saved_in.map(|(disk, folder)| File::in_folder(disk, folder));
-        let table = file.as_ref().and_then(File::read).unwrap_or_else(|| {
-            // Start above any revision of an earlier store, so that routers do not confuse the two.
-            let first = u64::try_from(clock::unix().as_micros()).unwrap_or_default();
-            Table::new(first)
-        });
+        let saved = file.as_ref().and_then(File::read);
+        let table = saved.unwrap_or_else(Table::after_all_earlier);
         Self {
             revision: watch::Sender::new(table.revision()),
             table: Mutex::new(table),

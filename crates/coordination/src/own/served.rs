@@ -1,4 +1,4 @@
-//! Serves this router's coordination store on the admin port, for other routers that use
+//! Serves a coordination store on the admin port, for other routers that use
 //! `--coordinator http://HOST:PORT`.
 
 use std::sync::Arc;
@@ -11,8 +11,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 
-use super::Own;
-use crate::store::{Revision, SessionId, Snapshot, Store as _, StoreError, Swap, Swapped};
+use crate::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
 
 #[derive(Debug, Deserialize)]
 struct ReadQuery {
@@ -44,7 +43,7 @@ pub(crate) struct OpenSession {
 type Answer<T> = Result<Json<T>, StoreError>;
 
 /// The store's HTTP routes. They rely on the admin port's access control.
-pub fn routes(store: Arc<Own>) -> Router {
+pub fn routes(store: Arc<dyn Store>) -> Router {
     Router::new()
         .route("/store", get(read))
         .route("/store/swap", post(swap))
@@ -54,27 +53,30 @@ pub fn routes(store: Arc<Own>) -> Router {
         .with_state(store)
 }
 
-async fn read(State(store): State<Arc<Own>>, Query(asked): Query<ReadQuery>) -> Answer<Snapshot> {
+async fn read(State(store): State<Arc<dyn Store>>, Query(asked): Query<ReadQuery>) -> Answer<Snapshot> {
     Ok(Json(store.read(&asked.prefix).await?))
 }
 
-async fn swap(State(store): State<Arc<Own>>, Json(swap): Json<Swap>) -> Result<Response, StoreError> {
+async fn swap(State(store): State<Arc<dyn Store>>, Json(swap): Json<Swap>) -> Result<Response, StoreError> {
     Ok(match store.swap(swap).await? {
         Swapped::Done(revision) => Json(Written { revision }).into_response(),
         Swapped::Refused => StatusCode::CONFLICT.into_response(),
     })
 }
 
-async fn watch(State(store): State<Arc<Own>>, Query(asked): Query<WatchQuery>) -> Answer<()> {
+async fn watch(State(store): State<Arc<dyn Store>>, Query(asked): Query<WatchQuery>) -> Answer<()> {
     store.watch(&asked.prefix, asked.after).await.map(Json)
 }
 
-async fn open_session(State(store): State<Arc<Own>>, Json(order): Json<SessionOrder>) -> Answer<OpenSession> {
+async fn open_session(
+    State(store): State<Arc<dyn Store>>,
+    Json(order): Json<SessionOrder>,
+) -> Answer<OpenSession> {
     let id = store.open_session(Duration::from_millis(order.ttl_ms)).await?;
     Ok(Json(OpenSession { id }))
 }
 
-async fn renew(State(store): State<Arc<Own>>, Json(session): Json<OpenSession>) -> Answer<()> {
+async fn renew(State(store): State<Arc<dyn Store>>, Json(session): Json<OpenSession>) -> Answer<()> {
     store.renew(session.id).await.map(Json)
 }
 

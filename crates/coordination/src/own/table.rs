@@ -1,4 +1,4 @@
-//! The records and sessions of a store, and the operations on them. It uses no files or clocks.
+//! The records and sessions of a store, and the operations on them. It uses no files or sockets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ struct Entry {
     session: Option<SessionId>,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
     revision: Revision,
     records: BTreeMap<String, Entry>,
@@ -37,23 +37,39 @@ impl Table {
         }
     }
 
+    /// An empty table whose revision exceeds those of all earlier tables, so that routers do not confuse them.
+    pub(crate) fn after_all_earlier() -> Self {
+        Self::new(u64::try_from(servers::clock::unix().as_micros()).unwrap_or_default())
+    }
+
+    /// The TTL of each session.
+    pub(crate) const fn sessions(&self) -> &BTreeMap<SessionId, Duration> {
+        &self.sessions
+    }
+
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
     /// Removes expired sessions and their records. Returns whether any record was removed.
     pub fn expire(&mut self, now: Instant) -> bool {
-        let before = self.records.len();
         for (session, ttl) in &self.sessions {
             self.ends.entry(*session).or_insert(now + *ttl);
         }
-        for (ended, _) in self.ends.extract_if(.., |_, end| *end <= now) {
-            self.sessions.remove(&ended);
-            self.records.retain(|_, kept| kept.session != Some(ended));
+        let ended = self.ends.extract_if(.., |_, end| *end <= now);
+        let (ended, before) = (Vec::from_iter(ended.map(|(session, _)| session)), self.revision);
+        self.end_sessions(&ended);
+        self.revision > before
+    }
+
+    /// Removes these sessions and their records.
+    pub(crate) fn end_sessions(&mut self, ended: &[SessionId]) {
+        let before = self.records.len();
+        for session in ended {
+            self.sessions.remove(session);
+            self.records.retain(|_, kept| kept.session != Some(*session));
         }
-        let expired = self.records.len() < before;
-        self.revision += u64::from(expired);
-        expired
+        self.revision += u64::from(self.records.len() < before);
     }
 
     /// Whether [`Self::expire`] has nothing to do.

@@ -1,5 +1,7 @@
 //! TLS for server and client connections. Certificates and CAs are reloaded while the router runs. Servers
 //! are verified unless `--tls-insecure-skip-verify`, or the same setting in a pool, turns that off.
+//!
+//! [`Tls`] also holds the login for servers, because every new connection needs both.
 
 mod files;
 mod session;
@@ -7,15 +9,18 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tracing::{error, info, warn};
+
+use crate::login::Login;
 
 /// Whether to reload certificate and configuration files always, or only if they changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +44,8 @@ pub enum TlsError {
     NoIdentity,
     #[error("a certificate needs its key, and a key needs its certificate")]
     HalfAnIdentity,
+    #[error("--server-login {path}: {1}", path = .0.display())]
+    Login(PathBuf, io::Error),
 }
 
 /// TLS settings for connections to a server.
@@ -77,6 +84,7 @@ struct Inner {
     seen: Mutex<PemFiles>,
     reload: ReloadOutcome,
     handshakes: Arc<Handshakes>,
+    login: OnceLock<Login>,
 }
 
 /// File contents by path. `None` for an unreadable file.
@@ -134,6 +142,23 @@ impl Tls {
         })))
     }
 
+    /// Sets the login for servers that ask for one. Only the first call has an effect.
+    pub fn use_login(&self, login: Login) {
+        self.0.login.get_or_init(|| login);
+    }
+
+    /// Logs in on a new connection to `server`, if there is a login and the server asks for it.
+    pub async fn log_in(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        server: &str,
+    ) -> io::Result<()> {
+        match self.0.login.get() {
+            Some(login) => login.perform(stream, server).await,
+            None => Ok(()),
+        }
+    }
+
     /// Returns the certificate and key files for server connections, from the command line.
     pub fn server_files(&self) -> ServerFiles {
         self.0.servers.clone()
@@ -179,10 +204,11 @@ impl Tls {
         }
     }
 
-    /// Reloads the certificates, always or only if the files changed. Existing connections keep the old ones.
+    /// Reloads the login and the certificates, always or only if the files changed. Existing connections keep the old ones.
     /// On an error, nothing changes and the reason is logged and returned.
     pub fn reread(&self, force: ReloadMode) -> Result<(), String> {
         let inner = &*self.0;
+        inner.login.get().inspect(|login| login.reread());
         let reload = &inner.reload;
         let mut seen = inner.seen.lock();
         let known: Vec<ServerFiles> = inner.made.load().towards.keys().cloned().collect();
@@ -223,12 +249,14 @@ impl Tls {
         &self.0.handshakes
     }
 
-    /// Performs the TLS handshake with a server whose configured host name is `host`.
+    /// Performs the TLS handshake with a server whose configured host name is `host`, and logs in.
     pub async fn connect(&self, how: &ServerTls, host: &str, stream: TcpStream) -> io::Result<Session> {
-        Ok(Session::open(self.stream(how, host, stream).await?))
+        let mut stream = self.stream(how, host, stream).await?;
+        self.log_in(&mut stream, host).await?;
+        Ok(Session::open(stream))
     }
 
-    /// Performs the TLS handshake with a server, like `connect`, but returns a stream for async code.
+    /// Performs the TLS handshake with a server, and returns a stream for async code.
     pub async fn stream(
         &self,
         how: &ServerTls,

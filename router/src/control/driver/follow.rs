@@ -435,6 +435,7 @@ impl Driver {
         let used = &self.shared.config.load().queries | &self.own.config.queries;
         let mut wanted = &used | &self.wanted_names;
         wanted.extend(self.zone_query());
+        wanted.extend(self.routers_query());
         self.shared.names.want(&wanted);
     }
 

@@ -3,6 +3,7 @@
 
 mod state;
 
+mod pods;
 mod refill;
 
 mod follow;
@@ -222,5 +223,6 @@ impl Driver {
         }
         self.observe_doubts();
         self.observe_gaps();
+        self.observe_pods();
     }
 }

@@ -369,7 +369,13 @@ impl Driver {
         }
         for (pool, record) in self.seen.followed.clone() {
             let (mut servers, spread) = self.latest(&pool).unwrap_or_default();
-            if !servers.iter().any(|server| server.name == name) {
+            // A waiting request that lacks the server already must still learn that the server asked to leave.
+            let is_unmarked = |want: &Want| {
+                let mut own = record.new.iter().filter(|server| server.name == name);
+                own.any(|server| !(&want.leaving | &self.seen.leaving).contains(&server.address))
+            };
+            let is_listed = servers.iter().any(|server| server.name == name);
+            if !is_listed && !self.open_want(&pool).is_some_and(is_unmarked) {
                 continue;
             }
             servers.retain(|server| server.name != name);
