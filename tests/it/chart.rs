@@ -23,7 +23,10 @@ const NODES: usize = 3;
 fn render() -> Option<String> {
     let mut helm = Command::new("helm");
     helm.args(["template", "try"]).arg(ops().join("helm/hearth"));
-    let rendered = helm.args(["--namespace", "shop"]).output().ok()?;
+    let rendered = helm
+        .args(["--namespace", "shop", "--set", "coordinator.pod=false"])
+        .output()
+        .ok()?;
     assert!(rendered.status.success(), "{rendered:?}");
     Some(String::from_utf8(rendered.stdout).expect("text"))
 }
@@ -64,22 +67,15 @@ impl Chart {
     }
 
     /// Rewrites the addresses and paths in a command line of the chart for running locally.
-    fn here(&self, list: &[String], state: &str, coordinator: Option<&Process>) -> Vec<String> {
-        let at = coordinator.map_or(String::new(), |coordinator| coordinator.admin().to_string());
+    fn here(&self, list: &[String], state: &str, router: Option<&Process>) -> Vec<String> {
+        let at = router.map_or(String::new(), |router| router.admin().to_string());
         let here = |word: &String| {
             word.replace("[::]:9111", "127.0.0.1:0")
                 .replace("[::]:9311", "127.0.0.1:0")
                 .replace("--listen=::", "--listen=127.0.0.1")
                 .replace("--listen=*", "--listen=127.0.0.1")
-                .replace("try-coordinator:9311", &at)
-                .replace(
-                    "try-router-admin:9311",
-                    if word.starts_with("--zone") {
-                        "try-router-admin:9311"
-                    } else {
-                        &at
-                    },
-                )
+                .replace("shop/try-router-admin:9311", "shop/router:memcached")
+                .replace("try-router-admin:9311", &at)
                 .replace("/etc/hearth-router/router.json", &self.file("router.json"))
                 .replace("/etc/hearth/token", &self.file("token"))
                 .replace("/var/lib/hearth", &self.file(state))
@@ -92,12 +88,8 @@ impl Chart {
         start(Program::CacheNode, words)
     }
 
-    fn router(&self, coordinator: Option<&Process>, state: &str) -> Process {
-        let kind = match coordinator {
-            Some(_) => "--coordinator=http",
-            None => "--coordinator=own",
-        };
-        let mut words = self.here(self.list("router", kind), state, coordinator);
+    fn router(&self, state: &str) -> Process {
+        let mut words = self.here(self.list("router", "--coordinator=kubernetes"), state, None);
         words.extend(["--kubernetes-api".to_owned(), self.api.url()]);
         start(Program::Router, words)
     }
@@ -141,13 +133,19 @@ fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
     let config = config.0.replace("shop/try-node:11211", "shop/cache:memcached");
     fs::write(chart.file("router.json"), config).expect("a file");
     fs::write(chart.file("token"), "0123456789abcdef0123456789abcdef").expect("a file");
-    let coordinator = chart.router(None, "coordinator");
-    let routers = [0, 1].map(|number| chart.router(Some(&coordinator), &format!("router-{number}")));
+    chart.api.tell_routers(&[]);
+    let routers = [0, 1].map(|number| chart.router(&format!("router-{number}")));
     let names: Vec<String> = (0..NODES).map(|number| format!("try-node-{number}")).collect();
     let hearth: PathBuf = Program::Loadtest.locate().expect("a program");
     let mut clients = [&routers[0], &routers[1]].map(|router| Client::connect(router.addr()));
     for router in &routers {
         has_servers(router, names.clone());
+        eventually(PATIENCE, "the router is ready", || {
+            match scrape::get(router.admin(), "/readyz") {
+                (200, _) => Ok(()),
+                (_, why) => Err(why),
+            }
+        });
     }
     write(&mut clients[0], "first");
     let all = read(&mut clients[1], "first", "at first");

@@ -386,7 +386,8 @@ fn kubernetes_api(host: &Host) -> (Running<'_>, String) {
 #[test]
 fn the_arguments_of_the_chart_serve() {
     let mut helm = Command::new("helm");
-    helm.args(["template", "hearth"]).arg(ops().join("helm/hearth"));
+    helm.args(["template", "hearth", "--set", "coordinator.pod=true"])
+        .arg(ops().join("helm/hearth"));
     let Ok(helm) = helm.output() else {
         return crate::skipped("the chart", "no helm on PATH");
     };

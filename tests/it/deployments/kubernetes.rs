@@ -118,3 +118,50 @@ fn pods_listen_on_both_kinds_of_addresses() {
         assert!(rendered.contains(flag), "no {flag}");
     }
 }
+
+#[test]
+fn an_unknown_value_is_refused_with_its_name() {
+    for (setting, name) in [("nodes.replica=5", "replica"), ("routers.replicas=5", "routers")] {
+        let mut helm = Command::new("helm");
+        helm.args(["template", "try", "--set", setting])
+            .arg(ops().join("helm/hearth"));
+        let Ok(output) = helm.output() else {
+            return crate::skipped("the chart", "no helm on PATH");
+        };
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && errors.contains(name), "{errors}");
+    }
+}
+
+#[test]
+fn the_settings_of_a_pod_reach_it() {
+    let settings = "nodes.podLabels.team=shop,nodes.podAnnotations.note=x,nodes.priorityClassName=high,nodes.replicas=null,\
+                    nodes.extraEnv[0].name=RUST_LOG,nodes.extraVolumes[0].name=more,nodes.extraVolumeMounts[0].mountPath=/more,\
+                    nodes.affinity.nodeAffinity.a=b,podSecurityContext.runAsUser=null,coordinator.pod=false";
+    let Some(rendered) = render(settings) else {
+        return;
+    };
+    let nodes = object(&rendered, "StatefulSet");
+    let expected = "team: note: high RUST_LOG more /more nodeAffinity podAntiAffinity topology.kubernetes.io/zone fsGroup";
+    for word in expected.split(' ') {
+        assert!(nodes.contains(word), "no {word} in {nodes}");
+    }
+    assert!(
+        !nodes.contains("runAsUser") && !nodes.contains("replicas:"),
+        "{nodes}"
+    );
+}
+
+#[test]
+fn the_network_policy_admits_the_prometheus_of_the_pod_monitor() {
+    let Some(rendered) = render("monitoring.podMonitor=true") else {
+        return;
+    };
+    let policies = rendered
+        .split("\n---\n")
+        .filter(|object| object.contains("kind: NetworkPolicy"));
+    assert_eq!(
+        policies.filter(|policy| policy.contains("- prometheus")).count(),
+        2
+    );
+}

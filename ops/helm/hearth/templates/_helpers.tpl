@@ -10,6 +10,10 @@ Templates cannot read values.yaml. They read files/defaults.yaml, which is a lin
 {{- $_ := unset (unset . "replicas") "cpu" }}
 {{- end }}
 {{- $_ := unset $defaults.networkPolicy "enabled" }}
+{{- /* A field that is missing from a security context was set to null too. */}}
+{{- range list "podSecurityContext" "securityContext" }}
+{{- if hasKey $.Values . }}{{ $_ := unset $defaults . }}{{ end }}
+{{- end }}
 {{- include "hearth.addMissing" (list .Values $defaults) }}
 {{- end }}
 
@@ -42,27 +46,86 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{/* Settings of all pods. They run as an unprivileged user. */}}
-{{- define "hearth.pod" -}}
-automountServiceAccountToken: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  seccompProfile: { type: RuntimeDefault }
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets: {{ toYaml . | nindent 2 }}
+{{/* The metadata of a pod. Arguments: root, component, and own, which is .Values.nodes or .Values.router. */}}
+{{- define "hearth.podMetadata" -}}
+{{- $labels := include "hearth.labels" .root | fromYaml }}
+{{- $_ := set $labels "app.kubernetes.io/component" .component }}
+{{- if and (eq .component "router") (include "hearth.usesApi" .root) }}
+{{- $_ := set $labels "hearth/records" "kubernetes" }}
+{{- end -}}
+labels:
+  {{- range $key, $value := merge $labels .own.podLabels }}
+  {{ $key }}: {{ toString $value | quote }}
+  {{- end }}
+{{- with .own.podAnnotations }}
+annotations:
+  {{- range $key, $value := . }}
+  {{ $key }}: {{ toString $value | quote }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
+{{/* Where and as which user a pod runs. It has the same arguments. */}}
+{{- define "hearth.pod" -}}
+{{- $selector := dict "matchLabels" (set (include "hearth.selector" .root | fromYaml) "app.kubernetes.io/component" .component) }}
+{{- /* Machines are not a second spread constraint, because the scheduler would ignore both on machines without a zone. */}}
+{{- $apart := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector) }}
+{{- $affinity := deepCopy .own.affinity }}
+{{- if not (hasKey $affinity "podAntiAffinity") }}
+{{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $apart)) }}
+{{- end }}
+{{- $zones := dict "maxSkew" 1 "topologyKey" "topology.kubernetes.io/zone" "whenUnsatisfiable" "ScheduleAnyway" }}
+{{- $spread := list }}
+{{- range .own.topologySpreadConstraints | default (list $zones) }}
+{{- $spread = append $spread (set (deepCopy .) "labelSelector" (.labelSelector | default $selector)) }}
+{{- end -}}
+automountServiceAccountToken: {{ ne .component "node" }}
+securityContext: {{ toJson .root.Values.podSecurityContext }}
+affinity: {{ toYaml $affinity | nindent 2 }}
+topologySpreadConstraints: {{ toYaml $spread | nindent 2 }}
+{{- with .root.Values.image.pullSecrets }}
+imagePullSecrets: {{ toYaml . | nindent 2 }}
+{{- end }}
+{{- with .own.nodeSelector }}
+nodeSelector: {{ toYaml . | nindent 2 }}
+{{- end }}
+{{- with .own.tolerations }}
+tolerations: {{ toYaml . | nindent 2 }}
+{{- end }}
+{{- with .own.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers have in common. Arguments: root and own. */}}
 {{- define "hearth.container" -}}
-image: {{ include "hearth.image" . }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
+image: {{ include "hearth.image" .root }}
+imagePullPolicy: {{ .root.Values.image.pullPolicy }}
+securityContext: {{ toJson .root.Values.securityContext }}
+{{- with .own.extraEnv }}
+env: {{ toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/*
+The line `replicas`. Takes a list: the root, the kind and name of the object, and the setting.
+Without a setting, an existing object keeps its number. Kubernetes would reset a removed field to 1.
+*/}}
+{{- define "hearth.replicas" -}}
+{{- $replicas := last . }}
+{{- if kindIs "invalid" $replicas }}
+{{- $replicas = lookup "apps/v1" (index . 1) (first .).Release.Namespace (index . 2) | dig "spec" "replicas" nil }}
+{{- end }}
+{{- if kindIs "invalid" $replicas }}# An autoscaler sets the number of replicas.{{ else }}replicas: {{ $replicas }}{{ end }}
+{{- end }}
+
+{{/* The volume of a Secret. Takes a list: the name of the volume, that of the Secret, and the keys that the pod may see. */}}
+{{- define "hearth.secretVolume" -}}
+- name: {{ first . }}
+  secret:
+    secretName: {{ index . 1 | quote }}
+    defaultMode: 0440
+    items: [{{ range $n, $key := slice . 2 }}{{ if $n }}, {{ end }}{ key: {{ $key }}, path: {{ $key }} }{{ end }}]
 {{- end }}
 
 {{/* A pod is ready when it accepts clients, and alive while its admin port answers. */}}
@@ -78,19 +141,15 @@ livenessProbe:
   failureThreshold: 6
 {{- end }}
 
-{{/* Spreads the pods of a component over different machines, if there are enough. */}}
-{{- define "hearth.spread" -}}
-topologySpreadConstraints:
-  - maxSkew: 1
-    topologyKey: kubernetes.io/hostname
-    whenUnsatisfiable: ScheduleAnyway
-    labelSelector:
-      matchLabels: {{ include "hearth.selector" .root | nindent 8 }}
-        app.kubernetes.io/component: {{ .component }}
+{{/* Not empty if the records are in the Kubernetes API. */}}
+{{- define "hearth.usesApi" -}}
+{{ if not (or .Values.coordinator.etcd .Values.coordinator.pod) }}true{{ end }}
 {{- end }}
 
 {{- define "hearth.coordinator" -}}
-{{ .Values.coordinator.etcd | default (printf "http://%s-coordinator:9311" .Release.Name) }}
+{{- if include "hearth.usesApi" . }}kubernetes://{{ .Release.Namespace }}/{{ .Release.Name }}
+{{- else }}{{ .Values.coordinator.etcd | default (printf "http://%s-coordinator:9311" .Release.Name) }}
+{{- end }}
 {{- end }}
 
 {{/* The wildcard address, for HOST:PORT. An IPv6 socket also accepts IPv4 clients. */}}
@@ -103,16 +162,12 @@ topologySpreadConstraints:
 {{ .Values.adminSecret | default (printf "%s-admin" .Release.Name) }}
 {{- end }}
 
-{{/* The pod waits until the Secret has a token. */}}
-{{- define "hearth.tokenVolume" -}}
-{ secretName: {{ include "hearth.adminSecret" . }}, defaultMode: 0440, items: [{ key: token, path: token }] }
-{{- end }}
-
 {{/* Converts a size such as "1Gi" to MiB, the unit of `-m`. */}}
 {{- define "hearth.mebibytes" -}}
 {{- if hasSuffix "Gi" . }}{{ mulf (trimSuffix "Gi" . | float64) 1024 | int }}
+{{- else if hasSuffix "Ti" . }}{{ mulf (trimSuffix "Ti" . | float64) 1048576 | int }}
 {{- else if hasSuffix "Mi" . }}{{ trimSuffix "Mi" . | int }}
-{{- else }}{{ fail (printf "memory: %s: write it in Mi or Gi, such as 512Mi" .) }}
+{{- else }}{{ fail (printf "%s: write the size in Mi, Gi or Ti, such as 512Mi" .) }}
 {{- end }}
 {{- end }}
 {{- define "hearth.memory" -}}
@@ -133,21 +188,15 @@ topologySpreadConstraints:
 {{- define "hearth.router" -}}
 {{- $values := .root.Values }}
 {{- $name := .root.Release.Name }}
-metadata:
-  labels: {{ include "hearth.labels" .root | nindent 4 }}
-    app.kubernetes.io/component: {{ .component }}
-spec: {{ include "hearth.pod" .root | replace "automountServiceAccountToken: false" "automountServiceAccountToken: true" | nindent 2 }}
+{{- $pod := dict "root" .root "component" .component "own" $values.router }}
+{{- $routers := printf "k8s+%s/%s-router-admin:9311" .root.Release.Namespace $name }}
+{{- $extra := join " " $values.router.extraArgs -}}
+metadata: {{ include "hearth.podMetadata" $pod | nindent 2 }}
+spec: {{ include "hearth.pod" $pod | nindent 2 }}
   serviceAccountName: {{ $name }}-router
-  {{- include "hearth.spread" . | nindent 2 }}
-  {{- with $values.router.nodeSelector }}
-  nodeSelector: {{ toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with $values.router.tolerations }}
-  tolerations: {{ toYaml . | nindent 4 }}
-  {{- end }}
   containers:
     - name: router
-      {{- include "hearth.container" .root | nindent 6 }}
+      {{- include "hearth.container" $pod | nindent 6 }}
       args:
         - router
         - {{ include "hearth.everywhere" .root | trimAll "[]" | printf "--listen=%s" | quote }}
@@ -158,8 +207,31 @@ spec: {{ include "hearth.pod" .root | replace "automountServiceAccountToken: fal
         - --coordinator={{ .coordinator }}
         - --cluster={{ .root.Release.Namespace }}-{{ $name }}
         - --state=/var/lib/hearth
-        - --zone=k8s+{{ .root.Release.Namespace }}/{{ $name }}-router-admin:9311
-        {{- if not (contains "--client-memory" (join " " $values.router.extraArgs)) }}
+        {{- if not (contains "--zone" $extra) }}
+        - --zone={{ $routers }}
+        {{- end }}
+        {{- if include "hearth.usesApi" .root }}
+        - --expect-routers={{ $routers }}
+        {{- end }}
+        {{- if not (regexMatch "--absent-server-timeout|--replace-after" $extra) }}
+        - --absent-server-timeout={{ int $values.nodes.absentSeconds }}s
+        {{- end }}
+        {{- if $values.router.tlsSecret }}
+        - --tls-port=11212
+        - --tls-cert=/etc/hearth-tls/tls.crt
+        - --tls-key=/etc/hearth-tls/tls.key
+        {{- end }}
+        {{- if $values.router.loginSecret }}
+        - --auth-file=/etc/hearth-login/users
+        {{- end }}
+        {{- if $values.nodes.tlsSecret }}
+        - --tls-ca=/etc/hearth-node-tls/ca.crt
+        - --tls-server-name={{ $name }}-node
+        {{- end }}
+        {{- if $values.nodes.loginSecret }}
+        - --server-login=/etc/hearth-node-login/users
+        {{- end }}
+        {{- if not (contains "--client-memory" $extra) }}
         - --client-memory={{ include "hearth.clientMemory" $values.router.memory }}
         {{- end }}
         {{- range $values.router.extraArgs }}
@@ -168,24 +240,38 @@ spec: {{ include "hearth.pod" .root | replace "automountServiceAccountToken: fal
       ports:
         - { name: memcached, containerPort: 11211 }
         - { name: admin, containerPort: 9311 }
+        {{- if $values.router.tlsSecret }}
+        - { name: memcached-tls, containerPort: 11212 }
+        {{- end }}
       {{- include "hearth.probes" .root | nindent 6 }}
       lifecycle:
         # New clients arrive until every machine has removed this pod from the Service.
         preStop: { sleep: { seconds: 5 } }
       resources:
-        requests: { cpu: {{ $values.router.cpu }}, memory: {{ $values.router.memory }} }
+        requests: { {{ with $values.router.cpu }}cpu: {{ . }}, {{ end }}memory: {{ $values.router.memory }} }
         limits: { memory: {{ $values.router.memory }} }
+      {{- $secrets := list
+        (list "tls" $values.router.tlsSecret "tls.crt" "tls.key")
+        (list "login" $values.router.loginSecret "users")
+        (list "node-tls" $values.nodes.tlsSecret "ca.crt")
+        (list "node-login" $values.nodes.loginSecret "users") }}
       volumeMounts:
         - { name: token, mountPath: /etc/hearth, readOnly: true }
         - { name: config, mountPath: /etc/hearth-router, readOnly: true }
         - { name: state, mountPath: /var/lib/hearth }
+        {{- range $secrets }}{{ if index . 1 }}
+        - { name: {{ first . }}, mountPath: /etc/hearth-{{ first . }}, readOnly: true }
+        {{- end }}{{ end }}
+        {{- with $values.router.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
   volumes:
-    - name: token
-      secret: {{ include "hearth.tokenVolume" .root }}
+    {{- /* The pod waits until the Secret has a token. */}}
+    {{- include "hearth.secretVolume" (list "token" (include "hearth.adminSecret" .root) "token") | nindent 4 }}
     - name: config
       configMap: { name: {{ $name }}-router }
     {{- if ne .component "coordinator" }}
     - name: state
       emptyDir: { sizeLimit: 1Gi }
     {{- end }}
+    {{- range $secrets }}{{ if index . 1 }}{{ include "hearth.secretVolume" . | nindent 4 }}{{ end }}{{ end }}
+    {{- with $values.router.extraVolumes }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}

@@ -1,6 +1,12 @@
 {{- include "hearth.defaults" . -}}
 {{- if .Values.networkPolicy.enabled }}
 {{- $routers := list "router" "coordinator" }}
+{{- $monitoring := .Values.networkPolicy.monitoringFrom }}
+{{- if and .Values.monitoring.podMonitor (not $monitoring) }}
+{{- /* The Prometheus operator gives its pods this label. */}}
+{{- $isPrometheus := dict "key" "app.kubernetes.io/name" "operator" "In" "values" (list "prometheus" "prometheus-agent") }}
+{{- $monitoring = list (dict "namespaceSelector" dict "podSelector" (dict "matchExpressions" (list $isPrometheus))) }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -19,7 +25,7 @@ spec:
             matchLabels: {{ include "hearth.selector" $ | nindent 14 }}
               app.kubernetes.io/component: {{ . }}
         {{- end }}
-    {{- with .Values.networkPolicy.monitoringFrom }}
+    {{- with $monitoring }}
     - ports: [{ port: admin }]
       from: {{ toYaml . | nindent 8 }}
     {{- end }}
@@ -37,13 +43,18 @@ spec:
   policyTypes: [Ingress]
   ingress:
     # Clients can connect from anywhere.
+    {{- if not .Values.router.tlsOnly }}
     - ports: [{ port: memcached }]
+    {{- end }}
+    {{- if .Values.router.tlsSecret }}
+    - ports: [{ port: memcached-tls }]
+    {{- end }}
     # Other routers and stopping nodes use the admin port.
     - ports: [{ port: admin }]
       from:
         - podSelector:
             matchLabels: {{ include "hearth.selector" . | nindent 14 }}
-        {{- with .Values.networkPolicy.monitoringFrom }}
+        {{- with $monitoring }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
 {{- end }}

@@ -1,6 +1,14 @@
 {{- include "hearth.defaults" . -}}
 {{- $name := printf "%s-router" .Release.Name }}
-{{- $servers := printf "k8s+%s/%s-node:11211" .Release.Namespace .Release.Name }}
+{{- $servers := list (printf "k8s+%s/%s-node:11211" .Release.Namespace .Release.Name | quote) }}
+{{- if .Values.nodes.persist.enabled }}
+{{- /* The routers trust saved items only at the same address, so the nodes are listed by their DNS names. */}}
+{{- $servers = list }}
+{{- range .Values.nodes.replicas | required "nodes.persist needs a number in nodes.replicas" | int | until }}
+{{- $servers = append $servers (printf "%[1]s-node-%[2]d=%[1]s-node-%[2]d.%[1]s-node.%[3]s.svc:11211" $.Release.Name . $.Release.Namespace | quote) }}
+{{- end }}
+{{- end }}
+{{- if and .Values.router.tlsOnly (not .Values.router.tlsSecret) }}{{ fail "router.tlsOnly needs router.tlsSecret" }}{{ end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -13,7 +21,7 @@ data:
         {{- with .Values.router.warmFrom }}
         "former": { "servers": {{ toJson . }} },
         {{- end }}
-        "main": { "servers": [ {{ $servers | quote }} ]{{ if gt (int .Values.router.copies) 1 }}, "copies": {{ int .Values.router.copies }}{{ end }} }
+        "main": { "servers": [ {{ join ", " $servers }} ]{{ if .Values.nodes.tlsSecret }}, "security_mech": "tls"{{ end }}{{ if gt (int .Values.router.copies) 1 }}, "copies": {{ int .Values.router.copies }}{{ end }} }
       },
       {{- $route := dict "type" "PoolRoute" "pool" "main" "hash" .Values.router.hash }}
       {{- if .Values.router.replicated }}
@@ -62,7 +70,7 @@ metadata:
   name: {{ $name }}
   labels: {{ include "hearth.labels" . | nindent 4 }}
 ---
-# Routers read the list of nodes from the Kubernetes API.
+# Routers read the list of nodes from the Kubernetes API, and keep their records there.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -72,6 +80,12 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [get, list, watch]
+  {{- if include "hearth.usesApi" . }}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ .Release.Name }}-records, {{ .Release.Name }}-sessions]
+    verbs: [get, list, watch, update, patch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -96,7 +110,12 @@ spec:
   selector: {{ include "hearth.selector" . | nindent 4 }}
     app.kubernetes.io/component: router
   ports:
+    {{- if not .Values.router.tlsOnly }}
     - { name: memcached, port: {{ .Values.router.service.port }}, targetPort: memcached }
+    {{- end }}
+    {{- if .Values.router.tlsSecret }}
+    - { name: memcached-tls, port: {{ .Values.router.service.tlsPort }}, targetPort: memcached-tls }
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -115,7 +134,7 @@ metadata:
   name: {{ $name }}
   labels: {{ include "hearth.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.router.replicas }}
+  {{ include "hearth.replicas" (list . "Deployment" $name .Values.router.replicas) }}
   selector:
     matchLabels: {{ include "hearth.selector" . | nindent 6 }}
       app.kubernetes.io/component: router
