@@ -16,6 +16,17 @@ pub enum Coordinator {
     Kubernetes { namespace: Option<String>, name: String },
 }
 
+impl std::fmt::Display for Coordinator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Own => f.write_str("this router"),
+            Self::Router(address) => write!(f, "the router at {address}"),
+            Self::Etcd { members, .. } => write!(f, "etcd at {}", members.join(", ")),
+            Self::Kubernetes { name, .. } => write!(f, "the ConfigMap {name}-records in Kubernetes"),
+        }
+    }
+}
+
 /// Parses `--coordinator`: `own`, `http://HOST:PORT`, `etcd://HOST:PORT,…`, `etcds://…` for etcd over TLS,
 /// `kubernetes`, or `kubernetes://NAMESPACE/NAME`.
 pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
