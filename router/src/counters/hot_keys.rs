@@ -280,9 +280,9 @@ mod tests {
     #[test]
     fn a_key_that_is_no_longer_asked_for_cools_down() {
         let hot = HotKeys::default();
-        (0..200_000).for_each(|_| hot.seen(b"old"));
+        (0..200_000).for_each(|_| _ = hot.seen(b"old"));
         assert!(hot.share(b"old") > 0.9);
-        (0..1_600_000_u32).for_each(|request| hot.seen(format!("new{}", request % 7).as_bytes()));
+        (0..1_600_000_u32).for_each(|request| _ = hot.seen(format!("new{}", request % 7).as_bytes()));
         assert!(hot.share(b"old") < 0.2, "{}", hot.share(b"old"));
     }
 }
