@@ -124,7 +124,7 @@ fn is_blank(value: &Value) -> bool {
     match value {
         Value::Text(text) => matches!(&text[..], b"" | b"0" | b"0.0" | b"false" | b"1970-01-01"),
         Value::Null => true,
-        _ => false,
+        Value::NotLogged => false,
     }
 }
 

@@ -356,10 +356,10 @@ fn every_waiting_client_gets_one_decision_in_time() {
                     let client = Some(random.next() % 5).filter(|client| *client > 0);
                     let request = Request {
                         connection: client,
-                        is_in_turn: random.next() % 3 > 0,
+                        is_in_turn: !random.next().is_multiple_of(3),
                         part_of: client.filter(|_| random.next() % 3 > 1),
-                        is_storable: random.next() % 9 > 0,
-                        may_wait: random.next() % 9 > 0,
+                        is_storable: !random.next().is_multiple_of(9),
+                        may_wait: !random.next().is_multiple_of(9),
                         ..Request::new(&keys)
                     };
                     let decision = gate.ask(now, request, || ((step, now), step % 9));

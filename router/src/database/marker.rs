@@ -407,7 +407,7 @@ mod tests {
         let (mut marker, mut now, mut verdicts) = (Marker::default(), 1_000_000, String::new());
         for step in story.split(' ') {
             now += 1;
-            let (connection, value) = (step.bytes().nth(1), step.bytes().nth(2));
+            let (connection, value) = (step.as_bytes().get(1).copied(), step.as_bytes().get(2).copied());
             let (connection, value) = (
                 Connection(connection.unwrap_or(0).into()),
                 value.unwrap_or(0).into(),

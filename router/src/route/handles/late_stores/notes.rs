@@ -205,7 +205,7 @@ impl Notes {
             return match reply {
                 Reply::Failed { .. } => Err(Noted::Failed(reply)),
                 _ if matches!(reply.kind(), Kind::Miss | Kind::Hit) => Ok(Read::default()),
-                _ => Err(Noted::NoMarker),
+                Reply::Encoded { .. } => Err(Noted::NoMarker),
             };
         };
         let (writer, marker) = item.data.split_first_chunk().unwrap_or((&[0; 8], &[]));
