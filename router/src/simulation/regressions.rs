@@ -415,3 +415,22 @@ fn a_change_does_not_wait_for_servers_that_have_moved() {
         keeps_the_promises(cluster, &events);
     }
 }
+
+#[test]
+fn a_router_that_missed_a_switch_of_routes_follows_it_after_an_outage_of_the_coordinator() {
+    let cluster = Cluster {
+        extra: Extra::Rows,
+        router_dead_after: Duration::from_secs(60),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (0, 200, What::Routes(Edit::OtherKindOfPool)),
+        (
+            4000,
+            1000,
+            What::Restart(Process::Router(0), End::Orderly, Folder::Older),
+        ),
+        (4500, 12_000, What::Pause(Process::Coordinator)),
+    ];
+    keeps_the_promises(cluster, &events);
+}

@@ -142,8 +142,11 @@ impl Driver {
             .filter(|router| router.heard > 0 && view.is_alive(router));
         let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
         let mut pools = shapes.iter().flat_map(|shape| &shape.0);
+        // After an outage of the coordinator, the others have no sessions yet. They show their routes on the servers.
+        let mut kinds = self.peers.in_force.iter().flat_map(|other| &other.kinds);
         !shapes.contains(&own)
-            && pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
+            && (pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
+                || kinds.any(|(pool, kind)| own.0.get(pool).is_some_and(|ours| ours.kind != *kind)))
     }
 
     /// Makes a router that joins a cluster without saved state place keys like the routers that are already
