@@ -451,10 +451,10 @@ impl Route for LateStoresRoute {
         true
     }
 
-    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        Some(match self.protection(self.bare(request.key)) {
-            Some(Protection { drops: true, .. }) => "late stores of this key are dropped".into(),
-            _ => "late stores of this key are not checked here".into(),
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some(match self.keys {
+            Keys::WithRule => "markers against late stores, for keys with a rule".into(),
+            Keys::Others(_) => "markers against late stores".into(),
         })
     }
 }
