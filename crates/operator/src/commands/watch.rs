@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use host::clock;
 use serde_json::json;
 
 use crate::args;
@@ -12,12 +13,22 @@ use crate::status::{self, Overview};
 use crate::text::paragraph;
 use crate::top::Top;
 
+/// How long `status` gives the routers to use a server again that has just started.
+const RETURN_PATIENCE: Duration = Duration::from_secs(5);
+const RETURN_POLL: Duration = Duration::from_millis(200);
 const REFRESH: Duration = Duration::from_secs(2);
 const ERASE_SCREEN: &str = "\x1b[H\x1b[J";
 
 pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
-    let mut answer = session.get("/cluster/checks")?;
-    let cluster: Overview = read(&answer)?;
+    let until = clock::now() + RETURN_PATIENCE;
+    let (mut answer, cluster) = loop {
+        let answer = session.get("/cluster/checks")?;
+        let cluster: Overview = read(&answer)?;
+        if !cluster.has_returning_server() || until <= clock::now() {
+            break (answer, cluster);
+        }
+        pause(RETURN_POLL);
+    };
     let (problems, notes) = (status::problems(&cluster), status::notes(&cluster));
     answer["hit_rate"] = json!(cluster.hit_rate());
     answer["ok"] = json!(problems.is_empty());

@@ -99,6 +99,17 @@ pub(crate) fn hit_rate<'r>(reports: impl Iterator<Item = &'r Report>) -> Option<
 }
 
 impl Overview {
+    /// Whether a server answers that a router still takes to be down. The router notices that within a second.
+    pub(crate) fn has_returning_server(&self) -> bool {
+        let mut servers = self.pools.iter().flat_map(|pool| &pool.servers);
+        servers.any(|server| {
+            let mut unused = self
+                .reports()
+                .filter_map(|(_, report)| report.unused_servers.get(&server.name));
+            server.error.is_none() && unused.any(|why| why == "down")
+        })
+    }
+
     /// The hit rate of all clients.
     pub(crate) fn hit_rate(&self) -> Option<f64> {
         hit_rate(self.reports().map(|(_, report)| report))

@@ -143,9 +143,7 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
             "drained" => format!(
                 "Send {{\"server\": \"{server}\"}} to POST /servers/undrain, or run `hearth remove {server}`."
             ),
-            _ => {
-                "If it has not just returned, check the network between the router and the server.".to_owned()
-            }
+            _ => "The server answers: check the network between the router and the server.".to_owned(),
         };
         add(
             format!("the router does not use the server {server}, which is {why}"),
