@@ -45,7 +45,6 @@ pub(super) fn resolver(
 pub(super) fn coordinator(
     options: &Options,
     etcd: Option<Arc<Etcd>>,
-    tls: &Tls,
     access: &Access,
     disk: &Disk,
 ) -> Result<(Option<Arc<dyn Store>>, axum::Router), StartError> {
@@ -53,7 +52,9 @@ pub(super) fn coordinator(
         (None, _) => return Ok((None, axum::Router::new())),
         (Some(Coordinator::Router(address)), _) => Arc::new(Peer::new(address.clone(), access.token.clone())),
         (Some(Coordinator::Kubernetes { namespace, name }), _) => {
-            let api = Api::new(options.kubernetes_api.as_deref(), tls).map_err(StartError::Kubernetes)?;
+            // The store does not share the servers' TLS state, which drops unused certificates at each change.
+            let api = Api::new(options.kubernetes_api.as_deref(), &Tls::default());
+            let api = api.map_err(StartError::Kubernetes)?;
             let namespace = namespace.clone().or_else(own_namespace).ok_or_else(|| {
                 StartError::Kubernetes(
                     "the namespace is unknown: write kubernetes://NAMESPACE/NAME".to_owned(),

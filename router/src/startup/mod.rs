@@ -74,8 +74,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         Some(_) => addresses::reachable(bound, &checked.config, &host),
         None => bound,
     };
-    let (etcd, tls) = (checked.etcd.clone(), &checked.settings.tls);
-    let (coordinator, store_routes) = cluster::coordinator(&options, etcd, tls, &access, &disk)?;
+    let (coordinator, store_routes) = cluster::coordinator(&options, checked.etcd.clone(), &access, &disk)?;
     let Assembled {
         shared,
         common,

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use servers::tls::{ServerFiles, Tls};
+use servers::tls::{ReloadMode, ServerFiles, Tls};
 use url::Url;
 
 use crate::http::{Answer, Question, Secured, Servers};
@@ -16,7 +16,10 @@ const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const WATCH_MARGIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub struct Api(Servers);
+pub struct Api {
+    servers: Servers,
+    tls: Tls,
+}
 
 impl Api {
     /// A client for the API at `url`. The default is the cluster that this pod runs in.
@@ -36,7 +39,10 @@ impl Api {
                 ..ServerFiles::default()
             },
         });
-        Ok(Self(Servers::new(vec![address], secured)))
+        Ok(Self {
+            servers: Servers::new(vec![address], secured),
+            tls: tls.clone(),
+        })
     }
 
     pub async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
@@ -46,7 +52,12 @@ impl Api {
             authorization: authorization.as_deref(),
             ..question
         };
-        self.0.ask(question).await
+        let answer = self.servers.ask(question).await;
+        if answer.is_err() {
+            // The cluster may have a new CA certificate. An error in it is logged there.
+            let _ = self.tls.reread(ReloadMode::IfChanged);
+        }
+        answer
     }
 
     /// Waits until an object of a list changes after the resource version `version`, or for at most `longest`.
