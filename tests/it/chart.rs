@@ -23,10 +23,7 @@ const NODES: usize = 3;
 fn render() -> Option<String> {
     let mut helm = Command::new("helm");
     helm.args(["template", "try"]).arg(ops().join("helm/hearth"));
-    let rendered = helm
-        .args(["--namespace", "shop", "--set", "coordinator.pod=false"])
-        .output()
-        .ok()?;
+    let rendered = helm.args(["--namespace", "shop"]).output().ok()?;
     assert!(rendered.status.success(), "{rendered:?}");
     Some(String::from_utf8(rendered.stdout).expect("text"))
 }

@@ -98,7 +98,7 @@ coordinator:
   # etcd://HOST:PORT,… to use your own etcd.
   etcd: ""
   # true: an extra router with a volume is the coordinator. While it is down, servers cannot be changed.
-  pod: true
+  pod: false
   # The volume of that router.
   storage: 100Mi
   storageClass: ""

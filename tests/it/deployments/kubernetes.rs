@@ -137,7 +137,7 @@ fn an_unknown_value_is_refused_with_its_name() {
 fn the_settings_of_a_pod_reach_it() {
     let settings = "nodes.podLabels.team=shop,nodes.podAnnotations.note=x,nodes.priorityClassName=high,nodes.replicas=null,\
                     nodes.extraEnv[0].name=RUST_LOG,nodes.extraVolumes[0].name=more,nodes.extraVolumeMounts[0].mountPath=/more,\
-                    nodes.affinity.nodeAffinity.a=b,podSecurityContext.runAsUser=null,coordinator.pod=false";
+                    nodes.affinity.nodeAffinity.a=b,podSecurityContext.runAsUser=null";
     let Some(rendered) = render(settings) else {
         return;
     };
