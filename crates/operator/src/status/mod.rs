@@ -16,8 +16,18 @@ use crate::text::{bytes, count, paragraph, percent, several, table, time};
 /// Longer tables show only this many rows, first those that are not in order. `--json` has all.
 const SERVER_ROWS: usize = 8;
 const ROUTER_ROWS: usize = 4;
+/// The table of servers gets shorter, down to this many rows, if problems need the room on the screen.
+const SERVER_ROWS_MIN: usize = 4;
+const SCREEN_LINES: usize = 24;
 
 pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>) -> String {
+    let screen = |server_rows| screen(cluster, problems, notes, server_rows);
+    let mut screens = (SERVER_ROWS_MIN..=SERVER_ROWS).rev().map(screen);
+    let fitting = screens.find(|screen| screen.lines().count() <= SCREEN_LINES);
+    fitting.unwrap_or_else(|| screen(SERVER_ROWS))
+}
+
+fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, server_rows: usize) -> String {
     let change = cluster.change();
     let routers = several(cluster.routers.len(), "router");
     let mut out = match &change.cluster {
@@ -44,7 +54,7 @@ pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<St
     let headings = [
         "SERVER", "STATE", "ADDRESS", "POOL", "ZONE", ">ITEMS", ">USED", ">LIMIT",
     ];
-    out += &limited(headings, rows.collect(), SERVER_ROWS);
+    out += &limited(headings, rows.collect(), server_rows);
     let headings = [
         "ROUTER",
         "STATE",
