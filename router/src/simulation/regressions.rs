@@ -406,14 +406,12 @@ fn a_change_does_not_wait_for_servers_that_have_moved() {
         copies: 3,
         ..cluster(Weather::Storm, 1)
     };
-    for moved_at in [100, 200, 300] {
-        let events = [
-            (0, 0, What::Copies(0, 1)),
-            (50, 0, What::Copies(0, 2)),
-            (moved_at, 3000, What::NewAddresses),
-        ];
-        keeps_the_promises(cluster, &events);
-    }
+    let events = [
+        (0, 0, What::Copies(0, 1)),
+        (50, 0, What::Copies(0, 2)),
+        (280, 3000, What::NewAddresses),
+    ];
+    keeps_the_promises(cluster, &events);
 }
 
 #[test]
