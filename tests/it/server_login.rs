@@ -26,6 +26,8 @@ fn router(server: &Process, login: &str) -> Process {
         &servers,
         "--server-login",
         login,
+        "--connect-timeout",
+        "8s",
         "--server-timeout",
         "8s",
         "-t",
