@@ -80,7 +80,7 @@ pub(crate) struct Core {
     pub(crate) relays: JoinSet<()>,
     /// Whether requests that started under an earlier configuration may still be in flight.
     has_old_requests: bool,
-    /// Connections to servers whose settings have changed. Requests of earlier configurations still need them.
+    /// Connections to servers that have left or have other settings. Requests of earlier configurations still need them.
     superseded: Vec<ServerId>,
     number: usize,
 }
@@ -234,23 +234,9 @@ impl Core {
         self.follow_gate();
         self.trees.replaced(named.values());
         self.config = config;
-        let (kept, gone): (Vec<_>, Vec<_>) = self
-            .servers
-            .iter()
-            .partition(|(id, _)| kept.contains(&id.index()));
-        let addresses: ahash::AHashSet<_> = kept
-            .iter()
-            .map(|(_, upstream)| &upstream.destination.address)
-            .collect();
-        let (mut superseded, mut removed) = (Vec::new(), Vec::new());
-        for (id, upstream) in gone {
-            match addresses.contains(&upstream.destination.address) {
-                true => superseded.push(id),
-                false => removed.push(id),
-            }
-        }
-        self.superseded = superseded;
-        removed.into_iter().for_each(|id| self.retire(id));
+        // A write to several copies takes several steps, and may still need a server that has just left.
+        let gone = self.servers.iter().filter(|(id, _)| !kept.contains(&id.index()));
+        self.superseded = gone.map(|(id, _)| id).collect();
     }
 
     /// Whether all requests that started under earlier configurations have ended.
