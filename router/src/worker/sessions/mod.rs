@@ -404,8 +404,8 @@ impl Sessions {
                 if let Some(client) = self.clients.get_mut(retrieval.client) {
                     client.value.learn(len_bytes);
                 }
-            } else if retrieval.continues && self.usual_value.is_unknown() {
-                // Until the first hit, each portion would have two keys. Each costs a round trip or a timeout.
+            } else if self.usual_value.is_unknown() {
+                // Until the first hit, values would count as large: few keys would be requested at a time.
                 self.usual_value.learn(0);
             }
         }
