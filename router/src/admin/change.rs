@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tracing::warn;
 
 use super::body::Posted;
-use super::page::routers;
+use super::peers;
 use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
 use crate::control::{ChangeError, KeyMigration, ListChange};
 use crate::route::config::definition::ServerList;
@@ -36,7 +36,7 @@ impl From<ChangeError> for Refusal {
 /// change left on servers. Only the leader copies items, so `?leader` adds its estimate and its notes.
 pub(super) async fn progress(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
     let leaders = match query.as_deref() {
-        Some("leader") => routers::ask_leader(&admin, "/change").await,
+        Some("leader") => peers::ask_leader(&admin, "/change").await,
         _ => None,
     };
     let mut document = to_json(&admin);

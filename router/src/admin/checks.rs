@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::page::Recorder;
-use super::page::routers::{self, ASKED_MAX, Other, Report};
+use super::page::routers::Report;
+use super::peers::{self, ASKED_MAX, Other};
 use super::probe::probe;
 use super::{Admin, answer, change, changes};
 use crate::route::pool::checked::PoolView;
@@ -55,10 +56,10 @@ pub(super) async fn of_cluster(State(admin): State<Admin>, recorder: Extension<A
     let (shared, config, others) = (
         &admin.shared,
         admin.shared.config.load_full(),
-        routers::others(&admin),
+        peers::others(&admin),
     );
     let (answers, pools) = tokio::join!(
-        routers::ask_all(&others, "/checks"),
+        peers::ask_all(&others, "/checks"),
         join_all(Vec::from_iter(config.pools.iter().map(|view| pool(view, shared)))),
     );
     let own = json!({"name": shared.terms.name, "contact": "answers", "report": report(&admin, &recorder)});

@@ -9,6 +9,7 @@ mod edit;
 mod former;
 mod key;
 mod page;
+mod peers;
 mod preview;
 mod probe;
 

@@ -1,27 +1,20 @@
 //! `GET /cluster`: the figures of all routers, which this router asks for at their admin addresses.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use coordination::records::Router;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use service::admin::client;
 use service::admin::pages::{self, HistoryQuery};
 
 use super::Recorder;
 use super::summed_history::add_history;
 use super::traffic::Traffic;
 use crate::admin::Admin;
-
-/// The most other routers that are asked for their figures.
-pub(crate) const ASKED_MAX: usize = 64;
-const PATIENCE: Duration = Duration::from_secs(2);
+use crate::admin::peers::{ask_all, others};
 
 /// What a router says about itself.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,65 +42,6 @@ impl Report {
             traffic: recorder.traffic(shared),
         }
     }
-}
-
-/// Another router of the cluster.
-pub(crate) struct Other {
-    process: String,
-    pub record: Router,
-    pub has_session: bool,
-}
-
-pub(crate) fn others(admin: &Admin) -> Vec<Other> {
-    let Some(cluster) = &admin.shared.cluster else {
-        return Vec::new();
-    };
-    let (view, own) = (cluster.asked_view(), &admin.shared.terms.router);
-    let others = view
-        .routers
-        .iter()
-        .filter(|(process, _)| !process.starts_with(own));
-    let mut others = Vec::from_iter(others.map(|(process, seen)| Other {
-        process: process.clone(),
-        record: seen.record.clone(),
-        has_session: view.is_alive(&seen.record),
-    }));
-    others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
-    others
-}
-
-impl Other {
-    /// Returns the router's answer to `GET path`, or the reason why there is none.
-    async fn ask(&self, place: usize, path: &str) -> Result<Value, String> {
-        if place >= ASKED_MAX {
-            return Err(format!("only {ASKED_MAX} routers are asked"));
-        }
-        let address = self.record.addresses.admin;
-        let address = address.ok_or("it has no --admin address, or is of an earlier release")?;
-        let body = client::send(PATIENCE, "GET", &address.to_string(), path, "", None).await;
-        let answer: Value = serde_json::from_str(&body.map_err(|why| why.to_string())?).unwrap_or_default();
-        match answer["process"] == *self.process {
-            true => Ok(answer),
-            false => Err(format!("its admin address {address} leads to another process")),
-        }
-    }
-}
-
-pub(crate) async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, String>> {
-    join_all(
-        others
-            .iter()
-            .enumerate()
-            .map(|(place, other)| other.ask(place, path)),
-    )
-    .await
-}
-
-/// Asks the router that leads changes. `None` if that is this router, or if it does not answer.
-pub(crate) async fn ask_leader(admin: &Admin, path: &str) -> Option<Value> {
-    let leader = admin.shared.cluster.as_ref()?.view.lock().leader()?.to_owned();
-    let leader = others(admin).into_iter().find(|other| other.process == leader)?;
-    leader.ask(0, path).await.ok()
 }
 
 /// `GET /traffic`: the figures of this router alone.
