@@ -60,12 +60,12 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
             &[
                 "memcached",
                 "Connection refused",
-                "missing: helm sccache: micromamba: critical libmamba Could not resolve host",
+                "missing: helm sccache ibd2sdi mysql_config_editor: micromamba: critical libmamba Could not resolve host",
             ],
         ),
         (
             &[NO_PACKAGES, ROOT, UNKNOWN, ("apt-get", "exit 100")],
-            &["missing: helm sccache: no micromamba"],
+            &["missing: helm sccache ibd2sdi mysql_config_editor: no micromamba"],
         ),
         (
             &[NO_PACKAGES, ("id", "echo 1000")],
@@ -85,6 +85,7 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
 #[test]
 fn a_complete_machine_needs_nothing() {
     let installed = ("dpkg-query", "echo install ok installed");
-    let (code, output) = install(&[installed, ("helm", ""), ("sccache", "")]);
+    let tools = ["helm", "sccache", "ibd2sdi", "mysql_config_editor"].map(|tool| (tool, ""));
+    let (code, output) = install(&[&[installed][..], &tools].concat());
     assert_eq!((code, output.as_str()), (Some(0), ""));
 }

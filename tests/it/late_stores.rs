@@ -82,8 +82,8 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
     for (program, copies, route, flag) in [
         (Program::CacheNode, 1, &pool, None),
         (Program::Memcached, 1, &renamed, None),
-        // With a short lease, a router stops reading when a busy machine has paused it.
-        (Program::Memcached, 2, &pool, Some("--replica-read-lease=60s")),
+        // With a lease, a router stops reading when a busy machine has paused it.
+        (Program::Memcached, 2, &pool, Some("--replica-read-lease=0ms")),
         (Program::CacheNode, 1, &lease_route(), None),
         (Program::CacheNode, 1, &near, Some("--protect-database=miss")),
     ] {

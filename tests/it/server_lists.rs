@@ -237,7 +237,15 @@ fn the_version_of_the_server_list_never_goes_back() {
         let list = named(&servers, picked).join(",");
         Process::start(
             Program::Router,
-            &["-t", "1", "--sharded", &list, "--state", state],
+            &[
+                "-t",
+                "1",
+                "--sharded",
+                &list,
+                "--state",
+                state,
+                "--advertise=servers",
+            ],
         )
     };
     let mut router = start(&[0, 1]);
@@ -264,10 +272,26 @@ fn routers_of_a_cluster_give_the_server_list_the_same_version() {
     let list = named(&servers, &[0, 1]).join(",");
     let first = Process::start(
         Program::Router,
-        &["-t", "1", "--sharded", &list, "--coordinator", "own"],
+        &[
+            "-t",
+            "1",
+            "--sharded",
+            &list,
+            "--coordinator",
+            "own",
+            "--advertise=servers",
+        ],
     );
     let coordinator = format!("http://{}", first.admin());
-    let args = ["-t", "1", "--sharded", &list, "--coordinator", &coordinator];
+    let args = [
+        "-t",
+        "1",
+        "--sharded",
+        &list,
+        "--coordinator",
+        &coordinator,
+        "--advertise=servers",
+    ];
     let second = Process::start(Program::Router, &args);
     let agree = |last: u64| {
         let mut agreed = None;
