@@ -186,6 +186,10 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
         (format!("replace N1={third} --yes"), "did you mean `n1`"),
         (format!("add n1={third} --yes"), "n1 exists"),
         (format!("add n2={first} --yes"), "the server n0"),
+        (
+            format!("add n2=localhost:{} --yes", first.port()),
+            "the server n0",
+        ),
         (format!("add n2={third} --pool mian"), "did you mean `main`"),
         ("remove n0 n1 --yes".to_owned(), "no server"),
         ("delete --prefix= --yes".to_owned(), "flush_all"),

@@ -1,10 +1,14 @@
 //! Asks a server now whether it answers and how full it is. A router without traffic would not know.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use servers::plain::connection;
-use servers::server::Server;
+use servers::server::{Address, Server};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
 
 use crate::shared::Shared;
 
@@ -28,4 +32,13 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         memory: number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0)),
         items: number("curr_items").unwrap_or(0),
     })
+}
+
+/// The addresses that a server's name stands for. Empty if they are unknown.
+pub(super) async fn socket_addresses(server: &Server) -> BTreeSet<SocketAddr> {
+    let Address::Tcp(address) = &server.address else {
+        return BTreeSet::new();
+    };
+    let found = timeout(PATIENCE, lookup_host(address.as_str())).await;
+    found.into_iter().flatten().flatten().collect()
 }
