@@ -109,14 +109,18 @@ pub(super) fn keys_are_deleted_when_a_commit_stops_waiting(database: &Database, 
                 .then_some(())
                 .ok_or(String::new())
         });
-        reader.expect_kept(&key);
+        // Without GTIDs, MySQL does not show exactly when the wait begins, so the key may be gone already.
+        if !setting.contains("gtid_mode") {
+            reader.expect_kept(&key);
+        }
         sql.query(&format!("SET GLOBAL {semi_sync}_enabled = OFF"));
         // MariaDB wakes the waiting commit only when its session is told to stop.
         if flavor == Flavor::MariaDb {
             for id in
                 sql.query("SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'")
             {
-                sql.query(&format!("KILL QUERY {id}"));
+                // This fails if the session has ended meanwhile.
+                session(database).try_query(&format!("KILL QUERY {id}"));
             }
         }
         reader.expect_deleted(&key);
