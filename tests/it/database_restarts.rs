@@ -323,6 +323,10 @@ fn play(kind: Kind, layout: &'static str, restarts: u64, seed: u64) {
             threads.spawn(move || applications.read(address, Cache::new(&sockets), random));
         }
         threads.spawn(move || applications.write(address, SmallRng::seed_from_u64(!seed)));
+        eventually(PATIENCE, "the applications get hits", || {
+            let hits = applications.hits.load(Ordering::Relaxed);
+            (hits > 0).then_some(()).ok_or("nothing is cached".to_owned())
+        });
         for _ in 0..restarts {
             applications.go_on(random.random_range(1..UPDATES_MAX));
             let restart = Restart::pick(&mut random);
@@ -350,10 +354,6 @@ fn play(kind: Kind, layout: &'static str, restarts: u64, seed: u64) {
     eventually(PATIENCE, &what, || {
         cluster.old_value(&rows, &former).map_or(Ok(()), Err)
     });
-    assert!(
-        applications.hits.load(Ordering::Relaxed) > 0,
-        "nothing was cached"
-    );
 }
 
 fn restarts_leave_no_old_value(kind: Kind, seed: u64) {
