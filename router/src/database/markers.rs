@@ -48,7 +48,7 @@ fn slot(key: &[u8]) -> usize {
 }
 
 impl Markers {
-    /// Remembers a delete that the marker `key` could not be told of.
+    /// Remembers that the router failed to record a delete in the marker `key`, so that it can do so later.
     pub(crate) fn miss_delete(&self, key: &[u8], now: Millis) {
         let slots = self
             .unmarked

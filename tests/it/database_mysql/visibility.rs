@@ -114,7 +114,7 @@ pub(super) fn keys_are_deleted_when_a_commit_stops_waiting(database: &Database, 
             reader.expect_kept(&key);
         }
         sql.query(&format!("SET GLOBAL {semi_sync}_enabled = OFF"));
-        // MariaDB wakes the waiting commit only when its session is told to stop.
+        // In MariaDB, the commit goes on waiting until `KILL QUERY` interrupts it.
         if flavor == Flavor::MariaDb {
             for id in
                 sql.query("SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'")

@@ -1,4 +1,5 @@
-//! The heartbeats of sessions, one entry each in a `ConfigMap`. Nobody watches it, so a renewal costs one request.
+//! The heartbeats of sessions, one entry each in a `ConfigMap`. No router watches that object, so a renewal costs
+//! the API server only one request.
 //!
 //! A renewal writes a new random value. Any router removes an entry that it has seen unchanged for the session's
 //! TTL, by its own clock. Both are single steps in the API, so a renewal that succeeds always counts.

@@ -131,8 +131,8 @@ impl Slot<'_> {
         Ok(Plugin::TestDecoding)
     }
 
-    /// Creates the publications again if somebody has dropped them, and if the user may. A slot that is new to the
-    /// router and has no publication of its name may belong to another program.
+    /// Creates the slot's publications again if they were dropped and the database user has the right.
+    /// `is_known` says whether the router has used the slot before. Otherwise it may belong to another program.
     pub(super) async fn restore_publications(&mut self, is_known: bool) -> io::Result<()> {
         let slot = self.name;
         let catalog = Catalog::read(self.queries, &self.database.rules(), slot).await?;

@@ -7,8 +7,8 @@
 //! A single estimate is noisy, describes the last minute, and is useless after a change of servers. So the figure is
 //! the median of the last estimates, each scaled to the present traffic.
 //!
-//! Fewer gets may come from fewer keys, or from slower clients that need as much memory as before. Only an
-//! estimate tells which. So falling traffic never takes the figure below the newest estimate.
+//! Gets can fall because clients use fewer keys, or because they are slower and need as much memory as before.
+//! The rate of gets cannot show which. So the number of servers never falls below the servers' newest estimate.
 
 use std::collections::VecDeque;
 

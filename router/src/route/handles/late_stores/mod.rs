@@ -371,7 +371,7 @@ impl LateStoresRoute {
         let request = cx.request;
         let is_plain = match request.expect {
             ReplyFormat::Retrieval => matches!(request.op, Op::Get | Op::Gets),
-            // With the flag `N`, the server itself tells the client whether its store came too late.
+            // `mg` with the flag `N` needs no marker: its client stores with a cas unique, which the server checks.
             ReplyFormat::MetaGet if !request.asks_for_lease() => false,
             _ => return Step::Forward(&self.target),
         };

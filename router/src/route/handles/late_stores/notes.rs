@@ -237,7 +237,7 @@ impl Notes {
             if read.writer == writer {
                 return Ok(all);
             }
-            // Nobody else has changed the marker, so a route refuses the change or sends it elsewhere.
+            // Two writes failed although the marker stayed the same. A route refuses them or sends them elsewhere.
             if refused.ends_with(&[read.cas; 2]) {
                 return Err(Noted::NoMarker);
             }
