@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use coordination::store::{Revision, SESSION_TTL, SessionId, StoreError, Swap, Swapped};
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
 use servers::clock;
 use servers::server::Address;
 use tokio::time::sleep;
@@ -16,7 +15,7 @@ use tracing::{debug, info, warn};
 use crate::backlog::EVERYTHING;
 use crate::books::Books;
 use crate::cluster::Cluster;
-use crate::records::{self, Found, Mark, Reader, Records};
+use crate::records::{Mark, Reader, Records};
 use crate::statement::Statement;
 
 /// How often the router renews its session at the coordinator.
@@ -130,47 +129,28 @@ impl Announcer {
         format!("{}{kind}/{name}", self.cluster.membership.prefix)
     }
 
-    async fn read_kind<T: DeserializeOwned>(
-        &self,
-        kind: &str,
-        name: &str,
-    ) -> Result<(Revision, Found<T>), StoreError> {
-        let snapshot = self.cluster.membership.store.read(&self.key(kind, name)).await?;
-        Ok((snapshot.revision, records::parse(&self.key(kind, ""), &snapshot)?))
-    }
-
-    /// Reads the coordinator's records in a fixed order. A router registers before it reads announcements, and
-    /// writes an announcement before it removes the old-style marks that this replaces.
+    /// Reads the records of all routers if this one may have to wait for them, and otherwise only what concerns it.
     async fn read(&mut self) -> Result<Records, StoreError> {
-        let now = clock::now();
+        let (membership, now) = (&self.cluster.membership, clock::now());
         let has_all_readers = self.cluster.exchange.borrow().has_notices()
             || !self.old_marks.is_empty()
             || !self.cluster.reaches_servers.get()
             || self.census_at.is_none_or(|at| at + CENSUS_EVERY <= now);
-        let name = if has_all_readers {
-            ""
-        } else {
-            &self.cluster.membership.process
-        };
-        let (revision, readers) = self.read_kind("reader", name).await?;
-        let mut records = Records {
-            revision,
-            readers,
-            has_all_readers,
-            ..Records::default()
-        };
-        records.marks = self.read_kind("pending", "").await?.1;
-        records.statements = self.read_kind("notice", "").await?.1;
         if has_all_readers {
-            records.members = self
-                .read_kind::<IgnoredAny>("router", "")
-                .await?
-                .1
-                .into_keys()
-                .collect();
+            // Writes may be waiting, so this takes a single round trip.
+            let snapshot = membership.store.read(&membership.prefix).await?;
             self.census_at = Some(now);
+            return Records::parse(&membership.prefix, &snapshot, true);
         }
-        Ok(records)
+        // The order matters. A router registers before it reads announcements, and writes an announcement before it
+        // removes the old-style marks that this replaces.
+        let own = self.key("reader", &membership.process);
+        let mut snapshot = membership.store.read(&own).await?;
+        for kind in ["pending", "notice"] {
+            let more = membership.store.read(&self.key(kind, "")).await?;
+            snapshot.records.extend(more.records);
+        }
+        Records::parse(&membership.prefix, &snapshot, false)
     }
 
     /// Updates the ledger from the coordinator's records, and returns the writes to send to the coordinator.

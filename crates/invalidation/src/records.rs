@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordination::store::{Revision, Snapshot, StoreError};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use crate::statement::Statement;
@@ -38,13 +38,14 @@ pub(crate) struct Mark {
 /// Coordinator records of one kind, by name, each with the revision of its last write.
 pub(crate) type Found<T> = BTreeMap<String, (Revision, T)>;
 
-/// Parses the records under `prefix`.
-pub(crate) fn parse<T: DeserializeOwned>(prefix: &str, snapshot: &Snapshot) -> Result<Found<T>, StoreError> {
-    let records = snapshot.records.iter().map(|record| {
-        let value = serde_json::from_str(&record.value);
-        let value = value.map_err(|error| StoreError::Refused(format!("{}: {error}", record.key)))?;
-        let name = record.key.strip_prefix(prefix).unwrap_or_default();
-        Ok((name.to_owned(), (record.revision, value)))
+/// Parses those records of `snapshot` whose keys begin with `prefix`.
+fn parse_kind<T: DeserializeOwned>(prefix: &str, snapshot: &Snapshot) -> Result<Found<T>, StoreError> {
+    let records = snapshot.records.iter().filter_map(|record| {
+        let name = record.key.strip_prefix(prefix)?;
+        Some(match serde_json::from_str(&record.value) {
+            Ok(value) => Ok((name.to_owned(), (record.revision, value))),
+            Err(error) => Err(StoreError::Refused(format!("{}: {error}", record.key))),
+        })
     });
     records.collect()
 }
@@ -62,6 +63,23 @@ pub(crate) struct Records {
 }
 
 impl Records {
+    /// Picks the ledger's records from a read of the cluster whose keys begin with `prefix`.
+    pub(crate) fn parse(
+        prefix: &str,
+        snapshot: &Snapshot,
+        has_all_readers: bool,
+    ) -> Result<Self, StoreError> {
+        let members: Found<IgnoredAny> = parse_kind(&format!("{prefix}router/"), snapshot)?;
+        Ok(Self {
+            revision: snapshot.revision,
+            readers: parse_kind(&format!("{prefix}reader/"), snapshot)?,
+            has_all_readers,
+            marks: parse_kind(&format!("{prefix}pending/"), snapshot)?,
+            statements: parse_kind(&format!("{prefix}notice/"), snapshot)?,
+            members: members.into_keys().collect(),
+        })
+    }
+
     /// The records that stop older routers from reading a server, each as router, server, revision and value.
     pub(crate) fn marks(&self) -> impl Iterator<Item = (&str, &str, Revision, &Mark)> {
         self.marks.iter().filter_map(|(name, (revision, mark))| {
