@@ -53,12 +53,7 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
         document["servers"] = json!(join_all(counts).await);
     } else {
         warn!(prefix = ?prefix, "an operator deletes all keys with a prefix");
-        let was_changing = is_changing(shared);
-        record(shared, &patterns).await?;
-        // A router that learned of the delete late may have copied an item to a server that was already clean.
-        if was_changing || is_changing(shared) {
-            record(shared, &patterns).await?;
-        }
+        delete(shared, &patterns).await?;
         document["saved"] = json!(shared.invalidations.survive());
         document["at_all_routers"] = json!(shared.cluster.is_some());
     }
@@ -87,6 +82,26 @@ fn patterns(shared: &Shared, prefix: &str) -> Result<Vec<Pattern>, Refusal> {
         false => Err(bad(format!(
             "the router may not delete all keys that begin with {prefix:?}: use a prefix of its --own-keys"
         ))),
+    }
+}
+
+/// Returns when the matching keys are misses.
+async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
+    let was_changing = is_changing(shared);
+    record(shared, patterns).await?;
+    // A router that learned of the delete late may have copied an item to a server that was already clean.
+    if was_changing || is_changing(shared) {
+        record(shared, patterns).await?;
+    }
+    Ok(())
+}
+
+/// Runs a request without HTTP, for the simulation. Returns whether the router confirms it.
+#[cfg(test)]
+pub(crate) async fn deletes_prefix(shared: &Shared, prefix: &str) -> bool {
+    match patterns(shared, prefix) {
+        Ok(patterns) => shared.why_unready().is_none() && delete(shared, &patterns).await.is_ok(),
+        Err(_) => false,
     }
 }
 

@@ -38,6 +38,8 @@ use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use body::Posted;
+#[cfg(test)]
+pub(crate) use delete::deletes_prefix;
 
 /// The state that the admin handlers use.
 #[derive(Clone)]

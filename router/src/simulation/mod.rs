@@ -26,6 +26,7 @@ mod faults;
 mod operator;
 
 mod load;
+mod prefix;
 
 mod story;
 

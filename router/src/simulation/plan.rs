@@ -186,6 +186,8 @@ pub(super) enum What {
     /// pending.
     Roll(usize, End),
     Abort(usize),
+    /// The operator deletes some keys by their prefix, at this router.
+    DeletePrefix(usize),
     /// A server is drained at a router.
     Drain {
         router: usize,

@@ -36,6 +36,7 @@ impl Plan {
                 luck: dice.roll(),
             });
         }
+        plan.draw_prefix();
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
         plan

@@ -339,6 +339,7 @@ impl Story {
                 sleep(NOTICE_MAX).await;
             }
             What::Abort(router) => operator.abort(router).await,
+            What::DeletePrefix(router) => super::prefix::delete(world, router).await,
             What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,
             What::NewAddresses if faults.move_servers() => {
                 operator
