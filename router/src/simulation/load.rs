@@ -27,10 +27,11 @@ const ANCHORS: usize = 12;
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a healthy router may miss an item, or refuse a write, because of a fault elsewhere.
 pub(super) const GAP_MAX: Duration = Duration::from_secs(3);
-/// While a replica and the coordinator are down, writes may be slower than `SLOW_WRITE` for at most
-/// `SLOW_FOR_MAX`.
+/// While a replica and the coordinator are down, writes may be slower than `SLOW_WRITE` for `SLOW_FOR_MAX`. A worker
+/// also needs `TIMEOUTS_UNTIL_TKO` timeouts before it skips the replica, and a lone client has them one by one.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
-const SLOW_FOR_MAX: Duration = Duration::from_secs(6);
+const SLOW_FOR_MAX: Duration = Duration::from_secs(5);
+const TIMEOUTS_UNTIL_TKO: u32 = 3;
 /// Simulated clients slow down after this time, because long faults are rare and simulating traffic costs
 /// real time.
 const BUSY_FOR: Duration = Duration::from_secs(10);
@@ -181,6 +182,7 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     }
     let (mut client, anchors, mut longest) = (Client::new(&world, router), anchors(), Duration::ZERO);
     let own_key = format!("probe:{router}");
+    let slow_for_max = SLOW_FOR_MAX + world.cluster.server_timeout * TIMEOUTS_UNTIL_TKO;
     let (mut failing_since, mut slow_since) = ([None; ANCHORS + 1], None);
     while !world.is_over.get() {
         sleep(PROBE_PAUSE).await;
@@ -205,7 +207,7 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         slow_since = slow_since
             .or(Some(sent))
             .filter(|_| elapsed() - sent > SLOW_WRITE);
-        if weather == Weather::ReplicaAway && slow_since.is_some_and(|since| sent - since > SLOW_FOR_MAX) {
+        if weather == Weather::ReplicaAway && slow_since.is_some_and(|since| sent - since > slow_for_max) {
             world.fail(
                 Broken::SlowWrites,
                 format!("writes still wait at router {router}"),
