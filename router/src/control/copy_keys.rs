@@ -413,8 +413,7 @@ impl Source {
                 Ok(stored) => copied += stored,
                 missed => return Ok(missed),
             }
-            // With copies, the claim of a copy from another server may be in the way, and that one may fail.
-            occupied.retain(|_| self.after.has_copies() || self.moving.before.has_copies());
+            // The claim of another copy may be in the way. That copy may fail, or its router may have stopped.
             let Ok(contested) = without_item(&mut to.connection, occupied).await else {
                 return Ok(Err(Missed::NewOwner));
             };
