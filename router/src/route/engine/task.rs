@@ -83,7 +83,7 @@ pub(crate) struct WorkerContext {
     /// Tasks that another thread has woken.
     pub mailbox: Arc<Mailbox>,
     /// Handles that are notified of misses: see [`Step::Watch`](super::Step::Watch).
-    watchers: RefCell<Vec<Weak<dyn Route>>>,
+    watchers: RefCell<Vec<(String, Weak<dyn Route>)>>,
     /// The route handle that must be notified if the request that is currently being sent misses.
     pub watcher: Cell<Watcher>,
     /// The name and the current route of each pool that stores keys on several servers, or once did, in order
@@ -205,25 +205,36 @@ impl WorkerContext {
         self.began_unix_us.get() + self.now.get().0
     }
 
-    /// Registers a handle to be notified of misses. Returns `Watcher::NONE` if all watcher slots are in
-    /// use.
-    pub(crate) fn watch(&self, handle: &Handle) -> Watcher {
+    /// Registers a handle to be notified of misses. `name` is the same in the next configuration. Returns
+    /// `Watcher::NONE` if all watcher slots are in use.
+    pub(crate) fn watch(&self, name: &str, handle: &Handle) -> Watcher {
         let mut watchers = self.watchers.borrow_mut();
-        let free = watchers.iter().position(|watcher| watcher.strong_count() == 0);
+        let is_full = watchers.len() >= usize::from(u8::MAX);
+        // Gets that are on their way may still carry the number of a slot, so it keeps its name if it can.
+        let free = watchers
+            .iter()
+            .position(|(known, watcher)| watcher.strong_count() == 0 && (known == name || is_full));
         let place = free.unwrap_or(watchers.len());
         let Ok(number) = u8::try_from(place + 1) else {
             return Watcher::NONE;
         };
+        let entry = (name.to_owned(), Rc::downgrade(handle));
         match watchers.get_mut(place) {
-            Some(watcher) => *watcher = Rc::downgrade(handle),
-            None => watchers.push(Rc::downgrade(handle)),
+            Some(watcher) => *watcher = entry,
+            None => watchers.push(entry),
         }
         Watcher(number)
     }
 
+    /// Returns the handle that watches a get, or its successor if the configuration has changed since.
     pub(crate) fn watching(&self, Watcher(number): Watcher) -> Option<Handle> {
         let place = usize::from(number).checked_sub(1)?;
-        self.watchers.borrow().get(place)?.upgrade()
+        let watchers = self.watchers.borrow();
+        let (name, watcher) = watchers.get(place)?;
+        let mut successors = watchers.iter().filter(|(other, _)| other == name);
+        watcher
+            .upgrade()
+            .or_else(|| successors.find_map(|(_, other)| other.upgrade()))
     }
 
     /// Returns this worker's id for the pool called `name`, which stores keys on several servers. Assigns a
@@ -258,6 +269,12 @@ impl WorkerContext {
         let mut transitions = self.transitions.borrow_mut();
         transitions.retain(|_, route| route.strong_count() > 0);
         transitions.insert(change, Rc::downgrade(route));
+    }
+
+    /// Returns the route that has replaced `route` in a later phase of a server list change, if any.
+    pub(crate) fn in_next_phase(&self, change: usize, route: &dyn Route) -> Option<Handle> {
+        let now = self.transitions.borrow().get(&change)?.upgrade()?;
+        (!std::ptr::addr_eq(Rc::as_ptr(&now), route)).then_some(now)
     }
 
     /// Returns the state that the route handle `name` had in the previous configuration, or new state if there
@@ -405,10 +422,8 @@ impl TaskContext {
         &self.worker.gutter_keys
     }
 
-    /// Returns the route that has replaced `route` in a later phase of a server list change, if any.
-    pub(crate) fn in_next_phase<R: Route>(&self, change: usize, route: &Rc<R>) -> Option<Handle> {
-        let now = self.worker.transitions.borrow().get(&change)?.upgrade()?;
-        (Rc::as_ptr(&now).cast::<()>() != Rc::as_ptr(route).cast::<()>()).then_some(now)
+    pub(crate) fn worker(&self) -> &WorkerContext {
+        &self.worker
     }
 
     /// Returns the current route to the pool with this id, which stores each key on several servers.
@@ -560,4 +575,44 @@ pub(crate) async fn first(
     })
     .await;
     found.ok_or_else(|| replies.into_iter().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::borrow::Cow;
+    use std::rc::Rc;
+
+    use super::WorkerContext;
+    use crate::route::engine::{Explanation, Handle, Route, RouteContext, Step};
+    use crate::wire::request::RequestRef;
+
+    struct Watching;
+
+    impl Route for Watching {
+        fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
+            Step::Nothing
+        }
+
+        fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+            None
+        }
+    }
+
+    #[test]
+    fn a_miss_reaches_the_successor_of_a_replaced_handle() {
+        let worker = WorkerContext::default();
+        let watch = |name| {
+            let handle: Handle = Rc::new(Watching);
+            (worker.watch(name, &handle), handle)
+        };
+        let (on_its_way, mut latest) = watch("markers");
+        for _ in 0..1000 {
+            let (_, _other) = watch("limiter");
+            (_, latest) = watch("markers");
+            let found = worker.watching(on_its_way).expect("a handle");
+            assert!(Rc::ptr_eq(&found, &latest));
+        }
+        drop(latest);
+        assert!(worker.watching(on_its_way).is_none());
+    }
 }

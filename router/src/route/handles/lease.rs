@@ -80,6 +80,7 @@ fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<
     let guard = checker.live.guards.at(name, limit.settings());
     let is_outermost = matches!(checker.path(), "" | ".route");
     let last_values = limit.serve_stale().map(|_| guard.last_values());
+    let watcher = format!("limiter at {name}");
     let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
     Blueprint::new(move |builder| {
         let target = builder.once(&target);
@@ -100,7 +101,7 @@ fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<
         });
         let handle: Handle = Rc::<LeaseRoute>::clone(&route);
         if last_values.is_none() {
-            route.watcher.set(builder.worker.watch(&handle));
+            route.watcher.set(builder.worker.watch(&watcher, &handle));
         }
         handle
     })

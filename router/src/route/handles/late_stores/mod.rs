@@ -78,6 +78,7 @@ fn blueprint(target: Blueprint, plain: Blueprint, keys: Keys, checker: &Checker<
     let (shared, positions) = (Arc::clone(&checker.live.markers), checker.live.positions.clone());
     // A multiget reports its misses to only one handle, so this one watches only if no miss limiter does.
     let watches = checker.live.guards.is_empty();
+    let watcher = format!("markers at {}", checker.path());
     let infix: &[u8] = match keys {
         Keys::WithRule => b"",
         Keys::Others(_) => b"|#|lease",
@@ -97,7 +98,7 @@ fn blueprint(target: Blueprint, plain: Blueprint, keys: Keys, checker: &Checker<
         });
         let handle: Handle = Rc::<LateStoresRoute>::clone(&route);
         if watches {
-            route.watcher.set(builder.worker.watch(&handle));
+            route.watcher.set(builder.worker.watch(&watcher, &handle));
         }
         handle
     })

@@ -145,15 +145,19 @@ struct CopiesRoute {
 }
 
 impl CopiesRoute {
+    /// Whether `route` has replaced this one, in a later phase.
+    fn is_replaced_by(&self, route: &Handle) -> bool {
+        !std::ptr::addr_eq(Rc::as_ptr(route), self)
+    }
+
     /// Holds a request until the next phase begins. Two routers could otherwise decide it at different leaders.
     async fn wait_for_leader(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PHASE_PATIENCE);
         while cx.now() < deadline {
-            cx.sleep(PHASE_LOOK).await;
-            let is_next = |route: &Handle| !std::ptr::addr_eq(Rc::as_ptr(route), Rc::as_ptr(&self));
-            if let Some(next) = cx.pool(self.id).filter(is_next) {
+            if let Some(next) = cx.pool(self.id).filter(|route| self.is_replaced_by(route)) {
                 return cx.ask(&next, &request).await;
             }
+            cx.sleep(PHASE_LOOK).await;
         }
         Reply::server_error("servers are being changed: try again")
     }
@@ -169,7 +173,17 @@ impl Route for CopiesRoute {
                 false => Step::Reply(Reply::server_error("the key is reserved for routers")),
             };
         }
+        let is_replaced = || {
+            cx.worker
+                .pool(self.id)
+                .is_some_and(|route| self.is_replaced_by(&route))
+        };
         match cx.request.op {
+            // A handle that repeats `gets` and `cas` keeps this route. Its `cas` goes to the next leader, so the cas
+            // unique must come from there too.
+            Op::Gets if self.owners.awaits_leader(cx.request.key, cx.request.hashed) && is_replaced() => {
+                Step::Task
+            }
             Op::Get | Op::Gets => self.reads.step(&self.owners, &self.repairs, cx),
             _ => Step::Task,
         }
@@ -177,11 +191,12 @@ impl Route for CopiesRoute {
 
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let is_decided_by_leader = match request.op {
-            Op::Get | Op::Gets | Op::Gat | Op::Gats | Op::Touch | Op::Set => false,
+            Op::Gets => cx.pool(self.id).is_some_and(|route| self.is_replaced_by(&route)),
+            Op::Get | Op::Gat | Op::Gats | Op::Touch | Op::Set => false,
             Op::Delete => request.has_condition(),
             _ => true,
         };
-        if is_decided_by_leader && self.owners.awaits_leader(&request) {
+        if is_decided_by_leader && self.owners.awaits_leader(&request.key, &request.hashed) {
             return Box::pin(self.wait_for_leader(request, cx));
         }
         // Each kind has a future of its own, so that a set does not allocate the room for all of them.

@@ -16,7 +16,7 @@ use servers::server::Address;
 
 use super::member::Member;
 use crate::route::pool::hash::ring::KeyRing;
-use crate::wire::request::{OwnedRequest, RequestRef};
+use crate::wire::request::RequestRef;
 
 /// One list of servers.
 struct Side {
@@ -132,8 +132,8 @@ impl Owners {
     }
 
     /// Whether routers may disagree about the key's leader until the next phase.
-    pub(super) fn awaits_leader(&self, request: &OwnedRequest) -> bool {
-        let leader = |side: &Side| side.leader(&request.key, &request.hashed);
+    pub(super) fn awaits_leader(&self, key: &[u8], hashed: &[u8]) -> bool {
+        let leader = |side: &Side| side.leader(key, hashed);
         let next = self.other.as_ref().filter(|_| self.phase == Phase::Fence);
         next.is_some_and(|next| leader(next) != leader(&self.leading))
     }

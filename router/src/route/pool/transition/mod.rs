@@ -32,7 +32,8 @@ use super::copy::{Found, Place, claim, fetch, read_key_state};
 use super::hash::ring::KeyRing;
 use super::server;
 use crate::route::engine::{
-    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, ready_reply,
+    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, WorkerContext,
+    ready_reply,
 };
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
@@ -334,15 +335,19 @@ impl TransitionRoute {
         cx.ask(&self.new, request).await
     }
 
+    fn in_next_phase(&self, worker: &WorkerContext) -> Option<Handle> {
+        worker.in_next_phase(Arc::as_ptr(&self.moving) as usize, self)
+    }
+
     /// Delays a request until the change of servers enters its next phase, then routes it again. Returns an
     /// error if that takes too long.
     async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PATIENCE);
         while cx.now() < deadline {
-            cx.sleep(LOOK).await;
-            if let Some(next) = cx.in_next_phase(Arc::as_ptr(&self.moving) as usize, &self) {
+            if let Some(next) = self.in_next_phase(cx.worker()) {
                 return cx.ask(&next, &request).await;
             }
+            cx.sleep(LOOK).await;
         }
         Reply::server_error("servers are being changed: try again")
     }
@@ -353,9 +358,13 @@ impl Route for TransitionRoute {
         match self.old_owner(cx.request.hashed) {
             None => Step::Forward(&self.new),
             Some(_) if cx.request.expect == ReplyFormat::MetaDebug => Step::Forward(&self.new),
-            Some(old) if self.phase == Phase::Fence && matches!(cx.request.op, Op::Get | Op::Gets) => {
-                Step::Forward(old)
-            }
+            Some(old) if self.phase == Phase::Fence => match cx.request.op {
+                // A handle that repeats `gets` and `cas` keeps this route. Its `cas` goes to the next phase, so the
+                // cas unique must come from there too.
+                Op::Gets if self.in_next_phase(cx.worker).is_some() => Step::Task,
+                Op::Get | Op::Gets => Step::Forward(old),
+                _ => Step::Task,
+            },
             Some(_) => Step::Task,
         }
     }
