@@ -75,7 +75,8 @@ impl Client {
         let answer = {
             let mut exchange = pin!(exchange);
             let has_copies = || world.running(router).is_some_and(|running| running.has_copies());
-            let had_copies = has_copies();
+            // While a pool changes to a single copy, writes still reach all former copies.
+            let had_copies = has_copies() || world.cluster.has_copies();
             let answer = timeout(ANSWER_MAX, &mut exchange).await;
             match answer.is_err() && (world.cluster.extra == Extra::Failover || had_copies || has_copies()) {
                 true => timeout(ANSWER_MAX, exchange).await,

@@ -230,6 +230,7 @@ impl Faults {
             Request::Flush => "flush_all",
             Request::Delete => "delete anchor:",
             Request::Set => "set row:",
+            Request::Claims => "ms anchor:",
         };
         let (server, until) = (
             self.world.machine(Process::Server(server)),

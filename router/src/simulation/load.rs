@@ -7,7 +7,7 @@ use std::time::Duration;
 use changes::{Change, Row, Table};
 use database_log::batch::{Batch, Stage};
 use host::simulation::{Dice, elapsed};
-use tokio::task::spawn_local;
+use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, Write};
@@ -102,6 +102,18 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
         };
         client.write(write, &key[0]).await;
     }
+}
+
+/// Starts many clients that store late, so that one of them meets each short phase of a change of servers.
+pub(super) async fn keep_storing_late(world: &Rc<World>, router: usize, lasts: Duration, mut dice: Dice) {
+    let until = elapsed() + lasts;
+    let (mut clients, pause_ms) = (JoinSet::new(), 5 + 4 * world.cluster.latency_max_ms);
+    while elapsed() < until {
+        let (world, row) = (Rc::clone(world), ROWS + dice.below(1 << 30));
+        clients.spawn_local(async move { store_late(&world, &mut Client::new(&world, router), row).await });
+        sleep(dice.millis_up_to(pause_ms)).await;
+    }
+    clients.join_all().await;
 }
 
 /// Misses the key of a new row, changes the row, and then stores through another router. The store must be dropped.

@@ -83,7 +83,7 @@ impl Operator {
     /// other request, the cluster must end with `servers`.
     async fn wish(&self, servers: &[String], spread: Duration, request: impl Future<Output = bool>) {
         self.doubt();
-        let (number, has_rival) = {
+        let (number, has_rival, taken) = {
             let mut last = self.last.borrow_mut();
             let has_rival = last
                 .open
@@ -100,10 +100,13 @@ impl Operator {
             let awake = self.world.routers.iter().map(|router| router.frozen_until.get());
             let (number, taken) = (last.number, awake.fold(last.quiet_from, Duration::max));
             last.open.insert(number, taken + WAITS_IN_LINE + margin);
-            (number, has_rival)
+            (number, has_rival, taken)
         };
         let is_accepted = request.await;
-        self.last.borrow_mut().open.remove(&number);
+        // A paused router still takes a request for which the operator has stopped waiting.
+        if is_accepted || taken <= elapsed() {
+            self.last.borrow_mut().open.remove(&number);
+        }
         if is_accepted && !has_rival && self.last.borrow().number == number {
             self.last.borrow_mut().servers = Some(servers.to_vec());
         }

@@ -154,6 +154,8 @@ pub(super) enum Request {
     /// A client's `set`. If the routers have a near cache, their configuration is reloaded while the `set` is
     /// delayed.
     Set,
+    /// The claims with which a router begins to copy the anchors.
+    Claims,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,6 +190,8 @@ pub(super) enum What {
     Abort(usize),
     /// The operator deletes some keys by their prefix, at this router.
     DeletePrefix(usize),
+    /// Clients of this router keep storing values whose rows have changed since they missed them.
+    StoreLate(usize),
     /// A server is drained at a router.
     Drain {
         router: usize,

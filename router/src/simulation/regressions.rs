@@ -432,3 +432,29 @@ fn a_router_that_missed_a_switch_of_routes_follows_it_after_an_outage_of_the_coo
     ];
     keeps_the_promises(cluster, &events);
 }
+
+#[test]
+fn keys_that_a_stopped_router_had_claimed_are_copied_by_another() {
+    for router in 0..2 {
+        let other_is_later = What::Links(1 - router, Process::Server(0), Link::Holds, Link::Open);
+        let events = [
+            (0, 0, list(Some(1))),
+            (0, 350, What::Late(0, Request::Claims)),
+            (200, 400, other_is_later),
+            (250, 2000, restart(router)),
+        ];
+        keeps_the_promises(cluster(Weather::Bumpy, 2), &events);
+    }
+}
+
+#[test]
+fn late_stores_are_dropped_in_every_phase_of_a_change() {
+    for copies in [1, 2] {
+        let cluster = Cluster {
+            copies,
+            extra: Extra::Rows,
+            ..cluster(Weather::Calm, 2)
+        };
+        keeps_the_promises(cluster, &[(0, 500, What::StoreLate(0)), (50, 0, list(Some(1)))]);
+    }
+}

@@ -82,6 +82,23 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             (dice.pick(&[1100, 1900]), 0, returns),
         ]);
     }
+    if moves_keys && weather == Weather::Calm && cluster.has_rows() {
+        scenes.push(vec![(0, 0, leaves), (0, 500, What::StoreLate(router))]);
+    }
+    // A router stops while it copies, and another one finds its claims.
+    if cluster.coordinator == Coordinator::Separate && weather == Weather::Bumpy {
+        let target = (server + 1) % cluster.servers;
+        scenes.push(vec![
+            (0, 0, leaves),
+            (0, 300, What::Late(target, Request::Claims)),
+            (
+                200,
+                300,
+                What::Links(other, Process::Server(target), Link::Holds, Link::Open),
+            ),
+            (250, 2000, restart),
+        ]);
+    }
     // A flush or delete that should remove outdated items arrives late, after the server has received new
     // ones. memcached cannot refuse the late request, so it loses items.
     if moves_keys && (is_storm || weather == Weather::Bumpy && cluster.server_kind != ServerKind::Memcached) {

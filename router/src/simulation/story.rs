@@ -340,6 +340,7 @@ impl Story {
             }
             What::Abort(router) => operator.abort(router).await,
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,
+            What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(luck)).await,
             What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,
             What::NewAddresses if faults.move_servers() => {
                 operator
