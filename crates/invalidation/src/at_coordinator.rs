@@ -193,6 +193,9 @@ impl Announcer {
         }
         let mut removals = Vec::new();
         if records.has_all_readers {
+            let is_missing =
+                |process: &String| !cluster.is_own(process) && !records.readers.contains_key(process);
+            exchange.is_one_missing = records.members.iter().any(is_missing);
             self.unseen.extend(records.members.iter().cloned());
             self.unseen
                 .retain(|process| !cluster.reaches_servers.get() && !records.has_reader_like(process));

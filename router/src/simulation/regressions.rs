@@ -458,3 +458,15 @@ fn late_stores_are_dropped_in_every_phase_of_a_change() {
         keeps_the_promises(cluster, &[(0, 500, What::StoreLate(0)), (50, 0, list(Some(1)))]);
     }
 }
+
+#[test]
+fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
+    let cluster = Cluster {
+        pool: Pool::Replicated,
+        router_dead_after: Duration::from_secs(60),
+        ..cluster(Weather::ReplicaAway, 2)
+    };
+    let dies = What::Restart(Process::Router(1), End::Kill, Folder::Same);
+    let away = What::Isolate(Process::Server(0), Link::Refuses);
+    keeps_the_promises(cluster, &[(0, 18_000, dies), (6500, 11_000, away)]);
+}

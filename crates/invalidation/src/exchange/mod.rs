@@ -72,6 +72,8 @@ pub(crate) struct Exchange {
     pub process: String,
     /// Whether this router is cut off from the coordinator, as of the last call of `Cluster::statement`.
     pub is_out_of_touch: bool,
+    /// Whether another router of the cluster has no session, so that it acknowledges no announcement.
+    pub is_one_missing: bool,
     /// Whether this router has stopped serving, so that no more client writes wait for its announcements.
     pub is_leaving: bool,
     own: Arc<Statement>,
@@ -92,6 +94,7 @@ impl Exchange {
         Self {
             process,
             is_out_of_touch: false,
+            is_one_missing: false,
             is_leaving: false,
             own: Arc::new(Statement {
                 router,
@@ -143,6 +146,13 @@ impl Exchange {
             ..Statement::default()
         };
         for account in &mut books.accounts {
+            // A router that has died causes the same wait. A blocked server is emptied if this router dies too, so
+            // only a server with copies is worth it.
+            let covers = self.is_one_missing && !self.is_leaving && account.gaps.is_some();
+            let terms = Terms {
+                stalled_max: if covers { 0 } else { terms.stalled_max },
+                ..terms
+            };
             next.notices
                 .extend(account.notice(terms).map(|notice| (account.name.clone(), notice)));
             self.must_repeat |= account.awaits(terms.version);
