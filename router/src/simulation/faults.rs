@@ -21,6 +21,8 @@ const KILL_WITHIN: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 /// A starting router has made first contact with its servers within this time.
 const GREETS_WITHIN: Duration = Duration::from_millis(100);
+/// A router finds a coordinator that has returned within this time. Until then, it may use newer records.
+const REJOINS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a fault that delays a certain request waits for a router to send that request.
 const SENT_WITHIN: Duration = Duration::from_secs(3);
 
@@ -133,10 +135,17 @@ impl Faults {
                         && (is_only_keeper
                             || matches!(world.cluster.extra, Extra::Ejection | Extra::Failover))
                     {
+                        let is_restored = folder == Folder::Older && world.cluster.keeper() == Some(process);
+                        let until = elapsed()
+                            + if is_restored {
+                                REJOINS_WITHIN
+                            } else {
+                                Duration::ZERO
+                            };
                         world
                             .situations
                             .borrow_mut()
-                            .note(Situation::StateLost, ended, elapsed());
+                            .note(Situation::StateLost, ended, until);
                     }
                 }
                 Process::Coordinator => {}
