@@ -2,15 +2,14 @@
 //!
 //! Uses the space-saving algorithm (Metwally et al., 2005). There is a fixed number of counters. A key
 //! without one takes over the smallest and records the inherited count as its error. Counts are halved
-//! periodically, so that formerly hot keys cool down.
+//! periodically, so that formerly hot keys cool down. That happens by requests, not by time, so each counter also
+//! has its samples of the last minute.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use ahash::AHashMap;
 use parking_lot::Mutex;
-
-use super::recent_keys::RecentKeys;
 
 /// On average, one in this many requests is sampled.
 const SAMPLE_EVERY: u32 = 32;
@@ -24,6 +23,9 @@ const WINDOW: u64 = 16_384;
 const SAMPLES_MIN: u64 = 64;
 /// A key is reported as hot only if it has certainly been sampled this often.
 const COUNT_MIN: u64 = 4;
+/// The last minute consists of this many periods. The oldest is forgotten when a new one begins.
+const PERIODS: usize = 6;
+const PERIOD_MICROS: u64 = 10_000_000;
 
 /// The share of all requests above which a key is hot in a pool of `servers` servers: 3 % of one server's
 /// load.
@@ -76,14 +78,14 @@ impl HotKeys {
         self.random.set(random);
         self.until_next.set(random % (2 * SAMPLE_EVERY - 1));
         let mut top = self.top.lock();
-        top.recent.add(key, servers::clock::micros());
+        top.advance(servers::clock::micros());
         let total = top.total;
-        top.count(key);
+        let share = top.count(key);
         if top.total <= total {
             self.peaks.as_flattened().iter().for_each(|peak| peak.set(0.0));
         }
         let peak = &self.peaks.as_flattened()[group(key)];
-        peak.set(peak.get().max(top.share(key)));
+        peak.set(peak.get().max(share));
         !total.is_multiple_of(2)
     }
 
@@ -106,21 +108,31 @@ impl HotKeys {
 
 #[derive(Debug, Clone)]
 struct Counter {
-    key: Box<[u8]>,
+    key: Arc<[u8]>,
     count: u64,
     /// The possible overcount: the part of `count` inherited from the key that this counter tracked before.
     error: u64,
     /// The size of the last sampled write or hit.
     bytes: usize,
+    recent: Recent,
+}
+
+/// The number of samples in each period of the last minute, newest first.
+type Recent = [u32; PERIODS];
+
+fn sum(recent: &Recent) -> u64 {
+    recent.iter().copied().map(u64::from).sum()
 }
 
 /// A bounded set of counters that tracks the most requested keys.
 #[derive(Debug, Default)]
 pub(crate) struct TopKeys {
-    recent: RecentKeys,
     counters: Vec<Counter>,
-    places: AHashMap<Box<[u8]>, usize>,
+    places: AHashMap<Arc<[u8]>, usize>,
     total: u64,
+    /// The samples of all keys in the last minute, and the number of the newest period.
+    recent: Recent,
+    period: u64,
     /// A lower bound on the counts of all tracked keys.
     floor: u64,
     /// The index at which the next search for the smallest counter starts.
@@ -138,28 +150,52 @@ pub(crate) struct HotKey {
 }
 
 impl TopKeys {
-    fn count(&mut self, key: &[u8]) {
-        self.total += 1;
-        if let Some(&place) = self.places.get(key) {
-            self.counters[place].count += 1;
-        } else if self.counters.len() < COUNTERS {
-            self.places.insert(key.into(), self.counters.len());
-            self.counters.push(Counter {
-                key: key.into(),
-                count: 1,
-                error: 0,
-                bytes: 0,
-            });
+    /// Forgets the samples of the periods that are no longer part of the last minute.
+    fn advance(&mut self, now_micros: u64) {
+        let passed = (now_micros / PERIOD_MICROS).saturating_sub(self.period);
+        if passed == 0 {
+            return;
+        }
+        self.period += passed;
+        let passed = usize::try_from(passed).map_or(PERIODS, |passed| passed.min(PERIODS));
+        let of_keys = self.counters.iter_mut().map(|counter| &mut counter.recent);
+        for recent in of_keys.chain([&mut self.recent]) {
+            recent.rotate_right(passed);
+            recent[..passed].fill(0);
+        }
+    }
+
+    /// Gives `key` a free counter, or else the smallest. Returns its index.
+    fn admit(&mut self, key: Arc<[u8]>) -> usize {
+        let new = |count| Counter {
+            key: Arc::clone(&key),
+            count,
+            error: count,
+            bytes: 0,
+            recent: Recent::default(),
+        };
+        let mut place = self.counters.len();
+        if place < COUNTERS {
+            self.counters.push(new(0));
         } else {
-            let place = self.smallest();
+            place = self.smallest();
             let smallest = &mut self.counters[place];
             self.places.remove(&smallest.key);
-            self.places.insert(key.into(), place);
-            smallest.key = key.into();
-            smallest.error = smallest.count;
-            smallest.count += 1;
-            smallest.bytes = 0;
+            *smallest = new(smallest.count);
         }
+        self.places.insert(key, place);
+        place
+    }
+
+    /// Counts a sample of `key`, and returns the key's share.
+    fn count(&mut self, key: &[u8]) -> f64 {
+        let known = self.places.get(key).copied();
+        let place = known.unwrap_or_else(|| self.admit(key.into()));
+        let counter = &mut self.counters[place];
+        counter.count += 1;
+        counter.recent[0] += 1;
+        self.total += 1;
+        self.recent[0] += 1;
         if self.total >= WINDOW {
             self.total /= 2;
             self.floor /= 2;
@@ -168,6 +204,7 @@ impl TopKeys {
                 counter.error /= 2;
             }
         }
+        self.share_of(&self.counters[place])
     }
 
     /// Finds a tracked key with the lowest count, so that a new key can replace it. The search resumes where
@@ -220,40 +257,38 @@ impl TopKeys {
 }
 
 /// The popular keys of the last minute, in no order. With little traffic, [`hottest`] looks back for hours.
-pub(crate) fn recent(workers: &[Arc<Mutex<TopKeys>>]) -> Vec<HotKey> {
-    let mut found: AHashMap<Vec<u8>, (u64, f64)> = AHashMap::new();
-    let mut total = 0.0;
+#[expect(clippy::cast_precision_loss, reason = "shares")]
+pub(crate) fn recent(workers: &[Arc<Mutex<TopKeys>>], now_micros: u64) -> Vec<HotKey> {
+    let mut found: AHashMap<Arc<[u8]>, (u64, usize)> = AHashMap::new();
+    let mut total = 0;
     for top in workers {
-        // Copy the samples, so that the worker waits only briefly.
-        let recent = top.lock().recent.clone();
-        let (keys, seconds) = recent.keys(servers::clock::micros());
-        for key in keys {
-            let (samples, rate) = found.entry(key).or_default();
-            (*samples, *rate, total) = (*samples + 1, *rate + seconds.recip(), total + seconds.recip());
+        // Copy the counters, so that the worker waits only briefly.
+        let counters = {
+            let mut top = top.lock();
+            top.advance(now_micros);
+            total += sum(&top.recent);
+            top.counters.clone()
+        };
+        for counter in counters {
+            let (samples, bytes) = found.entry(counter.key).or_default();
+            *samples += sum(&counter.recent);
+            *bytes = counter.bytes.max(*bytes);
         }
     }
     let popular = found
         .into_iter()
         .filter(|(_, (samples, _))| *samples >= COUNT_MIN);
-    let mut keys = Vec::from_iter(popular.map(|(key, (_, rate))| HotKey {
-        key: key.into(),
-        share: rate / total,
-        bytes: 0,
-    }));
-    for top in workers {
-        let top = top.lock();
-        for hot in &mut keys {
-            let size = top.places.get(&hot.key).map(|place| top.counters[*place].bytes);
-            hot.bytes = hot.bytes.max(size.unwrap_or(0));
-        }
-    }
-    keys
+    Vec::from_iter(popular.map(|(key, (samples, bytes))| HotKey {
+        key: (*key).into(),
+        share: samples as f64 / total as f64,
+        bytes,
+    }))
 }
 
 /// The hottest keys of all workers, hottest first. Shares are relative to all workers' requests.
 #[expect(clippy::cast_precision_loss, reason = "shares")]
 pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKey> {
-    let mut counts: AHashMap<Box<[u8]>, (f64, usize)> = AHashMap::new();
+    let mut counts: AHashMap<Arc<[u8]>, (f64, usize)> = AHashMap::new();
     let mut total = 0.0;
     for top in workers {
         let top = top.lock();
@@ -261,7 +296,7 @@ pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKe
         for counter in &top.counters {
             let share = top.share_of(counter);
             if share > 0.0 {
-                let (count, bytes) = counts.entry(counter.key.clone()).or_default();
+                let (count, bytes) = counts.entry(Arc::clone(&counter.key)).or_default();
                 *count += share * top.total as f64;
                 *bytes = counter.bytes.max(*bytes);
             }
@@ -270,7 +305,7 @@ pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKe
     let mut found: Vec<HotKey> = counts
         .into_iter()
         .map(|(key, (count, bytes))| HotKey {
-            key,
+            key: (*key).into(),
             bytes,
             share: count / total,
         })
@@ -287,7 +322,32 @@ pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKe
 
 #[cfg(test)]
 mod tests {
-    use super::{COUNTERS, HotKeys, hottest};
+    use super::{COUNTERS, HotKeys, hottest, recent};
+
+    #[test]
+    fn the_shares_of_the_last_minute_add_up_over_workers_and_leave_out_older_requests() {
+        let workers = [HotKeys::default().shared(), HotKeys::default().shared()];
+        let sample = |worker: usize, second: u64, key: &str, times: usize| {
+            let mut top = workers[worker].lock();
+            top.advance(second * 1_000_000);
+            (0..times).for_each(|_| _ = top.count(key.as_bytes()));
+        };
+        let shares = |second: u64| {
+            let found = recent(&workers, second * 1_000_000).into_iter();
+            let mut found = Vec::from_iter(found.map(|hot| (hot.key.into_vec(), hot.share)));
+            found.sort_by(|one, other| one.0.cmp(&other.0));
+            found
+        };
+        (0..2 * COUNTERS).for_each(|number| sample(0, 5, &number.to_string(), 1));
+        sample(0, 5, "old", 1000);
+        sample(0, 40, "both", 2);
+        sample(1, 45, "both", 2);
+        sample(1, 70, "new", 12);
+        assert_eq!(shares(75), [(b"both".into(), 0.25), (b"new".into(), 0.75)]);
+        assert_eq!(shares(105), [(b"new".into(), 1.0)]);
+        assert_eq!(shares(10_000), []);
+        assert_eq!(&*hottest(&workers, 1)[0].key, b"old");
+    }
 
     #[test]
     fn hot_keys_are_found_among_many_with_their_share() {

@@ -5,7 +5,6 @@
 pub(crate) mod closed;
 pub(crate) mod hot_keys;
 pub(crate) mod prefixes;
-mod recent_keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +74,7 @@ impl ByOp {
 pub(crate) struct ByFamily([Histogram; LatencyClass::ALL.len()]);
 
 impl ByFamily {
+    #[inline]
     pub(crate) fn record(&self, family: LatencyClass, micros: u64) {
         self.0[family.index()].record(micros);
     }
@@ -296,7 +296,7 @@ impl Registry {
 
     /// The popular keys of the last minute.
     pub(crate) fn recent_keys(&self) -> Vec<HotKey> {
-        hot_keys::recent(&self.hot_keys.lock())
+        hot_keys::recent(&self.hot_keys.lock(), servers::clock::micros())
     }
 
     pub(crate) fn prefixes(&self) -> ByPrefix {
