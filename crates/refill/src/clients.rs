@@ -174,8 +174,8 @@ impl Clients {
         }
     }
 
-    /// Records that a read has not stored `keys` in time.
-    pub(super) fn not_stored(&mut self, now: Micros, read: &Read, keys: &[u64]) {
+    /// Counts a read that has not stored `keys` in time as a sign of an outage, if clients used to store them.
+    pub(super) fn look_for_outage(&mut self, now: Micros, read: &Read, keys: &[u64]) {
         let is_silent = self.stored_at < read.began && self.habit() == Habit::Store;
         if is_silent && keys.iter().any(|key| self.past(*key) == Past::Stored) {
             // Clear the history of the keys, so that each counts only once as a sign of a database outage.
@@ -194,6 +194,10 @@ impl Clients {
                 });
             }
         }
+    }
+
+    /// Records that a read has not stored `keys` in time.
+    pub(super) fn not_stored(&mut self, read: &Read, keys: &[u64]) {
         if self.away_since.is_some() {
             return;
         }

@@ -458,7 +458,11 @@ impl<T> Gate<T> {
         {
             limit.not_answered(hold);
         }
-        self.clients.not_stored(now, read, keys);
+        self.clients.look_for_outage(now, read, keys);
+        // The reads of a surge time out, although their keys exist and their clients store.
+        if !self.health.is_surge(read.began) {
+            self.clients.not_stored(read, keys);
+        }
         // The values will not come, so the clients that waited for them now queue to read the database
         // themselves.
         for number in keys.iter().filter_map(|key| self.of_key.get(key)).flatten() {

@@ -10,6 +10,9 @@
 //! A queue delays every read, so one timely answer shows that there is none (as in CoDel). While the database is
 //! healthy, only a wide ceiling applies. It bounds the surge that passes before the first late answers arrive.
 //! While the database is slow, a [`Limit`] applies.
+//!
+//! A queue also answers roughly in order. Clients that are slow themselves, such as sessions, overtake each other.
+//! So the evidence must come from leading answers: those before which no later read of their kind was answered.
 
 use super::Micros;
 use super::limit::Limit;
@@ -22,10 +25,18 @@ const LATE_US: f64 = 100_000.0;
 /// answer of a kind, an answer is therefore also late if it takes `SUSPECT_US`.
 const SUSPECT_US: f64 = 1_200_000.0;
 const SUSPECT_FOR: Micros = 60_000_000;
+/// The router has not started during an overload if this many answers took less than `QUICK_US`.
+const QUICK_ANSWERS: u32 = 8;
+const QUICK_US: f64 = SUSPECT_US / 2.0;
+/// An answer is out of order if a read of its kind that began later by this share of its time was answered before.
+const OUT_OF_ORDER: f64 = 0.25;
 /// The database is slow after this many late answers in a row. They must span the usual response time plus
 /// `LATE_SPAN_US`, because a pause of the clients or of the router also delays all reads in flight.
 const LATE_ANSWERS: u32 = 8;
 const LATE_SPAN_US: f64 = 50_000.0;
+/// This many of them must be leading answers. Reads that began within `LEADING_US` count as simultaneous.
+const LEADING_ANSWERS: u32 = 5;
+const LEADING_US: Micros = 50_000;
 /// Some kinds often have late answers, such as sessions that are stored at any time. A run must therefore last
 /// this many times as long as the longest that a timely answer has ended. That record fades with the time
 /// constant `FALSE_ALARM_US`.
@@ -64,16 +75,18 @@ struct LateRun {
     since: Micros,
     last: Micros,
     count: u32,
+    leading: u32,
     sum_us: f64,
     /// The length of the longest earlier run that a timely answer has ended, and when it was updated.
     false_alarm: (f64, Micros),
 }
 
 impl LateRun {
-    fn add(&mut self, now: Micros, took_us: f64) {
+    fn add(&mut self, now: Micros, took_us: f64, overtaken_by: Micros) {
         if self.count == 0 {
-            self.since = now;
+            (self.since, self.leading) = (now, 0);
         }
+        self.leading = self.leading.saturating_add(u32::from(overtaken_by <= LEADING_US));
         self.count = self.count.saturating_add(1);
         self.sum_us += took_us;
         self.last = now;
@@ -99,6 +112,7 @@ impl LateRun {
     /// Whether the answers show a queue. By Little's law, `sum_us / span` reads were in progress at a time.
     fn shows_a_queue(&self, now: Micros, usual_us: f64) -> bool {
         self.count >= LATE_ANSWERS
+            && self.leading >= LEADING_ANSWERS
             && self.span_us(now) >= usual_us + LATE_SPAN_US
             && self.span_us(now) >= FALSE_ALARM_FACTOR * self.false_alarm_us(now)
             && self.sum_us >= LATE_READS_MIN * self.span_us(now)
@@ -120,6 +134,8 @@ struct Times {
     deviation_us: f64,
     answers: u32,
     learned_at: Micros,
+    /// When the newest read that has been answered began.
+    newest: Micros,
     /// Until when the usual time may include a queue. Trying a limit settles that earlier.
     suspect_until: Micros,
     late: LateRun,
@@ -155,6 +171,7 @@ impl Times {
 #[derive(Debug)]
 struct Slow {
     limit: Limit,
+    since: Micros,
     reached_at: Micros,
     /// When the limit last got an answer.
     answered_at: Micros,
@@ -170,6 +187,8 @@ pub(super) struct Health {
     recent_us: Option<f64>,
     /// The most reads at a time that the database has answered in time.
     handled: usize,
+    /// The number of answers that took less than `QUICK_US`.
+    quick: u32,
     slow: Option<Slow>,
 }
 
@@ -220,13 +239,19 @@ impl Health {
         // If several reads could have sent the store, it is evidence only if that makes no difference.
         let is_late = took_us > usual_us + LATE_US;
         let is_timely = longest_us <= usual_us + LATE_US;
+        let overtaken_by = times.newest.saturating_sub(read.began);
+        times.newest = times.newest.max(earliest);
+        self.quick = self.quick.saturating_add(u32::from(longest_us < QUICK_US));
+        let is_suspect = self.quick < QUICK_ANSWERS
+            && overtaken_by as f64 <= OUT_OF_ORDER * took_us
+            && times.is_suspect(now, took_us);
         if is_late {
-            times.late.add(now, took_us);
+            times.late.add(now, took_us, overtaken_by);
         } else if is_timely {
             times.late.end(now);
         }
-        if is_late || times.is_suspect(now, took_us) {
-            self.late.add(now, took_us);
+        if is_late || is_suspect {
+            self.late.add(now, took_us, overtaken_by);
         } else if is_timely {
             self.late.end(now);
         }
@@ -260,7 +285,7 @@ impl Health {
         if self.slow.is_some() || times.answers == 0 {
             return;
         }
-        let usual_us = times.usual_us().min(SUSPECT_US);
+        let usual_us = times.usual_us();
         let runs = [times.late, self.late];
         let Some(run) = runs.iter().find(|run| run.shows_a_queue(now, usual_us)) else {
             times.late.forget_sparse(now);
@@ -290,6 +315,7 @@ impl Health {
     fn begin(&mut self, now: Micros, limit: Limit) {
         self.slow = Some(Slow {
             limit,
+            since: now,
             reached_at: now,
             answered_at: now,
             is_outage: false,
@@ -318,6 +344,11 @@ impl Health {
         if let Some(slow) = &mut self.slow {
             slow.reached_at = now;
         }
+    }
+
+    /// Whether a read that began at this time is part of the surge that has made the database slow.
+    pub(super) fn is_surge(&self, began: Micros) -> bool {
+        self.slow.as_ref().is_some_and(|slow| began <= slow.since)
     }
 
     /// The limit that applies while the database is slow.

@@ -53,8 +53,10 @@ pub(crate) struct World {
     pub stores: f64,
     /// Share of the requests that ask for 50 new keys, which the database does not have.
     pub pages: f64,
-    /// Share of the requests for a new session. It is stored without the database, up to `session_time` later.
+    /// Share of the requests for a new session. It is stored without the database, after `session_least` plus up
+    /// to `session_time`.
     pub sessions: f64,
+    pub session_least: Micros,
     pub session_time: Micros,
     /// When pages and sessions begin.
     pub mix_from: Micros,
@@ -95,6 +97,7 @@ impl Default for World {
             stores: 1.0,
             pages: 0.0,
             sessions: 0.0,
+            session_least: 0,
             session_time: SECOND / 2,
             mix_from: 0,
             slower: None,
@@ -338,7 +341,7 @@ impl Run {
     /// Simulates a client's database read after a miss.
     fn read(&mut self, now: Micros, router: usize, key: usize, connection: u64) {
         if self.is_session(key) {
-            let stored_at = now + self.random.next() % self.world.session_time;
+            let stored_at = now + self.world.session_least + self.random.next() % self.world.session_time;
             return self.at(stored_at, Event::Answer(router, key, connection, true));
         }
         let second = self.second(now);
@@ -643,5 +646,47 @@ fn routers_that_restart_with_the_servers_let_the_cache_become_warm() {
         let seconds = world.run();
         let (before, after) = (hit_rate(&seconds[40..60]), hit_rate(&seconds[105..120]));
         assert!(after > before - 0.01, "{routers} routers: {before} and {after}");
+    }
+}
+
+#[test]
+fn slow_sessions_beside_a_warm_cache_are_not_taken_for_a_slow_database() {
+    for (least_ms, spread_ms) in [(0, 3000), (0, 20_000), (1000, 4000), (2000, 100), (5000, 5000)] {
+        for (seed, rate, sessions, mix_from) in [(1, 100, 0.1, 0), (2, 100, 0.1, 5), (3, 300, 0.5, 5)] {
+            let world = World {
+                seed,
+                rate,
+                sessions,
+                // So few keys miss that no timely answer interrupts the late ones.
+                keys: 50,
+                absent: 0.2,
+                session_least: least_ms * 1000,
+                session_time: spread_ms * 1000,
+                mix_from: mix_from * SECOND,
+                end: 30 * SECOND,
+                ..World::default()
+            };
+            let refused: u32 = world.run().iter().map(|second| second.refused).sum();
+            assert_eq!(refused, 0, "seed {seed}, {least_ms} ms plus up to {spread_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn keys_whose_reads_time_out_in_the_first_surge_stay_within_the_limit() {
+    for seed in 1..=2 {
+        let world = World {
+            seed,
+            restarts: true,
+            latency: 120_000,
+            ttl: 300 * SECOND,
+            capacity: need() * 1.3,
+            capacity_from: 9 * SECOND,
+            flush_at: 10 * SECOND,
+            end: 30 * SECOND,
+            ..World::default()
+        };
+        let after = hit_rate(&world.run()[25..30]);
+        assert!(after > 0.6, "seed {seed}: {after}");
     }
 }
