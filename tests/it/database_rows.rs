@@ -132,7 +132,15 @@ fn reads_can_name_a_transaction(kind: Kind, position: &str, later: &str) {
         None,
         "it has not happened"
     );
-    assert!(client.get("row:2").is_some());
+    // Clients match replies to the keys that they sent.
+    let key = format!("row:2|after={at}");
+    client.exchange(
+        format!("get {key} row:1|after={at} row:2\r\nmg {key} k v\r\nmg row:2|after={later} k v\r\n"),
+        format!(
+            "VALUE {key} 0 7\r\ncurrent\r\nVALUE row:2 0 7\r\ncurrent\r\nEND\r\n\
+             VA 7 k{key}\r\ncurrent\r\nEN krow:2|after={later}\r\n"
+        ),
+    );
     drop(setting.database);
 }
 

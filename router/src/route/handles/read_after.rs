@@ -3,7 +3,8 @@
 //!
 //! The client appends the transaction's log position to the key, as in `get user:7|after=0/16B3748`, or sends
 //! it in the meta flag `P`, which memcached ignores. The get misses until the router has deleted the keys of
-//! all changes up to that position. Other commands may carry the same suffix, which is removed.
+//! all changes up to that position. Other commands may carry the same suffix. Servers never see it, but replies
+//! repeat it, because clients match them to the keys that they sent.
 //!
 //! Such a get is always answered by a server. Values that this router keeps may be older, because another router
 //! may have sent the deletes.
