@@ -15,7 +15,7 @@ pub const PLACEHOLDER_FLAGS: u32 = u32::from_be_bytes(*b"HRTH");
 const WRITTEN_FLAGS: &[u8] = b"1213355080";
 
 /// Whether `response` contains a placeholder that must be hidden from this kind of request.
-#[inline]
+#[inline(always)]
 pub(crate) fn is_placeholder(response: &Response<'_>, expect: ReplyFormat) -> bool {
     match (response, expect) {
         (Response::Value { flags, data, .. }, ReplyFormat::Retrieval) => {

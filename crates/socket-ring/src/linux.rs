@@ -69,10 +69,10 @@ impl Ring {
         let Some(ring) = &mut self.0 else { return results };
         let mut open = 0;
         let mut queue = ring.submission();
-        for (index, entry) in (0..TRANSFERS_MAX as u64).zip(entries) {
+        for (index, entry) in entries.take(TRANSFERS_MAX).enumerate() {
             // SAFETY: The caller keeps the entry's buffer valid during this function. The loop below ends only when
             // every entry has completed, or when the rest was never submitted and the ring is closed.
-            open += usize::from(unsafe { queue.push(&entry.user_data(index)) }.is_ok());
+            open += usize::from(unsafe { queue.push(&entry.user_data(index as u64)) }.is_ok());
         }
         drop(queue);
         while open > 0 {

@@ -66,7 +66,7 @@ impl ResponseDecoder {
 
     /// Decodes the next reply from `input`, which must start at the first unconsumed byte. A reply consumes
     /// at least one byte.
-    #[inline]
+    #[inline(always)]
     pub fn next<'a>(&mut self, input: &'a [u8]) -> ResponseStep<'a> {
         if !matches!(self.state, State::Line { searched: 0 }) {
             return self.resume(input);

@@ -195,7 +195,16 @@ impl Socket {
 
     /// Writes as much of `bytes` as the socket accepts. After a partial write, the waker is registered for
     /// when the socket is writable again.
+    #[inline]
     pub(crate) fn write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            // A round has usually sent all of a client's replies.
+            Self::Tcp(_) if bytes.is_empty() => Ok(0),
+            _ => self.write_accepted(cx, bytes),
+        }
+    }
+
+    fn write_accepted(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> io::Result<usize> {
         let mut written = 0;
         while written < bytes.len() {
             match self.poll_write(cx, &bytes[written..]) {
@@ -221,8 +230,8 @@ impl Socket {
     #[inline]
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = match self {
-            Self::Tcp(stream) => stream.try_io(Interest::WRITABLE, || send(&*stream, bytes)),
-            Self::Unix(stream) => stream.try_io(Interest::WRITABLE, || send(&*stream, bytes)),
+            Self::Tcp(stream) => send(&*stream, bytes),
+            Self::Unix(stream) => send(&*stream, bytes),
             Self::Tls(session) => return session.poll_write(cx, bytes),
             #[cfg(test)]
             Self::Simulated(stream) => return Pin::new(stream).poll_write(cx, bytes),

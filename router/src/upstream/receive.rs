@@ -139,12 +139,13 @@ impl ServerConnection {
         input: &'a [u8],
         now: Micros,
     ) -> ParsedReply<'a, PendingRequest, Micros> {
-        if input.starts_with(b"ERROR T") && input.starts_with(TOO_MANY) {
+        // Two letters rule out the usual replies without a function call.
+        if matches!(input, [b'E', b'R', ..]) && input.starts_with(TOO_MANY) {
             // memcached sends "Too many open connections" before it reads any request, and then closes the
             // connection.
             return ParsedReply::Broken(FULL);
         }
-        if input.starts_with(SERVER_ERROR) {
+        if matches!(input, [b'S', b'E', ..]) && input.starts_with(SERVER_ERROR) {
             // Save the request's key now, because matching the reply to the request discards it.
             self.refused_key.clear();
             if let Some((asked, key)) = self.flight.head()

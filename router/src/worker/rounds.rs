@@ -73,9 +73,10 @@ impl Readers {
         if self.ready.len() > 1 {
             self.serve_round(core, scratch);
         }
-        for index in self.ready.drain(..) {
-            core.serve(Token::Client(index), scratch);
+        for index in &self.ready {
+            core.serve(Token::Client(*index), scratch);
         }
+        self.ready.clear();
     }
 
     /// Serves the ready clients that a round can read, and removes them from the list.
@@ -87,19 +88,25 @@ impl Readers {
         let (rooms, _nothing) = self.rooms.as_chunks_mut::<ROOM_BYTES>();
         let (mut round, mut transfers) = (Round::new(), ArrayVec::<_, TRANSFERS_MAX>::new());
         let clients = &core.sessions.clients;
-        for (index, room) in self.ready.take().into_iter().zip(&mut *rooms) {
+        let (mut free, mut left) = (rooms.iter_mut(), 0);
+        for place in 0..self.ready.len() {
+            let index = self.ready[place];
             let client = clients.id_at(index).and_then(|id| clients.get(id));
-            if let Some((id, socket)) = client.and_then(|client| Some((client.id, readable(client)?))) {
+            if let Some((id, socket)) = client.and_then(|client| Some((client.id, readable(client)?)))
+                && let Some(room) = free.next()
+            {
                 round.push(id);
                 transfers.push((socket, &mut room[..READ_BYTES]));
             } else {
-                self.ready.push(index);
+                self.ready[left] = index;
+                left += 1;
             }
         }
+        self.ready.truncate(left);
         let received = ring.receive(&mut transfers);
-        let rooms: ArrayVec<_, TRANSFERS_MAX> = transfers.into_iter().map(|(_socket, room)| room).collect();
-        for (number, (&id, room)) in round.iter().zip(&rooms).enumerate() {
-            let bytes = received.of(number).map(|length| &room[..length]);
+        drop(transfers);
+        for (number, &id) in round.iter().enumerate() {
+            let bytes = received.of(number).map(|length| &rooms[number][..length]);
             let taken = core.contain(|core| core.take_received(id, bytes, scratch));
             if taken.is_err() {
                 core.close_client_for_bug(id);

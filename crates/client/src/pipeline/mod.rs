@@ -257,7 +257,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         let note = self.notes.head(note_len);
         while self.note_at <= note.len() {
             let rest = &note[self.note_at..];
-            let found = rest.starts_with(key) && rest.get(key.len()).is_none_or(|&byte| byte == b' ');
+            let found =
+                rest.get(..key.len()) == Some(key) && rest.get(key.len()).is_none_or(|&byte| byte == b' ');
             let length = if found {
                 key.len()
             } else {

@@ -7,14 +7,14 @@ const HASH_STOP: &[u8] = b"|#|";
 /// The part of a key that is hashed: the text before the first `|#|`, or the whole key.
 ///
 /// As in mcrouter, a key that begins with the hash stop is hashed as the empty string.
-#[inline]
+#[inline(always)]
 pub fn hashed_part(key: &[u8]) -> &[u8] {
     if has_bar(key) { before_stop(key) } else { key }
 }
 
 /// Whether the key contains `|`, which is rare. This runs for every request, so it is inlined and checks 8 or
 /// 16 bytes at a time. The last chunk may overlap the previous one.
-#[inline]
+#[inline(always)]
 fn has_bar(key: &[u8]) -> bool {
     const fn is_in<const N: usize>(step: &[u8; N]) -> bool {
         let (mut found, mut at) = (false, 0);

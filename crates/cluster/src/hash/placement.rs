@@ -96,9 +96,14 @@ impl Placement {
     }
 
     /// The position, in the topology's list, of the server that owns `key`. Allocates nothing for keys memcached allows.
-    #[inline]
+    #[inline(always)]
     pub fn owner(&self, key: &[u8]) -> usize {
-        self.owner_of_part(hashed_part(key))
+        let part = hashed_part(key);
+        match &self.scheme {
+            // The default hash takes the shortest way.
+            Scheme::Rendezvous(scheme) => scheme.owner(part),
+            _ => self.owner_of_part(part),
+        }
     }
 
     /// Finds the owner by hashing all of `part`. Use this for a key that is already cut at its hash stop, or

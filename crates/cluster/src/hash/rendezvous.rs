@@ -63,6 +63,7 @@ impl Rendezvous {
     /// The first two terms are a lower bound, and adding `x^3 / 3(1 - x)` gives an upper bound. The winner's
     /// `x` is small, so for all but one key in hundreds its upper bound is below every other server's lower
     /// bound.
+    #[inline(never)]
     fn owner_by_weight(&self, key: u64) -> usize {
         // Non-negative floats sort like their bit patterns, and comparing integers avoids NaN handling.
         let (mut least, mut next, mut winner) = (u64::MAX, u64::MAX, 0);

@@ -197,6 +197,7 @@ pub(crate) enum KeyRequest<'a> {
 
 impl<'a> KeyRequest<'a> {
     /// Converts a parsed request to a single-key request. Returns `None` unless it has exactly one key.
+    #[inline(always)]
     pub(crate) fn of(request: &Request<'a>) -> Option<Self> {
         Some(match *request {
             Request::Get(get) if get.keys.len() == 1 => Self::Get {

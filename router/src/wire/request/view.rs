@@ -180,7 +180,7 @@ impl<'a> RequestRef<'a> {
 
     /// Appends the bytes needed to handle the reply: see [`KeyRequest::note`]. For a write, that is the key,
     /// in case the server misses the write and needs a pending delete.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn note(&self, note: &mut Vec<u8>) {
         match self.body {
             Body::KeyRequest(KeyRequest::Get { .. }) => note.extend_from_slice(self.key),
@@ -194,7 +194,12 @@ impl<'a> RequestRef<'a> {
 /// Whether `line`, from which `store` was parsed, is a `set` in canonical form. The canonical form is the
 /// shortest, so checking the length and the CR LF line ends is enough.
 fn is_plain_set(line: &[u8], store: &Store<'_>) -> bool {
-    let digits = |number: u64| number.checked_ilog10().map_or(1, |log| log as usize + 1);
+    let digits = |number: u64| match number {
+        0..10 => 1,
+        10..100 => 2,
+        100..1000 => 3,
+        _ => number.ilog10() as usize + 1,
+    };
     let (StoreVerb::Set, Ok(exptime)) = (store.verb, u64::try_from(store.exptime.0)) else {
         return false;
     };

@@ -56,12 +56,14 @@ impl Flight {
     }
 
     /// Whether there is now room for the large reply of the client that has waited longest.
+    #[inline]
     pub(crate) fn has_next(&self) -> bool {
-        let mut waiting = self.waiting.iter().take(1);
-        waiting.any(|(_, len_bytes)| self.has_room(*len_bytes))
+        let first = self.waiting.front();
+        first.is_some_and(|(_, len_bytes)| self.has_room(*len_bytes))
     }
 
     /// Returns the next client that was waiting to request a large reply and may now proceed.
+    #[inline]
     pub(crate) fn next(&mut self) -> Option<ClientId> {
         if !self.has_next() {
             return None;

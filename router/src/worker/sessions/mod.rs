@@ -221,6 +221,7 @@ impl Sessions {
     }
 
     /// Saves the flags that the reply to a plain `ms` must repeat, until the client gets that reply.
+    #[inline]
     pub(crate) fn save_set_echo(&mut self, to: ReplyTo, request: &KeyRequest<'_>) {
         if let (KeyRequest::MetaSet(set), ReplyTo::Client { id, seq }, Some(_)) = (request, to, &self.keeps) {
             let mut echo = Vec::new();

@@ -159,6 +159,7 @@ impl Multiget {
     }
 
     /// Adds the next key of the client's request to the multiget, and returns its index.
+    #[inline]
     pub(crate) fn key(&mut self) -> u32 {
         self.blocks.push((0, 0));
         self.waiting += 1;
@@ -184,6 +185,7 @@ impl Multiget {
 
     /// Adds a key to one server's part of the multiget. `call` is the suspended request that waits for the
     /// key, if any.
+    #[inline]
     pub(crate) fn add(&mut self, part: u32, key: u32, call: Option<CallId>) {
         let part = &mut self.parts[part as usize];
         if let Some(call) = call {

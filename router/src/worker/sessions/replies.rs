@@ -132,6 +132,7 @@ impl ReplyQueue {
         }
     }
 
+    #[inline]
     fn pop(&mut self) {
         if let Some(place) = self.places.pop_front() {
             self.first = self.first.wrapping_add(1);

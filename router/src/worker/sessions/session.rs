@@ -148,6 +148,7 @@ impl Client {
     }
 
     /// The client's buffer memory, in bytes.
+    #[inline]
     pub(crate) fn holds(&self) -> usize {
         let rest = self.rest.as_ref().map_or(0, Rest::len_bytes);
         self.input.capacity() + self.out.capacity() + self.queue.stashed() + self.gathered + rest
@@ -168,6 +169,7 @@ impl Client {
 
     /// Whether the client must pause, because it is over a limit, or its large multiget or streamed reply is
     /// unfinished.
+    #[inline]
     pub(crate) fn is_ahead(&self) -> bool {
         self.rest.is_some()
             || self.relay.is_some()

@@ -47,11 +47,15 @@ impl Placing {
     }
 
     /// The index of the child that owns `key`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn owner(&self, key: &[u8]) -> usize {
-        if self.is_plain {
-            return self.placement.owner(key);
+        match self.is_plain {
+            true => self.placement.owner(key),
+            false => self.owner_by_settings(key),
         }
+    }
+
+    fn owner_by_settings(&self, key: &[u8]) -> usize {
         let settings = &self.settings;
         let place = if settings.salt.is_empty() && settings.buckets.is_none() {
             self.placement.owner_of_part(self.part(key))
