@@ -31,6 +31,9 @@ use crate::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target};
 const REPLAY_MAX_SECONDS: u64 = 30;
 /// The shortest timeout for a batch of deletes.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
+/// How long a delete by pattern leaves the thread to its announcement, and how often it checks whether that is done.
+const HEAD_START: Duration = Duration::from_millis(100);
+const HEAD_START_TICK: Duration = Duration::from_millis(10);
 /// How long a deleter without work keeps its connection.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -135,6 +138,7 @@ impl Deleter {
     /// Applies the pending deletes that require listing the server's keys, such as patterns, until none is
     /// left.
     pub(crate) async fn sweep(self) {
+        self.await_announcement().await;
         let mut failures = 0;
         let next = || {
             let books = self.ledger.books.lock();
@@ -151,6 +155,21 @@ impl Deleter {
             if let Err(error) = swept {
                 self.rest(&server, &error, &mut failures).await;
             }
+        }
+    }
+
+    /// Waits briefly until the other routers know this router's patterns. The announcement makes the keys unreadable,
+    /// and each of its round trips would otherwise queue behind batches of deletes on this thread.
+    async fn await_announcement(&self) {
+        let is_unknown = || {
+            let books = self.ledger.books.lock();
+            let (account, known) = (&books.accounts[self.gate.number], books.known(clock::now()));
+            let last = account.wide.last_key_value();
+            known.is_some() && last.is_some_and(|(id, _)| !account.is_known(0, *id, known))
+        };
+        let until = clock::now() + HEAD_START;
+        while is_unknown() && clock::now() < until {
+            sleep(HEAD_START_TICK).await;
         }
     }
 
