@@ -86,6 +86,8 @@ class Application:
         self.deleted: list[str] = []
         # The seconds since the start at which each thing happened.
         self.events: dict[str, list[float]] = collections.defaultdict(list)
+        # For each miss of a stored key: the key, when its set was sent and answered, and when it was missed.
+        self.misses: list[tuple[str, float, float, float]] = []
         if refused := set(self.each(self.idle + self.doomed + sum(self.busy, []), store)) - {"STORED"}:
             raise AssertionError(f"the keys cannot be stored: {refused}")
         self.began = time.time()
@@ -109,7 +111,8 @@ class Application:
 
     def work(self, thread: int) -> None:
         connections, doomed = [Connection(self.service), Connection(self.service)], self.doomed[thread::THREADS]
-        stored = set(self.busy[thread])
+        # For each key that the cache should hold, when its set was sent and answered.
+        stored = dict.fromkeys(self.busy[thread], (self.began, self.began))
         # For each key, the version in the database, and the oldest one that the cache may still return.
         version: collections.Counter[str] = collections.Counter()
         oldest: collections.Counter[str] = collections.Counter()
@@ -120,25 +123,30 @@ class Application:
                 self.note(f"{request.split()[0]}: {reply[:50]}")
             return reply
 
+        def write(key: str) -> str:
+            sent, reply = time.time(), ask(store(key, version[key]))
+            if reply == "STORED":
+                stored[key] = (sent, time.time())
+            return reply
+
         while not self.is_done.wait(1 / REQUESTS_PER_SECOND):
             key, chance = random.choice(self.busy[thread]), random.random()
             if chance < 0.08:
                 version[key] += 1
-                stored.discard(key)
-                reply = ask(f"delete {key}\r\n" if chance < 0.04 else store(key, version[key]))
+                stored.pop(key, None)
+                reply = ask(f"delete {key}\r\n") if chance < 0.04 else write(key)
                 if reply in ("DELETED", "NOT_FOUND", "STORED"):
                     oldest[key] = version[key]
-                if reply == "STORED":
-                    stored.add(key)
             elif chance < 0.12 and doomed:
                 key = doomed.pop()
                 if ask(f"delete {key}\r\n") in ("DELETED", "NOT_FOUND"):
                     self.deleted.append(key)
             elif (reply := ask(get(key))) == "END":
-                self.note("misses of stored keys" if key in stored else "other misses")
-                stored.discard(key)
-                if ask(store(key, version[key])) == "STORED":
-                    stored.add(key)
+                if key in stored:
+                    self.misses.append((key, *stored.pop(key), time.time()))
+                else:
+                    self.note("misses of deleted keys")
+                write(key)
             elif "ERROR" not in reply:
                 name, _, found = reply.partition("=")
                 self.note("hits" if name == key and oldest[key] <= int(found) <= version[key] else "old values")
