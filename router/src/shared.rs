@@ -50,6 +50,7 @@ pub(crate) struct Progress {
     /// The records of the pools whose servers are changing, by pool name.
     pub pools: BTreeMap<String, ResizeRecord>,
     /// The progress of the background copy: the fraction of the old servers' items that has been examined.
+    /// It never falls within a phase.
     pub copied: f64,
     /// Whether a requested change is not complete yet.
     pub is_waiting: bool,

@@ -164,7 +164,11 @@ fn changes_keep_all_hits_and_outlive_a_restart_of_the_routers() {
         is_well(&fleet);
         for router in fleet.running() {
             assert_eq!(servers(router), [moved.clone(), third.clone()]);
-            assert_eq!(hits(router, "k"), KEYS);
+            // A router that the machine has stalled reads nothing for a moment. A lost key would stay a miss.
+            eventually(PATIENCE, "all keys are hits", || match hits(router, "k") {
+                KEYS => Ok(()),
+                hits => Err(format!("{hits} hits")),
+            });
             eventually(PATIENCE, "the log names the list in force", || {
                 let log = router.stderr();
                 log.contains(&format!("{moved},{third}")).then_some(()).ok_or(log)
@@ -189,6 +193,12 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
         (
             format!("add n2=localhost:{} --yes", first.port()),
             "the server n0",
+        ),
+        (format!("add n2={} --dry-run", router.addr()), "of the router"),
+        (format!("add n2={} --dry-run", router.admin()), "of the router"),
+        (
+            format!("replace n1=localhost:{} --yes", router.addr().port()),
+            "of the router",
         ),
         (format!("add n2={third} --pool mian"), "did you mean `main`"),
         ("remove n0 n1 --yes".to_owned(), "no server"),
@@ -231,10 +241,34 @@ fn wait_does_not_end_while_a_change_waits() {
             (_, text) => Err(text),
         }
     });
-    let (code, text) = hearth(router, "wait --within 1s");
-    assert!(code == 1 && text.contains("n2 has 300 items"), "{text}");
+    let (code, text) = hearth(router, "wait --within 1100ms");
+    assert!(
+        code == 1 && text.contains("n2 has 300 items") && text.contains("after 1100ms"),
+        "{text}"
+    );
+    let other = fleet.router(0).expect("it runs").addr();
+    let (code, text) = hearth(router, &format!("add n3={other} --dry-run"));
+    assert!(code == 2 && text.contains("of the router"), "{text}");
     succeeds(router, "confirm --yes");
     assert_eq!(servers(router), fleet.listed(&[0, 1, 2]));
+}
+
+#[test]
+fn status_shows_a_leaving_server_and_its_failure_at_once() {
+    let mut fleet = fleet(2, 1, &["--migration-rate", "1"]);
+    let status = |fleet: &Fleet| hearth(fleet.router(0).expect("it runs"), "status");
+    let router = fleet.router(0).expect("it runs");
+    store(router, "k");
+    assert_eq!(hearth(router, "remove n1 --yes --within 1ms").0, 1);
+    eventually(PATIENCE, "the server is shown", || match status(&fleet) {
+        (0, text) if text.contains("n1 leaving") && text.contains("copying items") => Ok(()),
+        (_, text) => Err(text),
+    });
+    fleet.kill_server(1);
+    let (code, text) = status(&fleet);
+    let problem = format!("leaving server n1 does not answer at {}", fleet.link(1).addr());
+    assert!(code == 1 && text.contains(&problem), "{text}");
+    succeeds(fleet.router(0).expect("it runs"), "confirm --cold --yes");
 }
 
 #[test]

@@ -1,11 +1,61 @@
 //! Renders a status page in headless Chromium, if it is installed.
 
-use std::{net::SocketAddr, process::Command};
+use std::{fs, net::SocketAddr, process::Command};
+
+use tests::scrape;
 
 /// Returns a page's HTML after its scripts have run for a few seconds, or `None` without a browser. Any
 /// console message fails the test.
 #[track_caller]
 pub(crate) fn open(admin: SocketAddr) -> Option<String> {
+    let (dom, complaints) = render(&format!("http://{admin}/"), &[])?;
+    assert!(complaints.is_empty(), "{complaints:#?}");
+    // Cut off the scripts, because their source contains the words that the checks search for.
+    let (shown, _) = dom.split_once("<script").expect("a page with a script");
+    assert!(
+        dom.contains("data-drawn=\"hour\""),
+        "the charts were not drawn: {shown}"
+    );
+    for wrong in ["NaN", "undefined", "Infinity", "[object"] {
+        assert!(!shown.contains(wrong), "{wrong} in {shown}");
+    }
+    Some(shown.to_owned())
+}
+
+/// Fails if a part of the page is wider than a phone of 400 px, or needs sideways scrolling.
+#[track_caller]
+pub(crate) fn expect_to_fit_a_phone(admin: SocketAddr) {
+    let measure = r#"<script>setTimeout(() => {
+        const parts = [document.documentElement, ...document.querySelectorAll(".scroll, .card")];
+        const wide = parts.filter((part) => part.scrollWidth > part.clientWidth + 1).map((part) => part.innerText.slice(0, 40));
+        console.log(`drawn: ${document.body.dataset.state}, too wide: ${JSON.stringify(wide)}`);
+    }, 4000)</script>"#;
+    // Only a frame can be this narrow, and the admin port forbids frames. So the test shows a copy of the page.
+    let folder = tempfile::tempdir().expect("a folder");
+    let page =
+        scrape::get(admin, "/")
+            .1
+            .replacen("<title>", &format!("<base href=\"http://{admin}/\"><title>"), 1);
+    fs::write(folder.path().join("page.html"), page + measure).expect("written");
+    let frame = folder.path().join("frame.html");
+    fs::write(
+        &frame,
+        r#"<iframe src="page.html" width="400" height="800"></iframe>"#,
+    )
+    .expect("written");
+    if let Some((_, messages)) = render(
+        &format!("file://{}", frame.display()),
+        &["--disable-web-security"],
+    ) {
+        assert!(
+            messages.concat().contains("drawn: yes, too wide: []"),
+            "{messages:#?}"
+        );
+    }
+}
+
+/// Returns the HTML and the console messages of a page, or `None` without a browser.
+fn render(url: &str, options: &[&str]) -> Option<(String, Vec<String>)> {
     let profile = tempfile::tempdir().expect("a folder");
     let mut browser = Command::new("chromium");
     browser.args([
@@ -26,24 +76,19 @@ pub(crate) fn open(admin: SocketAddr) -> Option<String> {
         browser.arg("--no-sandbox");
     }
     browser.arg(format!("--user-data-dir={}", profile.path().display()));
-    let Ok(output) = browser.arg(format!("http://{admin}/")).output() else {
+    let Ok(output) = browser.args(options).arg(url).output() else {
         eprintln!("skipped: no chromium on PATH");
         return None;
     };
     let log = String::from_utf8_lossy(&output.stderr);
-    let complaints: Vec<&str> = log.lines().filter(|line| line.contains("CONSOLE")).collect();
-    assert!(complaints.is_empty(), "{complaints:#?}");
-    let dom = String::from_utf8_lossy(&output.stdout).into_owned();
-    // Cut off the scripts, because their source contains the words that the checks search for.
-    let (shown, _) = dom.split_once("<script").expect("a page with a script");
-    assert!(
-        dom.contains("data-drawn=\"hour\""),
-        "the charts were not drawn: {shown}"
-    );
-    for wrong in ["NaN", "undefined", "Infinity", "[object"] {
-        assert!(!shown.contains(wrong), "{wrong} in {shown}");
-    }
-    Some(shown.to_owned())
+    let messages = log
+        .lines()
+        .filter(|line| line.contains("CONSOLE"))
+        .map(str::to_owned);
+    Some((
+        String::from_utf8_lossy(&output.stdout).into_owned(),
+        messages.collect(),
+    ))
 }
 
 /// Reads a chart's table for screen readers. Returns `(value, events)` for each time step, with the value of

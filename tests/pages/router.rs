@@ -182,6 +182,29 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
 }
 
 #[test]
+fn the_page_of_a_cluster_fits_a_phone() {
+    let server = Process::start(Program::CacheNode, &["-t", "1"]);
+    let list = format!(
+        "cache-node-0.cache-node.production.svc.cluster.local={}",
+        server.addr()
+    );
+    let folder = tempfile::tempdir().expect("a folder");
+    let state = folder.path().to_str().expect("a plain path");
+    let router = Process::start(
+        Program::Router,
+        &["--sharded", &list, "--coordinator", "own", "--state", state],
+    );
+    let mut client = Client::connect(router.addr());
+    let line = format!("get{}\r\n", " a-rather-long-prefix-of-keys:1".repeat(100));
+    eventually(PATIENCE, "the table of prefixes has a row", || {
+        (0..10).for_each(|_| client.exchange(&line, "END\r\n"));
+        let (_, cluster) = scrape::get(router.admin(), "/cluster");
+        cluster.contains("a-rather-long").then_some(()).ok_or(cluster)
+    });
+    browser::expect_to_fit_a_phone(router.admin());
+}
+
+#[test]
 fn the_page_shows_what_more_or_less_memory_would_change_for_a_pool() {
     let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1", "-m", "64"]));
     let router = Process::start(Program::Router, &["--sharded", &server_list(&servers)]);

@@ -91,11 +91,11 @@ pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probe
     if silent.is_empty() || round.is_alone() && are_all_down && has_working {
         return true;
     }
-    let names: Vec<&str> = silent.iter().map(|server| server.name.as_str()).collect();
-    round.delay(format!(
-        "{} does not answer: it joins the pool when it does. Until then its keys stay on the other servers",
-        names.join(", ")
-    ));
+    for Server { name, address, .. } in silent {
+        round.delay(format!(
+            "{name} does not answer at {address}: the change begins when this new server answers"
+        ));
+    }
     false
 }
 

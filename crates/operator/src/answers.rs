@@ -35,6 +35,8 @@ pub(crate) struct Change {
     pub phase: String,
     /// The pools whose servers are changing.
     pub pools: BTreeMap<String, Move>,
+    /// Whether the router may not know of a change, because it has just started or has lost its coordinator.
+    pub uninformed: bool,
     pub copied: f64,
     pub left_s: Option<f64>,
     pub delays: Vec<Delay>,
@@ -46,7 +48,7 @@ pub(crate) struct Change {
     pub unlike_configuration: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(crate) struct Move {
     pub old: Vec<Server>,
@@ -94,6 +96,8 @@ pub(crate) struct Pending {
     pub server: String,
     pub pending: u64,
     pub oldest_seconds: Option<u64>,
+    /// Whether the router reads nothing from the server.
+    pub closed: bool,
 }
 
 impl Change {
@@ -104,6 +108,18 @@ impl Change {
             .as_ref()
             .is_some_and(|cluster| !cluster.wanted.is_empty());
         self.phase == "steady" && self.delays.is_empty() && !is_wanted
+    }
+
+    /// Why the router may not know of a change.
+    pub(crate) fn doubt(&self) -> Option<&str> {
+        let trouble = self
+            .cluster
+            .as_ref()
+            .and_then(|cluster| cluster.trouble.as_deref());
+        trouble.or_else(|| {
+            self.uninformed
+                .then_some("the router does not know the current servers yet")
+        })
     }
 }
 
@@ -121,12 +137,50 @@ impl Delay {
     }
 
     pub(crate) fn cure(&self) -> &'static str {
-        if self.needs_force || self.why.contains("\"force\"") {
-            "If you want this change, run `hearth confirm`. That deletes the items on servers which are new to the pool. Otherwise run `hearth abort`."
-        } else if self.why.contains("\"cold\"") {
-            "Start the server again. To go on without these items, run `hearth confirm --cold`."
-        } else {
-            "Remove the cause, or run `hearth abort`."
+        let known = CURES.iter().find(|(words, _)| self.why.contains(words));
+        match known {
+            _ if self.needs_force && self.why.contains("does not have it yet") => {
+                "Give the same configuration to all routers. To switch without them, run `hearth confirm`."
+            }
+            _ if self.needs_force || self.why.contains("\"force\"") => {
+                "If you want this change, run `hearth confirm`. That deletes the items on servers which are new to the pool. Otherwise run `hearth abort`."
+            }
+            Some((_, cure)) => cure,
+            None => "Remove the cause, or run `hearth abort`.",
         }
     }
 }
+
+/// The cures for a change that waits, by words of the router's reason. The first match counts.
+const CURES: [(&str, &str); 9] = [
+    (
+        "\"cold\"",
+        "Start the server again. To go on without these items, run `hearth confirm --cold`.",
+    ),
+    (
+        "this new server answers",
+        "Start the new server, and check that the routers reach it. If its address is wrong, run `hearth abort`.",
+    ),
+    (
+        "does not reach the coordinator",
+        "If that router was restarted or is busy, wait. Otherwise repair its network, or stop it. A stopped router is forgotten after --router-dead-after.",
+    ),
+    (
+        "does not reach its coordinator",
+        "Check the coordinator, and the router's --coordinator.",
+    ),
+    (
+        "does not use this coordinator",
+        "Restart that router with the same --coordinator, or stop it.",
+    ),
+    (
+        "of an earlier release",
+        "Upgrade that router, or run `hearth abort`.",
+    ),
+    ("--state folder", "Free some space in the folder, or repair it."),
+    (
+        "--expect-routers",
+        "If the router has just started, wait. Otherwise check the source of --expect-routers.",
+    ),
+    ("the coordinator has ", "Wait a few seconds. This ends by itself."),
+];

@@ -26,6 +26,7 @@ struct Server {
     matching: u64,
     complete: bool,
     is_emptied: bool,
+    error: Option<String>,
 }
 
 /// Refuses a prefix that is probably not what the user means.
@@ -67,6 +68,14 @@ impl Deletion {
                 &format!("{name} does not list its keys, so ALL its items are deleted."),
             );
         }
+        for Server { name, error, .. } in &self.servers {
+            let warning = error.as_ref().map(|why| {
+                format!(
+                    "The keys of {name} are not counted, because {why}. They are deleted when it is back."
+                )
+            });
+            out.extend(warning.map(|warning| paragraph("Warning: ", &warning)));
+        }
         out.extend(self.gap().map(|gap| paragraph("Warning: ", &gap)));
         out
     }
@@ -102,8 +111,7 @@ mod tests {
 
     #[test]
     fn a_preview_warns_of_all_that_goes_beyond_the_prefix() {
-        let servers =
-            json!([{"name": "a", "examined": 2000, "matching": 500}, {"name": "b", "is_emptied": true}]);
+        let servers = json!([{"name": "a", "examined": 2000, "matching": 500}, {"name": "b", "is_emptied": true}, {"name": "d", "error": "it is down"}]);
         let answer =
             json!({"prefix": "shop:", "patterns": ["*shop:*"], "servers": servers, "proxies": ["c"]});
         let text = from_value::<Deletion>(answer).unwrap().preview();
@@ -113,6 +121,7 @@ mod tests {
             "*shop:*",
             "b does not list",
             "proxy c",
+            "d are not counted",
         ] {
             assert!(text.contains(fact), "{fact}: {text}");
         }

@@ -93,7 +93,7 @@ impl Inspection {
             notes.extend(
                 copy.error
                     .as_ref()
-                    .map(|why| format!("{server} does not answer: {why}")),
+                    .map(|why| format!("{server} does not answer at {}: {why}", copy.address)),
             );
             if copy.key != self.key {
                 notes.push(format!("{server} gets this key as {}", copy.key));

@@ -29,6 +29,7 @@ pub(crate) struct Server {
     change: String,
     pub error: Option<String>,
     pub foreign_items: u64,
+    is_proxy: bool,
     bytes: Option<u64>,
     limit_bytes: Option<u64>,
     bytes_after: Option<u64>,
@@ -52,6 +53,13 @@ impl Preview {
     /// Whether the change deletes items that a new server holds.
     pub(crate) fn empties_a_server(&self) -> bool {
         self.joining().any(|server| server.foreign_items > 0)
+    }
+
+    /// Whether the change can lose items, so that the command asks first.
+    pub(crate) fn needs_consent(&self) -> bool {
+        self.leaving().next().is_some()
+            || self.empties_a_server()
+            || self.joining().any(|server| server.is_proxy)
     }
 
     pub(crate) fn text(&self) -> String {
@@ -123,6 +131,9 @@ impl Pool {
                 server.address
             )),
             (Some(why), _) => Some(format!("{name} at {} does not answer: {why}", server.address)),
+            (None, _) if server.is_proxy => Some(format!(
+                "{name} is a proxy, so no items are copied: each moved key is missed once. It must not lead back to these routers."
+            )),
             (None, "joins") if server.foreign_items > 0 => Some(format!(
                 "{name} holds {} items that this cluster did not store. They will be deleted.",
                 count(server.foreign_items)
@@ -156,5 +167,12 @@ mod tests {
             assert!(text.contains(fact), "{fact}: {text}");
         }
         assert!(preview.empties_a_server());
+    }
+
+    #[test]
+    fn a_new_proxy_needs_consent() {
+        let pool = json!({"servers": [{"name": "b", "change": "joins", "is_proxy": true}]});
+        let preview: Preview = from_value(json!({"pools": [pool]})).unwrap();
+        assert!(preview.needs_consent() && preview.text().contains("b is a proxy"));
     }
 }

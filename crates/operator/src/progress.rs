@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::answers::{Change, Pool, Server, Topology};
+use crate::answers::{Change, Move, Pool, Server, Topology};
 use crate::text::{WIDTH, several, shortened, time};
 
 /// How long a router may be at rest with other servers than those requested. The request may still be on its way
 /// through the coordinator.
 const ASTRAY_MAX: Duration = Duration::from_secs(5);
+/// The bar is full only when the change is complete.
+const DONE_MAX: f64 = 0.99;
 const BAR_COLUMNS: usize = 30;
 
 /// What a command has asked for. Other changes may happen at the same time, so it names only its own servers.
@@ -63,11 +65,7 @@ impl Watch {
     /// Judges the router's answers. Two looks in a row must find the change complete, because the two answers are
     /// not from the same moment.
     pub(crate) fn look(&mut self, topology: &Topology, change: &Change, now: Instant) -> Verdict {
-        // A router that has lost its coordinator may not know of a change.
-        let is_informed = change
-            .cluster
-            .as_ref()
-            .is_none_or(|cluster| cluster.trouble.is_none());
+        let is_informed = change.doubt().is_none();
         let (is_over, is_reached) = (change.is_over() && is_informed, self.goal.is_reached(topology));
         self.astray_since = self.astray_since.or(Some(now)).filter(|_| is_over && !is_reached);
         let was_complete = std::mem::replace(&mut self.was_complete, is_over && is_reached);
@@ -79,46 +77,85 @@ impl Watch {
     }
 }
 
-/// What the routers are doing, without numbers.
-pub(crate) fn activity(change: &Change) -> String {
-    let behind = change
-        .cluster
-        .as_ref()
-        .map_or(0, |cluster| cluster.waiting_for.len());
-    match change.phase.as_str() {
-        "pull" => "copying items".to_owned(),
-        _ if !change.delays.is_empty() => "waiting".to_owned(),
-        "fence" if behind > 0 => format!("switching {}", several(behind, "router")),
-        "fence" => "switching".to_owned(),
-        "settle" => "finishing".to_owned(),
-        _ => "checking the servers".to_owned(),
+/// The progress bar of a change. It never goes back, although a router that restarts begins to count at zero.
+#[derive(Debug, Default)]
+pub(crate) struct Bar {
+    /// The old and new servers of the pools that the change was last seen in.
+    moves: Vec<Move>,
+    done: f64,
+    is_copied: bool,
+}
+
+impl Bar {
+    /// Takes the router's newest answer. Returns true if another change has begun, which gets a new bar.
+    pub(crate) fn advance(&mut self, change: &Change) -> bool {
+        let moves = Vec::from_iter(change.pools.values().cloned());
+        let is_next =
+            !moves.is_empty() && !self.moves.is_empty() && moves.iter().all(|one| !self.moves.contains(one));
+        if is_next {
+            *self = Self::default();
+        }
+        if !moves.is_empty() {
+            self.moves = moves;
+        }
+        self.is_copied |= change.phase == "settle";
+        let done = if self.is_copied { 1.0 } else { change.copied };
+        self.done = self.done.max(done).min(DONE_MAX);
+        is_next
+    }
+
+    /// What the routers are doing, without numbers.
+    pub(crate) fn activity(&self, change: &Change) -> String {
+        let behind = change
+            .cluster
+            .as_ref()
+            .map_or(0, |cluster| cluster.waiting_for.len());
+        match change.phase.as_str() {
+            _ if !change.delays.is_empty() => "waiting".to_owned(),
+            "pull" => "copying items".to_owned(),
+            _ if self.is_copied || self.done > 0.0 => "finishing".to_owned(),
+            "fence" if behind > 0 => format!("switching {}", several(behind, "router")),
+            "fence" => "switching".to_owned(),
+            _ => "checking the servers".to_owned(),
+        }
+    }
+
+    /// One line with the bar and the time left.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_precision_loss,
+        reason = "a drawing"
+    )]
+    pub(crate) fn line(&self, change: &Change) -> String {
+        let filled = "#".repeat((self.done * BAR_COLUMNS as f64) as usize);
+        // The router has no estimate before the first items are copied, nor while it looks for late ones.
+        let is_known = 0.0 < change.copied && change.copied < 1.0 && change.delays.is_empty();
+        let left = change.left_s.filter(|_| is_known);
+        let left = left.map(|seconds| format!(", {} left", time(seconds.max(1.0) as u64)));
+        let (percent, what) = (
+            (self.done * 100.0).floor(),
+            self.activity(change) + &left.unwrap_or_default(),
+        );
+        shortened(
+            &format!("[{filled:-<BAR_COLUMNS$}] {percent:3} %  {what}"),
+            WIDTH - 1,
+        )
     }
 }
 
-/// One line with a bar and the time left.
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_precision_loss,
-    reason = "a drawing"
-)]
-pub(crate) fn bar(change: &Change) -> String {
-    let done = match change.phase.as_str() {
-        "pull" => change.copied.clamp(0.0, 1.0),
-        "settle" => 1.0,
-        _ => 0.0,
-    };
-    let filled = "#".repeat((done * BAR_COLUMNS as f64) as usize);
-    // Before the first items are copied, the router's estimate is only its time limit.
-    let left = change.left_s.filter(|_| done > 0.0 && change.delays.is_empty());
-    let left = left.map(|seconds| format!(", {} left", time(seconds.max(1.0) as u64)));
-    let (percent, what) = (
-        (done * 100.0).floor(),
-        activity(change) + &left.unwrap_or_default(),
-    );
-    shortened(
-        &format!("[{filled:-<BAR_COLUMNS$}] {percent:3} %  {what}"),
-        WIDTH - 1,
-    )
+/// Which servers join, leave or are replaced. Empty if the change has not begun.
+pub(crate) fn steps(change: &Change) -> String {
+    let has = |list: &[Server], server: &Server| list.iter().any(|one| one.name == server.name);
+    let mut steps = Vec::new();
+    for Move { old, new } in change.pools.values() {
+        for server in new.iter().filter(|server| !old.contains(server)) {
+            let step = if has(old, server) { "is replaced" } else { "joins" };
+            steps.push(format!("{} {step}", server.name));
+        }
+        let leaving = old.iter().filter(|server| !has(new, server));
+        steps.extend(leaving.map(|server| format!("{} leaves", server.name)));
+    }
+    steps.join(", ")
 }
 
 #[cfg(test)]
@@ -127,7 +164,7 @@ mod tests {
 
     use serde_json::{Value, from_value, json};
 
-    use super::{Goal, Verdict, Watch, bar};
+    use super::{Bar, Goal, Verdict, Watch};
 
     /// The verdict after ten seconds in which `b` is to be removed, and the router always answers the same.
     fn verdict(servers: &[&str], change: &Value) -> Verdict {
@@ -149,6 +186,7 @@ mod tests {
         for change in [
             json!({"phase": "pull"}),
             json!({"phase": "cleaning"}),
+            json!({"phase": "steady", "uninformed": true}),
             json!({"phase": "steady", "delays": [{"why": "c does not answer"}]}),
             json!({"phase": "steady", "cluster": {"wanted": {"main": {}}}}),
             json!({"phase": "steady", "cluster": {"trouble": "no coordinator"}}),
@@ -165,14 +203,46 @@ mod tests {
         );
     }
 
+    /// The lines of one bar for these answers, without the drawing.
+    fn lines<const N: usize>(answers: [Value; N]) -> [String; N] {
+        let mut bar = Bar::default();
+        answers.map(|answer| {
+            let change = from_value(answer).unwrap();
+            bar.advance(&change);
+            bar.line(&change).split_once(']').unwrap().1.trim().to_owned()
+        })
+    }
+
     #[test]
     fn the_bar_has_the_time_left_once_it_is_known() {
-        let bar =
-            |copied| bar(&from_value(json!({"phase": "pull", "copied": copied, "left_s": 170})).unwrap());
         assert_eq!(
-            bar(0.5),
-            "[###############---------------]  50 %  copying items, 3 min left"
+            lines([0.0, 0.5, 1.0].map(|copied| json!({"phase": "pull", "copied": copied, "left_s": 170}))),
+            [
+                "0 %  copying items",
+                "50 %  copying items, 2 min 50 s left",
+                "99 %  copying items"
+            ]
         );
-        assert!(bar(0.0).ends_with(" 0 %  copying items"));
+    }
+
+    #[test]
+    fn the_bar_goes_back_only_for_another_change() {
+        let answer = |phase, copied, new| json!({"phase": phase, "copied": copied, "pools": {"main": {"new": [{"name": new}]}}});
+        assert_eq!(
+            lines([
+                answer("pull", 0.5, "a"),
+                answer("pull", 0.0, "a"),
+                answer("settle", 0.0, "a"),
+                json!({"phase": "cleaning"}),
+                answer("pull", 0.25, "b"),
+            ]),
+            [
+                "50 %  copying items",
+                "50 %  copying items",
+                "99 %  finishing",
+                "99 %  finishing",
+                "25 %  copying items"
+            ]
+        );
     }
 }

@@ -145,13 +145,17 @@ pub(crate) fn share(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| part as f64 / whole as f64)
 }
 
-/// `45 s`, `12 min`, `3 h`, `2 days`
+/// `45 s`, `2 min 20 s`, `12 min`, `1 h 30 min`, `2 days`. Below ten of a unit, the next smaller one follows.
 pub(crate) fn time(seconds: u64) -> String {
-    match seconds {
-        0..100 => format!("{seconds} s"),
-        100..6000 => format!("{} min", (seconds + 30) / 60),
-        6000..172_800 => format!("{} h", (seconds + 1800) / 3600),
-        _ => format!("{} days", seconds / 86_400),
+    let (unit, name, smaller, smaller_name) = match seconds {
+        0..100 => return format!("{seconds} s"),
+        100..3600 => (60, "min", 1, "s"),
+        3600..172_800 => (3600, "h", 60, "min"),
+        _ => (86_400, "days", 3600, "h"),
+    };
+    match (seconds / unit, seconds % unit / smaller) {
+        (whole @ ..10, rest @ 1..) => format!("{whole} {name} {rest} {smaller_name}"),
+        (whole, _) => format!("{whole} {name}"),
     }
 }
 
@@ -196,8 +200,8 @@ mod tests {
         assert_eq!([7, 1_002_003].map(count), ["7", "1,002,003"]);
         assert_eq!([0, 1536, 300 << 20].map(bytes), ["0 B", "1.5 KiB", "300 MiB"]);
         assert_eq!(
-            [5, 170, 7200, 300_000].map(time),
-            ["5 s", "3 min", "2 h", "3 days"]
+            [5, 140, 750, 5400, 7200, 300_000].map(time),
+            ["5 s", "2 min 20 s", "12 min", "1 h 30 min", "2 h", "3 days 11 h"]
         );
     }
 }

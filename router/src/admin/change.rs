@@ -1,15 +1,17 @@
 //! Admin endpoints that change a pool's servers and report the progress.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use cluster::transition::Phase;
+use cluster::transition::{self, Phase};
 use config_file::error::unknown;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use servers::server::Server;
 use tracing::warn;
 
 use super::body::Posted;
@@ -18,6 +20,7 @@ use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
 use crate::control::{ChangeError, KeyMigration, ListChange};
 use crate::route::config::definition::ServerList;
 use crate::route::pool::checked::PoolView;
+use crate::shared::{Progress, Shared};
 
 /// How long an admin request to change servers blocks. If the change is still queued behind another one by
 /// then, the reply is 202 and the change is applied later.
@@ -35,11 +38,17 @@ impl From<ChangeError> for Refusal {
 /// Returns the progress of the current change of servers, what it waits for, and the old values that the last
 /// change left on servers. Only the leader copies items, so `?leader` adds its estimate and its notes.
 pub(super) async fn progress(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
-    let leaders = match query.as_deref() {
-        Some("leader") => peers::ask_leader(&admin, "/change").await,
-        _ => None,
+    let document = match query.as_deref() {
+        Some("leader") => with_leaders(&admin).await,
+        _ => to_json(&admin),
     };
-    let mut document = to_json(&admin);
+    answer(StatusCode::OK, &document)
+}
+
+/// Like [`to_json`], with the progress and the notes of the leader if that answers.
+pub(super) async fn with_leaders(admin: &Admin) -> Value {
+    let leaders = peers::ask_leader(admin, "/change").await;
+    let mut document = to_json(admin);
     if let Some(leaders) = leaders.filter(|leaders| leaders["phase"] == document["phase"]) {
         for field in ["copied", "left_s", "notes"] {
             if let Some(value) = leaders.get(field) {
@@ -47,7 +56,31 @@ pub(super) async fn progress(State(admin): State<Admin>, RawQuery(query): RawQue
             }
         }
     }
-    answer(StatusCode::OK, &document)
+    document
+}
+
+/// The servers that a running change takes out of a pool, which `view` no longer lists. Each has its settings if the
+/// router still sends requests to it.
+pub(super) fn leaving(shared: &Shared, view: &PoolView) -> Vec<(transition::Server, Option<Arc<Server>>)> {
+    let progress = shared.change.progress.borrow().clone();
+    let Some(record) = progress.pools.get(&view.pool.name) else {
+        return Vec::new();
+    };
+    let has = |server: &Server, old: &transition::Server| server.address.to_string() == old.address;
+    let old = record.old.iter();
+    let gone = old.filter(|old| !view.pool.servers.iter().any(|server| has(server, old)));
+    let used = shared.invalidations.servers();
+    gone.map(|old| (old.clone(), used.iter().find(|server| has(server, old)).cloned()))
+        .collect()
+}
+
+/// Whether the router may not know of a change, because it has just started or has lost its coordinator.
+fn is_uninformed(shared: &Shared, progress: &Progress) -> bool {
+    let has_no_records = shared
+        .cluster
+        .as_ref()
+        .is_some_and(|cluster| cluster.view.lock().revision == 0);
+    progress.since.is_none() || has_no_records || !shared.gate.is_ready()
 }
 
 pub(super) fn to_json(admin: &Admin) -> Value {
@@ -60,7 +93,12 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         Phase::Steady if is_preparing => json!({"phase": "cleaning"}),
         Phase::Steady => json!({"phase": "steady"}),
         phase => {
-            let (done, lasted, is_pull) = (progress.copied, progress.lasted(), phase == Phase::Pull);
+            let (lasted, is_pull) = (progress.lasted(), phase == Phase::Pull);
+            let done = if phase == Phase::Settle {
+                1.0
+            } else {
+                progress.copied
+            };
             let left = done.mul_add(-1.0, 1.0) / done.max(0.001) * lasted.as_secs_f64();
             let left_max = shared.settings.warm_for.saturating_sub(lasted).as_secs_f64();
             json!({
@@ -75,6 +113,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
     let more = json!({
         "process": shared.terms.id,
         "epoch": shared.config.load().epoch,
+        "uninformed": is_uninformed(shared, &progress),
         "delays": progress.delays,
         "cluster": shared.cluster.as_ref().map(|cluster| cluster.to_json()),
         "cleaning": progress.cleaning,

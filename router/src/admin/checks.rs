@@ -72,34 +72,44 @@ pub(super) async fn of_cluster(State(admin): State<Admin>, recorder: Extension<A
         };
         json!({"name": other.record.name, "contact": contact, "error": answer.as_ref().err(), "report": answer.as_ref().ok()})
     });
-    let document = json!({"pools": pools, "routers": Vec::from_iter([own].into_iter().chain(others))});
+    let document = json!({
+        "pools": pools,
+        "routers": Vec::from_iter([own].into_iter().chain(others)),
+        "unlisted_routers": peers::unlisted(shared),
+    });
     answer(StatusCode::OK, &document)
 }
 
 /// Whether the router `asker` can expect an answer: the other has an admin address, and not on the loopback of
 /// another machine.
 fn is_in_reach(other: &Other, asker: &str) -> bool {
-    let host = |name: &str| name.rsplit_once(':').map(|(host, _)| host.to_owned());
     let admin = other.record.addresses.admin;
-    admin.is_some_and(|admin| !admin.ip().is_loopback() || host(&other.record.name) == host(asker))
+    admin.is_some_and(|admin| !admin.ip().is_loopback() || peers::share_machine(&other.record.name, asker))
 }
 
-/// A pool as in `GET /topology`, with what each server answers now.
+/// A pool as in `GET /topology` and the servers that leave it, with what each server answers now.
 async fn pool(view: &PoolView, shared: &Shared) -> Value {
-    let probes = join_all(Vec::from_iter(
-        view.pool.servers.iter().map(|server| probe(shared, server)),
-    ))
-    .await;
     let mut pool = super::pool(view, shared);
-    for (server, probed) in pool["servers"].as_array_mut().into_iter().flatten().zip(probes) {
-        let memory = probed.as_ref().ok().and_then(|contents| contents.memory);
-        server["error"] = json!(probed.as_ref().err().map(ToString::to_string));
-        server["items"] = json!(
+    let mut asked = Vec::from_iter(view.pool.servers.iter().cloned().map(Some));
+    let Some(servers) = pool["servers"].as_array_mut() else {
+        return pool;
+    };
+    for (old, server) in change::leaving(shared, view) {
+        servers.push(json!({"name": old.name, "address": old.address, "leaves": true}));
+        asked.push(server);
+    }
+    let probes = asked
+        .iter()
+        .map(async |server| Some(probe(shared, server.as_ref()?).await));
+    for (server, probed) in servers.iter_mut().zip(join_all(Vec::from_iter(probes)).await) {
+        server["error"] = json!(
             probed
-                .ok()
-                .filter(|_| memory.is_some())
-                .map(|contents| contents.items)
+                .as_ref()
+                .and_then(|probed| Some(probed.as_ref().err()?.to_string()))
         );
+        let contents = probed.and_then(Result::ok);
+        let memory = contents.as_ref().and_then(|contents| contents.memory);
+        server["items"] = json!(memory.and(contents).map(|contents| contents.items));
         server["bytes"] = json!(memory.map(|(used, _)| used));
         server["limit_bytes"] = json!(memory.map(|(_, limit)| limit));
     }

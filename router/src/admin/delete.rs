@@ -138,6 +138,10 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Value 
         "examined": examined,
         "matching": matching,
         "complete": matches!(outcome, Ok(true)),
+        "error": match &outcome {
+            Err(InspectError::Unreachable(why)) => Some(format!("it does not answer at {}: {why}", server.address)),
+            _ => None,
+        },
         "is_emptied": matches!(outcome, Err(InspectError::Refused(_))),
     })
 }

@@ -6,18 +6,15 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::json;
-use servers::server::{NamedAddress, Server};
+use servers::server::NamedAddress;
 
 use super::body::Posted;
 use super::change::{default_pool, expect_server, note_on_reach};
-use super::probe::socket_addresses;
-use super::{Admin, Answer, Refusal, answer, bad, preview};
+use super::{Admin, Answer, Refusal, answer, bad, new_address, preview};
 use crate::control::{Latest, ListChange};
 use crate::route::config::definition::{Definition, ServerList};
-use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
 /// The body of a request that edits lists of servers.
@@ -99,7 +96,7 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         )));
     }
     for (before, after) in &edited {
-        expect_no_alias(before, after).await?;
+        new_address::check(admin, before, after).await.map_err(bad)?;
     }
     let fewer_copies = edited.iter().filter_map(|(before, after)| {
         let (pool, servers, copies) = (&after.pool.name, after.pool.servers.len(), before.copies());
@@ -133,35 +130,6 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     let pools = edited.iter().map(|(_, after)| super::pool(after, &admin.shared));
     let document = json!({"pools": Vec::from_iter(pools), "notes": notes});
     Ok(answer(StatusCode::ACCEPTED, &document))
-}
-
-/// Refuses a new address that leads to a server of the pool, such as `localhost` for `127.0.0.1`. That server
-/// would be emptied as a stranger.
-async fn expect_no_alias(before: &PoolView, after: &PoolView) -> Result<(), Refusal> {
-    let is_new = |server: &Server| {
-        before
-            .pool
-            .servers
-            .iter()
-            .all(|old| old.address != server.address)
-    };
-    let servers = &after.pool.servers;
-    if !servers.iter().any(|server| is_new(server)) {
-        return Ok(());
-    }
-    let resolved = join_all(servers.iter().map(|server| socket_addresses(server))).await;
-    let all = || servers.iter().zip(&resolved);
-    for (new, addresses) in all().filter(|(server, _)| is_new(server)) {
-        if let Some((same, _)) =
-            all().find(|(other, theirs)| other.name != new.name && !theirs.is_disjoint(addresses))
-        {
-            return Err(bad(format!(
-                "{} is the address of the server {}",
-                new.address, same.name
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Resolves the names of a configuration and validates it.

@@ -8,6 +8,7 @@ mod delete;
 mod edit;
 mod former;
 mod key;
+mod new_address;
 mod page;
 mod peers;
 mod preview;

@@ -8,6 +8,7 @@ use serde_json::Value;
 use service::admin::client;
 
 use super::Admin;
+use crate::shared::Shared;
 
 /// The most other routers that are asked for their figures.
 pub(crate) const ASKED_MAX: usize = 64;
@@ -36,6 +37,20 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
     }));
     others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
     others
+}
+
+/// Whether the routers with these names run on the same machine.
+pub(crate) fn share_machine(one: &str, other: &str) -> bool {
+    let host = |name: &str| name.rsplit_once(':').map(|(host, _)| host.to_owned());
+    host(one) == host(other)
+}
+
+/// How many routers have lately used the same servers, unless a coordinator lists the routers.
+pub(crate) fn unlisted(shared: &Shared) -> usize {
+    match shared.cluster {
+        Some(_) => 0,
+        None => shared.server_lists.other_routers(),
+    }
 }
 
 impl Other {

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use servers::server::{Address, Server};
 
-use super::probe::{Contents, probe};
+use super::probe::{Contents, is_proxy, probe};
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::shared::Shared;
@@ -25,13 +25,16 @@ pub(super) async fn of(
         |view: &PoolView, server: &Server| view.pool.servers.iter().any(|one| one.address == server.address);
     let joining = after.pool.servers.iter().filter(|server| !has(before, server));
     let servers: Vec<_> = before.pool.servers.iter().chain(joining).collect();
-    let reports = join_all(servers.iter().map(|server| probe(shared, server))).await;
+    let (reports, proxies) = tokio::join!(
+        join_all(servers.iter().map(|server| probe(shared, server))),
+        join_all(servers.iter().map(|server| is_proxy(shared, server))),
+    );
     let memory = |place: usize| reports[place].as_ref().ok().and_then(|report| report.memory);
     let foreign_items = |place: usize| match &reports[place] {
         Ok(Contents {
             memory: Some(_),
             items,
-        }) if !met.contains(&servers[place].address.to_string()) => *items,
+        }) if !proxies[place] && !met.contains(&servers[place].address.to_string()) => *items,
         _ => 0,
     };
     let used = (0..servers.len()).map(|place| (&servers[place].address, memory(place).map(|(used, _)| used)));
@@ -47,6 +50,7 @@ pub(super) async fn of(
                 (true, true) => "stays",
             },
             "error": reports[place].as_ref().err().map(ToString::to_string),
+            "is_proxy": proxies[place],
             "foreign_items": foreign_items(place),
             "bytes": memory(place).map(|(used, _)| used),
             "limit_bytes": memory(place).map(|(_, limit)| limit),

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use servers::plain::connection;
+use servers::proxy;
 use servers::server::{Address, Server};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -21,17 +22,26 @@ pub(super) struct Contents {
 }
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
-    let mut connection = connection(server, &shared.settings.tls, PATIENCE).await?;
-    let stats = match connection.stats().await {
-        // Some proxies answer `stats` with an error.
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Default::default(),
-        stats => stats?,
+    let tls = &shared.settings.tls;
+    let stats = match connection(server, tls, PATIENCE).await?.stats().await {
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+        // Some proxies refuse `stats`. So does a server that refuses all commands, and a get shows which one it is.
+        Err(_) => timeout(PATIENCE, proxy::kind(server, tls))
+            .await?
+            .map(|_| Default::default())?,
+        Ok(stats) => stats,
     };
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
     Ok(Contents {
         memory: number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0)),
         items: number("curr_items").unwrap_or(0),
     })
+}
+
+/// Whether a server forwards requests to others. False if it does not answer.
+pub(super) async fn is_proxy(shared: &Shared, server: &Server) -> bool {
+    let asked = timeout(PATIENCE, shared.invalidations.is_proxy(server)).await;
+    matches!(asked, Ok(Ok(true)))
 }
 
 /// The addresses that a server's name stands for. Empty if they are unknown.

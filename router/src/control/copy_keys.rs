@@ -167,7 +167,7 @@ impl Source {
             }
             Err(error) => {
                 warn!(server = name, %error, "cannot copy items from this server");
-                Outcome::Failed(format!("{name} does not answer"))
+                Outcome::Failed(format!("{name} does not answer at {}", self.server.address))
             }
         }
     }
@@ -311,7 +311,7 @@ impl Source {
                     }
                     Err(Missed::NewOwner) => {
                         *stored = None;
-                        format!("{} does not answer", target.1.name)
+                        format!("{} does not answer at {}", target.1.name, target.1.address)
                     }
                     Err(Missed::Closed) => format!(
                         "{} cannot be read before its pending deletes are done",

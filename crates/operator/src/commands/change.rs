@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use crate::answers::{Change, Server, Topology};
 use crate::args;
 use crate::preview::Preview;
-use crate::progress::{Goal, Verdict, Watch, activity, bar};
+use crate::progress::{Bar, Goal, Verdict, Watch, steps};
 use crate::session::{Failure, Session, pause, read};
-use crate::text::{paragraph, sentence, time};
+use crate::text::{paragraph, sentence};
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long a new server may take to answer. It has often just been started.
@@ -67,7 +67,7 @@ fn edit(
     let (previewed, preview) = await_new_servers(session, path, &body)?;
     let facts = preview.text();
     session.say(&facts);
-    if !args.yes && (preview.leaving().next().is_some() || preview.empties_a_server()) {
+    if !args.yes && preview.needs_consent() {
         session.ask(&facts, "Make this change?")?;
     }
     (body["dry_run"], body["force"]) = (json!(false), json!(preview.empties_a_server()));
@@ -207,8 +207,8 @@ fn decide(
 
 /// Shows the progress until `goal` is reached and no change runs or waits. Returns `GET /topology` and `GET /change`.
 fn follow(session: &Session, goal: Goal, args: &args::Wait) -> Result<(Value, Change), Failure> {
-    let (began, mut watch) = (clock::now(), Watch::new(goal));
-    let (mut answered, mut logged, mut told) = (None, (began, String::new()), BTreeSet::new());
+    let (began, mut watch, mut bar) = (clock::now(), Watch::new(goal), Bar::default());
+    let (mut answered, mut logged, mut told) = (None, began, BTreeSet::new());
     loop {
         let answers = session
             .get("/topology")
@@ -233,20 +233,22 @@ fn follow(session: &Session, goal: Goal, args: &args::Wait) -> Result<(Value, Ch
                     .delays
                     .iter()
                     .map(|delay| format!("{}. {}", delay.reason(), delay.cure()));
-                let trouble = change
-                    .cluster
-                    .iter()
-                    .filter_map(|cluster| cluster.trouble.clone());
                 for reason in reasons
-                    .chain(trouble)
+                    .chain(change.doubt().map(str::to_owned))
                     .filter(|reason| told.insert(reason.clone()))
                 {
                     session.remark(&paragraph("Waiting: ", &reason));
                 }
-                let is_news = logged.1 != activity(&change) || logged.0 + LOG_EVERY <= now;
-                if !change.is_over() && !session.draw(&bar(&change)) && is_news {
-                    session.remark(&(bar(&change) + "\n"));
-                    logged = (now, activity(&change));
+                if bar.advance(&change) {
+                    told.clear();
+                    session.remark(&paragraph("Another change begins: ", &steps(&change)));
+                }
+                if !change.is_over()
+                    && !session.draw(&bar.line(&change))
+                    && (told.insert(bar.activity(&change)) || logged + LOG_EVERY <= now)
+                {
+                    session.remark(&(bar.line(&change) + "\n"));
+                    logged = now;
                 }
             }
             Err(Failure::Unavailable(why)) if answered.is_some_and(|at| now < at + ABSENCE_MAX) => {
@@ -262,7 +264,7 @@ fn follow(session: &Session, goal: Goal, args: &args::Wait) -> Result<(Value, Ch
         {
             return Err(Failure::Failed(format!(
                 "the change is not complete after {}. It goes on: switch off no server before `hearth wait` ends",
-                time(within.as_secs())
+                service::amount::time_text(within)
             )));
         }
         pause(POLL);

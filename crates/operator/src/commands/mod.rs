@@ -13,7 +13,7 @@ use crate::session::{Failure, Session};
 use crate::text::{paragraph, printable_json};
 
 /// Runs a command. The exit code is 0 for success, 1 for a failure or a problem of the cluster, and 2 if the input
-/// was wrong or not confirmed.
+/// was wrong or not confirmed. `status` returns 3 if it has found no problem, but could not ask all routers.
 #[must_use]
 pub fn run(command: &Command) -> ExitCode {
     let outcome = Session::new(command.target()).and_then(|session| {

@@ -13,7 +13,7 @@ use crate::status::{self, Overview};
 use crate::text::paragraph;
 use crate::top::Top;
 
-/// How long `status` gives the routers to use a server again that has just started.
+/// How long `status` gives the cluster to settle after a server or a router has started.
 const RETURN_PATIENCE: Duration = Duration::from_secs(5);
 const RETURN_POLL: Duration = Duration::from_millis(200);
 const REFRESH: Duration = Duration::from_secs(2);
@@ -24,17 +24,18 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
     let (mut answer, cluster) = loop {
         let answer = session.get("/cluster/checks")?;
         let cluster: Overview = read(&answer)?;
-        if !cluster.has_returning_server() || until <= clock::now() {
+        if !cluster.is_settling() || until <= clock::now() {
             break (answer, cluster);
         }
         pause(RETURN_POLL);
     };
     let (problems, notes) = (status::problems(&cluster), status::notes(&cluster));
     answer["hit_rate"] = json!(cluster.hit_rate());
-    answer["ok"] = json!(problems.is_empty());
+    let verdict = status::Verdict::of(&cluster, &problems);
+    answer["ok"] = json!(verdict == status::Verdict::Well);
     (answer["problems"], answer["notes"]) = (json!(problems), json!(notes));
     session.result(&answer, &status::text(&cluster, &problems, &notes));
-    Ok(ExitCode::from(u8::from(!problems.is_empty())))
+    Ok(ExitCode::from(verdict as u8))
 }
 
 pub(super) fn top(session: &Session, args: &args::Top) -> Result<(), Failure> {

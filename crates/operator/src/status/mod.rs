@@ -9,8 +9,8 @@ pub(crate) use overview::Overview;
 use overview::{Pool, Router, Server, hit_rate};
 pub(crate) use problems::{Problem, notes, problems};
 
-use crate::answers::{self, Change};
-use crate::progress::bar;
+use crate::answers::Change;
+use crate::progress::{Bar, steps};
 use crate::text::{bytes, count, paragraph, percent, several, table, time};
 
 /// Longer tables show only this many rows, first those that are not in order. `--json` has all.
@@ -19,6 +19,25 @@ const ROUTER_ROWS: usize = 4;
 /// The table of servers gets shorter, down to this many rows, if problems need the room on the screen.
 const SERVER_ROWS_MIN: usize = 4;
 const SCREEN_LINES: usize = 24;
+
+/// The result of `hearth status`, with its exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Well = 0,
+    Unwell = 1,
+    /// No problem was found, but not all routers could be asked.
+    Unknown = 3,
+}
+
+impl Verdict {
+    pub(crate) fn of(cluster: &Overview, problems: &[Problem]) -> Self {
+        match (problems.is_empty(), cluster.unknown_routers()) {
+            (false, _) => Self::Unwell,
+            (true, 0) => Self::Well,
+            (true, _) => Self::Unknown,
+        }
+    }
+}
 
 pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>) -> String {
     let screen = |server_rows| screen(cluster, problems, notes, server_rows);
@@ -29,9 +48,17 @@ pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<St
 
 fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, server_rows: usize) -> String {
     let change = cluster.change();
-    let routers = several(cluster.routers.len(), "router");
+    let routers = Vec::from_iter(
+        cluster
+            .routers
+            .iter()
+            .filter(|router| !cluster.is_restarted(router)),
+    );
     let mut out = match &change.cluster {
-        Some(known) => paragraph("Cluster   ", &format!("{}, {routers}", known.name)),
+        Some(known) => paragraph(
+            "Cluster   ",
+            &format!("{}, {}", known.name, several(routers.len(), "router")),
+        ),
         None => paragraph("Cluster   ", "one router without a coordinator"),
     };
     let rate = cluster.hit_rate().map_or_else(|| "no gets".to_owned(), percent);
@@ -42,7 +69,10 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
             None if pool.copies > 1 => format!("{} copies", pool.copies),
             None => "1 copy of each key".to_owned(),
         };
-        let servers = several(pool.servers.len(), "server");
+        let servers = several(
+            pool.servers.iter().filter(|server| !server.leaves).count(),
+            "server",
+        );
         out += &paragraph("Pool      ", &format!("{}: {servers}, {copies}", pool.name));
     }
     out += &running(&change);
@@ -66,7 +96,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     ];
     out += &limited(
         headings,
-        cluster.routers.iter().map(router_row).collect(),
+        routers.into_iter().map(router_row).collect(),
         ROUTER_ROWS,
     );
     out += "\n";
@@ -74,36 +104,36 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     for problem in problems {
         out += &(paragraph("Problem: ", &problem.what) + &paragraph("   Cure: ", &problem.cure));
     }
-    out + if problems.is_empty() { "All is well.\n" } else { "" }
+    out + &match Verdict::of(cluster, problems) {
+        Verdict::Unwell => String::new(),
+        Verdict::Well if cluster.unlisted_routers > 0 => {
+            "All is well with this router and its servers.\n".to_owned()
+        }
+        Verdict::Well => "All is well.\n".to_owned(),
+        Verdict::Unknown => {
+            let routers = several(cluster.unknown_routers(), "router");
+            format!("No problem was found, but {routers} could not be asked.\n")
+        }
+    }
 }
 
 /// The lines on the change of servers.
 fn running(change: &Change) -> String {
     if change.is_over() {
-        return "Change    none\n".to_owned();
+        return format!(
+            "Change    {}\n",
+            if change.doubt().is_some() {
+                "unknown"
+            } else {
+                "none"
+            }
+        );
     }
-    let mut steps = Vec::new();
-    for moving in change.pools.values() {
-        let has = |list: &[answers::Server], server: &answers::Server| {
-            list.iter().any(|one| one.name == server.name)
-        };
-        for server in moving.new.iter().filter(|server| !moving.old.contains(server)) {
-            steps.push(format!(
-                "{} {}",
-                server.name,
-                if has(&moving.old, server) {
-                    "is replaced"
-                } else {
-                    "joins"
-                }
-            ));
-        }
-        let leaving = moving.old.iter().filter(|server| !has(&moving.new, server));
-        steps.extend(leaving.map(|server| format!("{} leaves", server.name)));
-    }
-    match steps.is_empty() {
-        true => paragraph("Change    ", &bar(change)),
-        false => paragraph("Change    ", &steps.join(", ")) + &paragraph("          ", &bar(change)),
+    let mut bar = Bar::default();
+    bar.advance(change);
+    match steps(change) {
+        steps if steps.is_empty() => paragraph("Change    ", &bar.line(change)),
+        steps => paragraph("Change    ", &steps) + &paragraph("          ", &bar.line(change)),
     }
 }
 
@@ -117,6 +147,7 @@ fn server_row(cluster: &Overview, change: &Change, pool: &Pool, server: &Server)
         .is_some_and(|copies| copies.filling.contains(&server.name));
     let state = match unused {
         _ if server.error.is_some() => "DOWN",
+        _ if server.leaves => "leaving",
         Some(why) if why == "down" => "unused",
         Some(why) => why,
         None if is_filling => "filling",
@@ -180,7 +211,7 @@ fn limited<const N: usize>(headings: [&str; N], mut rows: Vec<[String; N]>, most
 mod tests {
     use serde_json::{Value, from_value, json};
 
-    use super::{Overview, notes, problems, text};
+    use super::{Overview, Verdict, notes, problems, text};
 
     fn healthy() -> Value {
         let server = |number| json!({"name": format!("cache{number}"), "address": format!("cache{number}.cache.default.svc.cluster.local:11211"), "zone": "eu-west-1a", "items": 12_000_000, "bytes": 1_u64 << 32, "limit_bytes": 1_u64 << 33});
@@ -230,6 +261,47 @@ mod tests {
     }
 
     #[test]
+    fn a_leaving_server_is_shown_and_must_answer_until_its_items_are_copied() {
+        let look = |phase: &str, error: Option<&str>| {
+            let mut cluster = healthy();
+            cluster["pools"][0]["servers"][29] =
+                json!({"name": "c", "address": "h:3", "leaves": true, "error": error});
+            cluster["routers"][1]["report"]["change"]["phase"] = json!(phase);
+            status(cluster)
+        };
+        let (problems, screen) = look("pull", None);
+        assert!(problems == 0 && screen.contains("c leaving h:3"), "{screen}");
+        let (problems, screen) = look("pull", Some("refused"));
+        assert!(
+            problems == 1
+                && screen.contains("leaving server c does not answer at h:3")
+                && screen.contains("confirm --cold"),
+            "{screen}"
+        );
+        assert_eq!(look("settle", Some("refused")).0, 0);
+    }
+
+    #[test]
+    fn all_is_not_well_while_a_router_could_not_be_asked() {
+        let mut cluster = healthy();
+        cluster["routers"][9] = json!({"name": "far:9311", "contact": "private"});
+        let overview = from_value(cluster.clone()).unwrap();
+        assert_eq!(Verdict::of(&overview, &problems(&overview)), Verdict::Unknown);
+        assert!(status(cluster).1.ends_with("1 router could not be asked."));
+    }
+
+    #[test]
+    fn the_former_process_of_a_restarted_router_is_no_problem() {
+        let mut cluster = healthy();
+        cluster["routers"][9] = json!({"name": "router1:9311", "contact": "silent"});
+        let (problems, screen) = status(cluster);
+        assert!(
+            problems == 0 && screen.contains("router1:9311 was restarted"),
+            "{screen}"
+        );
+    }
+
+    #[test]
     fn each_problem_is_shown_once_with_its_cure() {
         let delays =
             json!([{"why": "3 of 4 servers would go at once: if that is meant, POST", "needs_force": true}]);
@@ -273,6 +345,12 @@ mod tests {
                 "--state folder",
             ),
             (
+                "/routers/9/report",
+                "invalidations",
+                json!({"servers": [{"server": "cache3", "closed": true}]}),
+                "does not read from the server cache3",
+            ),
+            (
                 "/routers/9/report/change/cluster",
                 "trouble",
                 json!("refused"),
@@ -289,6 +367,30 @@ mod tests {
                 "copies",
                 json!({"main": {"wanted": 2, "full": 1, "filling": ["a"]}}),
                 "refill of a",
+            ),
+            (
+                "/routers/0/report/change",
+                "copies",
+                json!({"main": {"wanted": 2}}),
+                "Cure: All servers answer",
+            ),
+            (
+                "/routers/0/report/change",
+                "uninformed",
+                json!(true),
+                "Cure: It has just started",
+            ),
+            (
+                "/routers/0/report",
+                "unready",
+                json!("draining"),
+                "Cure: Wait until it has ended",
+            ),
+            (
+                "/routers/0/report/change",
+                "delays",
+                json!([{"why": "b does not answer at h:2: the change begins when this new server answers"}]),
+                "Cure: Start the new server",
             ),
         ] {
             let mut cluster = healthy();

@@ -6,12 +6,17 @@ use serde::Deserialize;
 
 use crate::answers::{Change, Invalidations};
 
+/// For this long after its start, a router may still be learning the state of the cluster.
+const STARTING_SECONDS: u64 = 15;
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overview {
     pub pools: Vec<Pool>,
     /// The router that was asked comes first.
     pub routers: Vec<Router>,
+    /// The routers that use the same servers without a coordinator.
+    pub unlisted_routers: usize,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -28,6 +33,8 @@ pub(crate) struct Server {
     pub name: String,
     pub address: String,
     pub zone: Option<String>,
+    /// Whether a running change takes it out of the pool.
+    pub leaves: bool,
     /// Why it did not answer just now.
     pub error: Option<String>,
     pub items: Option<u64>,
@@ -54,6 +61,7 @@ pub(crate) struct Report {
     pub requests_per_second: f64,
     pub hits_per_second: f64,
     pub misses_per_second: f64,
+    pub errors_per_second: f64,
     pub unready: Option<String>,
     pub config_error: Option<String>,
     pub tls_error: Option<String>,
@@ -98,15 +106,54 @@ pub(crate) fn hit_rate<'r>(reports: impl Iterator<Item = &'r Report>) -> Option<
     (gets > 0.0).then(|| hits / gets)
 }
 
+impl Report {
+    pub(crate) const fn has_just_started(&self) -> bool {
+        self.uptime_seconds < STARTING_SECONDS
+    }
+}
+
 impl Overview {
-    /// Whether a server answers that a router still takes to be down. The router notices that within a second.
-    pub(crate) fn has_returning_server(&self) -> bool {
+    /// Whether the routers are about to learn of a start, so that a second look may find fewer problems.
+    pub(crate) fn is_settling(&self) -> bool {
+        let is_learning = |report: &Report| {
+            let mut copies = report.change.copies.values();
+            report.unready.is_some()
+                || report.change.uninformed
+                || copies.any(|copies| copies.full < copies.wanted)
+        };
+        let mut servers = self.pools.iter().flat_map(|pool| &pool.servers);
+        let mut starting = self.reports().filter(|(_, report)| report.has_just_started());
+        self.has_returning_server()
+            || servers.all(|server| server.error.is_none()) && starting.any(|(_, report)| is_learning(report))
+    }
+
+    /// Whether `router` is the former process of a router that answers again.
+    pub(crate) fn is_restarted(&self, router: &Router) -> bool {
+        router.report.is_none()
+            && router.contact != "private"
+            && self.reports().any(|(name, _)| name == router.name)
+    }
+
+    /// The routers that could not be asked, although nothing is known to be wrong with them.
+    pub(crate) fn unknown_routers(&self) -> usize {
+        self.routers
+            .iter()
+            .filter(|router| router.contact == "private")
+            .count()
+    }
+
+    /// Whether a server answers that a router does not read from yet. That usually ends within a second.
+    fn has_returning_server(&self) -> bool {
         let mut servers = self.pools.iter().flat_map(|pool| &pool.servers);
         servers.any(|server| {
             let mut unused = self
                 .reports()
                 .filter_map(|(_, report)| report.unused_servers.get(&server.name));
-            server.error.is_none() && unused.any(|why| why == "down")
+            let mut pending = self
+                .reports()
+                .flat_map(|(_, report)| &report.invalidations.servers);
+            let is_closed = pending.any(|pending| pending.closed && pending.server == server.name);
+            server.error.is_none() && (is_closed || unused.any(|why| why == "down"))
         })
     }
 
@@ -121,10 +168,12 @@ impl Overview {
         routers.filter_map(|router| Some((router.name.as_str(), router.report.as_ref()?)))
     }
 
-    /// The change of servers, as the router knows it that has copied the most. Only the leader copies.
+    /// The change of servers, as the router reports it that knows the most. Only the leader copies, and a router may
+    /// not have heard of a change yet.
     pub(crate) fn change(&self) -> Change {
         let changes = self.reports().map(|(_, report)| &report.change);
-        let furthest = changes.reduce(|first, other| if other.copied > first.copied { other } else { first });
+        let rank = |change: &Change| (!change.is_over(), change.copied);
+        let furthest = changes.reduce(|first, other| if rank(other) > rank(first) { other } else { first });
         furthest.cloned().unwrap_or_default()
     }
 }

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::overview::{Overview, Report};
-use crate::text::{count, sentence, time};
+use super::overview::{Overview, Report, Server};
+use crate::answers::Change;
+use crate::text::{count, percent, sentence, several, time};
 
 /// Pending deletes and the database's log may be behind for this many seconds. Longer is a problem.
 const BEHIND_MAX_SECONDS: u32 = 60;
+/// If a larger share of the requests has failed in the last minute, a note says so.
+const FAILED_SHARE_MAX: f64 = 0.01;
 /// A problem of more routers names only their number.
 const NAMED_MAX: usize = 3;
 
@@ -27,55 +30,54 @@ fn problem(what: &str, cure: &str) -> Problem {
 
 /// The problems of the cluster. A change that runs is none.
 pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
-    let (mut found, mut silent) = (Vec::new(), BTreeSet::new());
+    let (mut found, mut silent, change) = (Vec::new(), BTreeSet::new(), cluster.change());
     for pool in &cluster.pools {
         if pool.servers.is_empty() {
             let cure = "Add one with `hearth add`, or check the source that lists them.";
             found.push(problem(&format!("pool {} has no servers", pool.name), cure));
         }
+        let mut has_silent = false;
         for server in &pool.servers {
-            if let Some(why) = server
+            // In the last phase, the items of a leaving server are copied.
+            let error = server
                 .error
                 .as_ref()
-                .filter(|_| silent.insert(server.name.as_str()))
-            {
-                let (name, address) = (&server.name, &server.address);
-                found.push(problem(
-                    &format!("the server {name} does not answer at {address}: {why}"),
-                    &format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT` or `hearth remove {name}`."),
-                ));
+                .filter(|_| !server.leaves || change.phase != "settle");
+            if let Some(why) = error {
+                has_silent = true;
+                silent.insert(server.name.as_str());
+                let problem = of_silent_server(server, why, &change);
+                if !found.contains(&problem) {
+                    found.push(problem);
+                }
             }
         }
-    }
-    let change = cluster.change();
-    for (pool, copies) in change
-        .copies
-        .iter()
-        .filter(|(_, copies)| copies.full < copies.wanted)
-    {
-        let servers = cluster
-            .pools
-            .iter()
-            .find(|known| known.name == *pool)
-            .map_or(0, |pool| pool.servers.len());
-        let cure = match copies.filling.join(", ") {
-            _ if servers < copies.wanted => {
-                "The pool has fewer servers than copies: run `hearth add`.".to_owned()
-            }
-            names if names.is_empty() => {
-                "Bring back the servers that are down. Restart no other server.".to_owned()
-            }
-            names => format!("Wait until the refill of {names} has ended. Restart no other server."),
-        };
         // While keys move, the new servers are not full yet.
-        if change.phase == "steady" || !silent.is_empty() {
+        let copies = change
+            .copies
+            .get(&pool.name)
+            .filter(|copies| copies.full < copies.wanted);
+        if let Some(copies) = copies.filter(|_| change.phase == "steady" || has_silent) {
+            let cure = match copies.filling.join(", ") {
+                _ if pool.servers.len() < copies.wanted => "The pool has fewer servers than copies: run `hearth add`.".to_owned(),
+                _ if has_silent => "Bring back the servers that are down. Restart no other server.".to_owned(),
+                names if !names.is_empty() => format!("Wait until the refill of {names} has ended. Restart no other server."),
+                _ => "All servers answer, and the routers are checking what they hold. Wait, and restart no server. If this lasts, read the router's log.".to_owned(),
+            };
             found.push(problem(
-                &format!("pool {pool} has {} of {} full copies", copies.full, copies.wanted),
+                &format!(
+                    "pool {} has {} of {} full copies",
+                    pool.name, copies.full, copies.wanted
+                ),
                 &cure,
             ));
         }
     }
-    for router in &cluster.routers {
+    for router in cluster
+        .routers
+        .iter()
+        .filter(|router| !cluster.is_restarted(router))
+    {
         let (name, why) = (&router.name, router.error.as_deref().unwrap_or_default());
         found.extend(match router.contact.as_str() {
             "lost" => Some(problem(
@@ -106,6 +108,23 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
     found
 }
 
+fn of_silent_server(server: &Server, why: &str, change: &Change) -> Problem {
+    let Server { name, address, .. } = server;
+    let is_new = change.pools.values().any(|lists| {
+        lists.old.iter().all(|old| old.address != *address)
+            && lists.new.iter().any(|new| new.address == *address)
+    });
+    let (kind, cure) = match (server.leaves, is_new) {
+        (true, _) => ("leaving ", "Start it again, so that its items are copied. To go on without them, run `hearth confirm --cold`.".to_owned()),
+        (_, true) => ("new ", "Start it again. To return to the former servers, run `hearth abort`.".to_owned()),
+        _ => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT` or `hearth remove {name}`.")),
+    };
+    problem(
+        &format!("the {kind}server {name} does not answer at {address}: {why}"),
+        &cure,
+    )
+}
+
 /// The problems that one router reports. Those of the `silent` servers are known already.
 fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
     let mut found = Vec::new();
@@ -122,11 +141,21 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
             format!("the router cannot use its coordinator: {why}"),
             "Check the coordinator, and the router's --coordinator. Changes of servers wait until then.",
         ),
-        (None, Some(why)) => add(
-            format!("the router is not ready: {why}"),
-            "If it has not just started, read its log.",
+        (None, Some(why)) if why == "draining" => add(
+            "the router is stopping, and takes no new clients".to_owned(),
+            "Wait until it has ended, and start it again if you need it.",
         ),
-        (None, None) => {}
+        (None, why) if why.is_some() || change.uninformed => {
+            let why = why.as_deref().or_else(|| change.doubt()).unwrap_or_default();
+            // The rest is advice for users of the admin API.
+            let why = why.split(": see ").next().unwrap_or(why);
+            let cure = match report.has_just_started() {
+                true => "It has just started. Wait a few seconds.",
+                false => "Check that it reaches the coordinator and the servers, and read its log.",
+            };
+            add(format!("the router is not ready: {why}"), cure);
+        }
+        (None, _) => {}
     }
     for delay in &change.delays {
         add(
@@ -166,6 +195,15 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
         .iter()
         .filter(|pending| !silent.contains(pending.server.as_str()))
     {
+        if pending.closed && report.unready.is_none() && !change.withheld.contains(&pending.server) {
+            add(
+                format!(
+                    "the router does not read from the server {}, because deletes may be pending there",
+                    pending.server
+                ),
+                "Wait. If this lasts, check that all routers run, and that they reach the server and the coordinator.",
+            );
+        }
         if let Some(age) = pending
             .oldest_seconds
             .filter(|age| *age > BEHIND_MAX_SECONDS.into())
@@ -240,8 +278,29 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
 /// What the operator should know, although it needs no action now.
 pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
-    if cluster.routers.iter().any(|router| router.contact == "private") {
-        notes.insert("The figures lack the routers whose state is \"unknown\". Up to 64 routers are asked, at --admin addresses that other machines reach.".to_owned());
+    if cluster.unknown_routers() > 0 {
+        notes.insert("Give each router whose state is \"unknown\" an --admin address that the others reach. Up to 64 other routers are asked.".to_owned());
+    }
+    if cluster.unlisted_routers > 0 {
+        let routers = several(cluster.unlisted_routers, "other router");
+        notes.insert(format!(
+            "{routers} lately used these servers. Give all routers a --coordinator to see them here."
+        ));
+    }
+    for router in cluster
+        .routers
+        .iter()
+        .filter(|router| cluster.is_restarted(router))
+    {
+        notes.insert(format!("The router {} was restarted. A change of servers waits until the coordinator has forgotten its former process.", router.name));
+    }
+    let sum = |of: fn(&Report) -> f64| cluster.reports().map(|(_, report)| of(report)).sum::<f64>();
+    let failed = sum(|report| report.errors_per_second) / sum(|report| report.requests_per_second);
+    if failed > FAILED_SHARE_MAX {
+        notes.insert(format!(
+            "{} of the requests failed in the last minute.",
+            percent(failed.min(1.0))
+        ));
     }
     for (_, report) in cluster.reports() {
         let change = &report.change;

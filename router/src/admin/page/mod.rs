@@ -56,6 +56,9 @@ pub(crate) async fn status(
     let kind = [(header::CONTENT_TYPE, "application/json")];
     let mut document = describe(&admin.shared, &recorder);
     document["change"] = super::change::to_json(&admin);
+    if document["change"]["phase"] == "pull" {
+        document["change"] = super::change::with_leaders(&admin).await;
+    }
     document["members"] = super::members(&admin.shared);
     document["database"] = super::changes::to_json(&admin);
     (kind, format!("{document:#}\n")).into_response()
@@ -172,8 +175,12 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
         None => Keys::Copied,
     };
     let names = view.pool.servers.iter().map(|server| server.name.as_str());
+    let leaving = super::change::leaving(shared, view).into_iter().map(|(old, _)| {
+        json!({"name": old.name, "address": old.address, "state": shared.registry.state(&old.name).name()})
+    });
     json!({
         "name": view.pool.name,
+        "leaving": Vec::from_iter(leaving),
         "hash": hash,
         "zones": stats::zones::Traffic::of(view, &shared.config.load(), &shared.registry),
         "servers": servers,

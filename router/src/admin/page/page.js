@@ -8,6 +8,9 @@ const STATES = {
   soft_tko: ["bad", "does not answer"], hard_tko: ["bad", "does not answer"],
 };
 const isDown = (server) => server.state.endsWith("tko");
+const withAddress = ({ name, address }) => (name === address ? name : `${name} at ${address}`);
+/* A table with many columns. On a phone, each row becomes a block. */
+const blocksOf = (...parts) => Object.assign(tableOf(...parts), { className: "blocks" });
 const stateOf = (server) => {
   const [tone, text] = STATES[server.state] || ["dim", server.state], made = make("span", text, `state ${tone}`);
   made.title = `State ${server.state}`;
@@ -39,16 +42,21 @@ const problems = (status, cluster) => {
     const meaning = copies ? (copies.full ? `Other servers of pool ${pool.name} have copies of all keys and answer.` : `Some keys of pool ${pool.name} may have no other copy. They are misses until then.`)
       : pool.servers.every((server) => server.share === null) ? `The other servers of pool ${pool.name} have the same keys and answer.`
       : `Until then, ${amount(share, "percent")} of the keys of pool ${pool.name} are misses, or another server answers.`;
-    found.push(["bad", names.length > 3 ? `${names.length} servers do not answer` : `${listed(names)} ${one ? "does" : "do"} not answer`, `The router uses ${listed(names)} again when ${one ? "it answers" : "they answer"}. ${meaning}`]);
+    found.push(["bad", names.length > 3 ? `${names.length} servers do not answer` : `${listed(names)} ${one ? "does" : "do"} not answer`, `The router uses ${listed(down(pool).map(withAddress))} again when ${one ? "it answers" : "they answer"}. ${meaning}`]);
+  }
+  const leaving = pools.flatMap((pool) => pool.leaving);
+  for (const server of status.change.phase === "settle" ? [] : leaving.filter(isDown)) {
+    found.push(["bad", `${server.name} does not answer`, `The leaving server ${withAddress(server)} does not answer, so its items cannot be copied. Start it again, or run “hearth confirm --cold”.`]);
   }
   for (const [name, copies] of Object.entries(status.change.copies).filter(([, copies]) => copies.full < copies.wanted)) {
     const filling = copies.filling.length ? `${listed(copies.filling)} ${copies.filling.length === 1 ? "is" : "are"} being refilled from the other servers. ` : "";
     found.push(["warn", `${fullCopies(copies)} of pool ${name}`, `${fullCopies(copies)} of pool ${name}. ${filling}Do not restart or remove another server until all copies are full.`]);
   }
   if (cluster.coordinator?.trouble) found.push(["warn", "The coordinator has a problem", `Changes of servers wait for the coordinator: ${cluster.coordinator.trouble}`]);
-  for (const router of cluster.routers) {
+  for (const router of cluster.routers.filter((router) => router.unready || !router.has_session || router.missing).slice(0, 5)) {
     if (router.unready) found.push(["warn", `Router ${router.name} is not ready`, `Router ${router.name} is not ready: ${router.unready}.`]);
     else if (!router.has_session) found.push(["warn", `Router ${router.name} is lost`, `Router ${router.name} has stopped, or does not reach the coordinator. Changes of servers wait for it.`]);
+    else if (router.missing) found.push(["warn", `The state of router ${router.name} is unknown`, `The state of router ${router.name} is unknown: ${router.missing}.`]);
   }
   if (status.config.last_error) found.push(["warn", "The old configuration is in use", `The new configuration has an error. Correct it, and the router uses it:\n${status.config.last_error}`]);
   if (status.change.delays.length) found.push(["warn", "A change of servers waits", `A change of servers waits: ${status.change.delays.map((delay) => delay.why).join("; ")}.`]);
@@ -56,13 +64,17 @@ const problems = (status, cluster) => {
   if (status.database?.log?.error) found.push(["warn", "The log of the database cannot be read", `Keys of changed rows stay in the cache until the router can read the log of the database:\n${status.database.log.error}`]);
   if (status.database?.rules_error) found.push(["warn", "The old invalidation rules are in use", `The rules file has an error. Correct it, and the router uses it:\n${status.database.rules_error}`]);
   if (status.change.copied !== undefined) {
-    const left = status.change.left_s === null ? "" : ` It takes about ${lasting(status.change.left_s)} more.`;
-    found.push(["good", "Servers are changing", `Pool ${listed(Object.keys(status.change.pools))}: ${amount(status.change.copied, "percent")} of the moved items are copied.${left} No hits are lost.`]);
+    const left = !status.change.left_s || !status.change.copied || status.change.delays.length ? "" : ` It takes about ${lasting(status.change.left_s)} more.`;
+    found.push(["good", "Servers are changing", `Pool ${listed(Object.keys(status.change.pools))}: ${amount(status.change.copied, "percent")} of the moved items are copied.${left}${leaving.length ? ` Do not switch off ${listed(leaving.map(withAddress))} yet.` : ""}`]);
   }
   return found;
 };
+/* A router knows the state of a server only while it has a connection to it. */
 const allWell = (status) => {
-  const servers = new Set(status.pools.flatMap((pool) => pool.servers.map((server) => server.name))).size;
+  const all = status.pools.flatMap((pool) => pool.servers), count = (servers) => new Set(servers.map((server) => server.name)).size;
+  const servers = count(all), up = count(all.filter((server) => server.state === "up"));
+  if (!servers) return ["warn", "There are no servers"];
+  if (up < servers) return ["dim", `${amount(servers - up)} of ${plural(servers, "server", "servers")} not in use yet`];
   return ["good", servers === 1 ? "The server answers" : `All ${amount(servers)} servers answer`];
 };
 
@@ -119,7 +131,7 @@ const drawPools = (status, current) => {
       return [name, isFilling ? make("span", "filling", "state warn") : stateOf(server), amount(now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
         amount(now("errors_per_second"), "per second"), memory, server.share === null ? "all" : amount(server.share, "percent")];
     });
-    card.append(tableOf(["Server", "State", "Hit rate", "Last hour", "Requests", "99 of 100 below", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));
+    card.append(blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "99 of 100 below", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));
     return card;
   }));
 };
@@ -144,11 +156,11 @@ const drawCluster = (cluster) => {
   byId("scope").className = tone;
   byId("cluster").hidden = !coordinator;
   put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}` : "");
-  byId("routers").replaceChildren(tableOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], routers.map((router, i) => [
+  byId("routers").replaceChildren(blocksOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], routers.map((router, i) => [
     i ? router.name : `${router.name} (this one)`, routerState(router), amount(router.hit_rate ?? null, "percent"), amount(router.requests_per_second ?? null, "per second"),
     amount(router.errors_per_second ?? null, "per second"), amount(router.clients ?? null), router.missing ? "–" : lasting(router.uptime_seconds),
-  ]), ["", "text"]), ...routers.filter((router) => router.missing).slice(0, 5).map((router) => make("p", `No figures of ${router.name}: ${router.missing}`, "dim")));
-  byId("prefixes").replaceChildren(traffic.prefixes.length ? tableOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic"], traffic.prefixes.slice(0, 12).map((one) => {
+  ]), ["", "text"]));
+  byId("prefixes").replaceChildren(traffic.prefixes.length ? blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic"], traffic.prefixes.slice(0, 12).map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
     return [one.name || "other keys", percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`];
   })) : make("p", "There were too few requests in the last minute.", "dim"));
@@ -162,7 +174,7 @@ const drawRest = (status, metrics) => {
   byId("lacks-table").replaceChildren(tableOf(["Server", "Lacks", "What that means"], lacking, ["", "text", "text"]));
   byId("members").replaceChildren(...status.members.clusters.map((cluster) => {
     const card = make("section", null, "card scroll");
-    card.append(make("h2", `Members of ${cluster.name}`), tableOf(["Member", "State", "Kind", "For", "Reported by", "Round trip"], cluster.members.map((member) =>
+    card.append(make("h2", `Members of ${cluster.name}`), blocksOf(["Member", "State", "Kind", "For", "Reported by", "Round trip"], cluster.members.map((member) =>
       [member.address, make("span", member.state, `state ${{ alive: "good", leaving: "dim" }[member.state] || "bad"}`), member.kind, lasting(member.seconds), member.told_by || "this router",
         member.round_trip_us === null ? "–" : amount(member.round_trip_us / 1e6, "seconds")]), ["", "text", "text"]));
     return card;

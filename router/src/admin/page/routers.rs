@@ -14,7 +14,7 @@ use super::Recorder;
 use super::summed_history::add_history;
 use super::traffic::Traffic;
 use crate::admin::Admin;
-use crate::admin::peers::{ask_all, others};
+use crate::admin::peers::{ask_all, others, unlisted};
 
 /// What a router says about itself.
 #[derive(Debug, Serialize, Deserialize)]
@@ -75,10 +75,7 @@ pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<
         });
     let known = Vec::from_iter(reports.iter().flatten().map(|report| &report.traffic));
     let traffic = Traffic::sum(&known);
-    let unlisted = match shared.cluster {
-        Some(_) => 0,
-        None => shared.server_lists.other_routers(),
-    };
+    let unlisted = unlisted(shared);
     let coordinator = shared.cluster.as_ref();
     let coordinator =
         coordinator.map(|cluster| json!({"cluster": cluster.name, "at": cluster.place, "trouble": trouble}));

@@ -54,11 +54,8 @@ impl Driver {
                 .map(|(pool, record)| (pool.clone(), record.ring.clone()))
                 .collect(),
             copied: self
-                .copies
-                .values()
-                .map(|copying| copying.done())
-                .reduce(f64::min)
-                .unwrap_or(0.0),
+                .copied()
+                .max(if before.phase == phase { before.copied } else { 0.0 }),
             is_waiting,
             is_unapplied: self.is_unapplied(),
             delays: self.delays(decision),
@@ -93,6 +90,16 @@ impl Driver {
                 self.waiters.push(waiter);
             }
         }
+    }
+
+    /// The progress of the slowest server that a change copies from. It falls when an attempt is repeated.
+    fn copied(&self) -> f64 {
+        let copies = self
+            .copies
+            .iter()
+            .filter(|(job, _)| matches!(job, Job::Copy { .. }));
+        let done = copies.map(|(_, copying)| copying.done());
+        done.reduce(f64::min).unwrap_or(0.0)
     }
 
     /// Remembers the servers that leave, so that a repeated request to leave is no mistyped name.
