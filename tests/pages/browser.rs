@@ -30,12 +30,14 @@ pub(crate) fn expect_to_fit_a_phone(admin: SocketAddr) {
         const wide = parts.filter((part) => part.scrollWidth > part.clientWidth + 1).map((part) => part.innerText.slice(0, 40));
         console.log(`drawn: ${document.body.dataset.state}, too wide: ${JSON.stringify(wide)}`);
     }, 4000)</script>"#;
-    // Only a frame can be this narrow, and the admin port forbids frames. So the test shows a copy of the page.
+    // Only a frame can be this narrow, and the admin port forbids frames. So the test shows a copy of the page,
+    // without the policy that would block the measuring script.
     let folder = tempfile::tempdir().expect("a folder");
     let page =
         scrape::get(admin, "/")
             .1
             .replacen("<title>", &format!("<base href=\"http://{admin}/\"><title>"), 1);
+    let page = page.replacen("Content-Security-Policy", "", 1);
     fs::write(folder.path().join("page.html"), page + measure).expect("written");
     let frame = folder.path().join("frame.html");
     fs::write(
