@@ -5,9 +5,10 @@
 //!
 //! ```text
 //! reader   miss ─▶ read the row ─▶ ask the marker ─▶ store ─▶ look for a delete ─▶ take back ─▶ echo
-//! writer   change the row ─▶ mark ─▶ delete
+//! writer   change the row ─▶ mark ─▶ delete        by the router, by a client, or by a client and then the router
 //! ```
 //! A design fails if an old value **stays**, or if it can be **read** after its store and the delete have ended.
+//! Where clients share connections, an old value may be read if it **expires** soon.
 
 #[allow(dead_code)]
 #[path = "../../router/src/database/marker.rs"]
@@ -16,12 +17,10 @@ mod marker;
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 
-use marker::{Connection, Event, Marker, Terms, Verdict};
+use marker::{Connection, Event, Life, Marker, Terms, Verdict};
 
-const TERMS: Terms = Terms { store_within: 60_000, refill_after: 0 };
 const NOW: u64 = 1;
 const READERS: usize = 3;
-const CHANGES: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Fill {
@@ -29,6 +28,15 @@ enum Fill {
     Add,
     /// An `add` and another get, as in Django.
     GetOrSet,
+}
+
+/// Who deletes the key of a changed row. A client uses connection 0, so its delete can look like a lock's release.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Deleter {
+    Router,
+    Both,
+    /// The key has no rule, and passes a LeaseRoute. Its values have this life.
+    Client(Life),
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -42,6 +50,8 @@ enum Without {
     SecondLook,
     /// Only the first of several readers is noted.
     EveryMiss,
+    /// A value that is likely to be fresh keeps its time to live.
+    BriefLife,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,12 +59,34 @@ struct Design {
     fill: Fill,
     /// Whether each request may use any of two connections.
     is_pooled: bool,
+    deleter: Deleter,
     without: Without,
+}
+
+impl Design {
+    fn terms(self) -> Terms {
+        Terms { store_within: 60_000, refill_after: 0, has_rule: !matches!(self.deleter, Deleter::Client(_)) }
+    }
+
+    /// How often the row changes. A second change costs much time, so only the router's deletes get one.
+    fn changes(self) -> u8 {
+        if self.deleter == Deleter::Router { 2 } else { 1 }
+    }
+
+    fn life(self) -> Life {
+        if let Deleter::Client(life) = self.deleter { life } else { Life::Long }
+    }
+}
+
+/// Connections that differ in the marker's set of 64 bits.
+fn name(connection: usize) -> Connection {
+    Connection(2 * connection as u32 + 1)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Outcome {
     Safe,
+    Expires,
     Read,
     Stays,
 }
@@ -64,7 +96,7 @@ enum Reader {
     Idle,
     Missed,
     Has(u8),
-    Allowed { row: u8, deletes: Option<u32> },
+    Allowed { row: u8, expires: bool, deletes: Option<u32> },
     Stored { deletes: u32 },
     Deletes,
     Echoes,
@@ -73,9 +105,10 @@ enum Reader {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct World {
     row: u8,
-    /// How many of its two steps the delete for the last change still has to take.
+    /// How many steps the deletes for the last change still have to take. Each has two.
     delete_steps: u8,
-    item: Option<u8>,
+    /// The row in the cache, and whether it expires soon.
+    item: Option<(u8, bool)>,
     marker: Marker,
     readers: [Reader; READERS],
     /// Whether the last request of each connection was an `add`.
@@ -85,10 +118,10 @@ struct World {
 
 impl World {
     fn get(&mut self, connection: usize, design: Design) -> bool {
-        let (follows_add, id) = (std::mem::take(&mut self.has_added[connection]), Connection(connection as u32 + 1));
+        let (follows_add, id) = (std::mem::take(&mut self.has_added[connection]), name(connection));
         let is_skipped = design.without == Without::EveryMiss && self.readers.iter().any(|r| *r != Reader::Idle);
         if self.item.is_none() && !is_skipped {
-            self.marker.on(if follows_add { Event::MissAfterAdd(id) } else { Event::Miss(id) }, NOW, TERMS);
+            self.marker.on(if follows_add { Event::MissAfterAdd(id) } else { Event::Miss(id) }, NOW, design.terms());
         }
         self.item.is_none()
     }
@@ -106,18 +139,24 @@ impl World {
             Reader::Idle => Reader::Idle,
             Reader::Missed => Reader::Has(self.row),
             Reader::Has(row) => {
-                let event = if design.fill == Fill::Set { Event::Set } else { Event::Add };
-                match self.marker.on(event(Connection(connection as u32 + 1), row.into()), NOW, TERMS) {
-                    Verdict::Unrelated => Reader::Allowed { row, deletes: None },
-                    Verdict::Fresh => Reader::Allowed { row, deletes: Some(self.marker.deletes()) },
-                    Verdict::Surplus => Reader::Deletes,
+                let event = match design.fill {
+                    Fill::Set => Event::Set(name(connection), row.into()),
+                    _ => Event::Add(name(connection), row.into(), design.life()),
+                };
+                let verdict = self.marker.on(event, NOW, design.terms());
+                let is_brief = verdict == Verdict::Likely && design.without != Without::BriefLife;
+                let (expires, deletes) = (is_brief || design.life() == Life::Short, Some(self.marker.deletes()));
+                match verdict {
+                    Verdict::Unrelated => Reader::Allowed { row, expires, deletes: None },
+                    Verdict::Fresh | Verdict::Likely => Reader::Allowed { row, expires, deletes },
+                    Verdict::Surplus if design.terms().has_rule => Reader::Deletes,
                     _ if design.fill == Fill::Set => Reader::Deletes,
                     _ => end,
                 }
             }
             Reader::Allowed { .. } if design.fill != Fill::Set && self.item.is_some() => end,
-            Reader::Allowed { row, deletes } => {
-                self.item = Some(row);
+            Reader::Allowed { row, expires, deletes } => {
+                self.item = Some((row, expires));
                 let deletes = deletes.filter(|_| design.without != Without::SecondLook);
                 deletes.map_or(end, |deletes| Reader::Stored { deletes })
             }
@@ -140,33 +179,36 @@ impl World {
     /// Takes the next step of the writer. Returns its name, or `None` if it has none.
     fn write(&mut self, design: Design) -> Option<&'static str> {
         if self.delete_steps == 0 {
-            (self.row, self.delete_steps) = (self.row + 1, 2);
-            return (self.row <= CHANGES).then_some("the row changes");
+            (self.row, self.delete_steps) = (self.row + 1, if design.deleter == Deleter::Both { 4 } else { 2 });
+            return (self.row <= design.changes()).then_some("the row changes");
         }
         self.delete_steps -= 1;
-        if (self.delete_steps == 1) == (design.without == Without::MarkFirst) {
+        if (self.delete_steps % 2 == 1) == (design.without == Without::MarkFirst) {
             self.item = None;
             return Some("the key is deleted");
         }
+        let is_of_client = self.delete_steps == 3 || !design.terms().has_rule;
         if design.without != Without::Mark {
-            self.marker.on(Event::Delete, NOW, TERMS);
+            self.marker.on(if is_of_client { Event::Delete(name(0)) } else { Event::Change }, NOW, design.terms());
         }
         Some("the delete is marked")
     }
 
     fn outcome(&self) -> Outcome {
         let is_storing = |reader: &Reader| matches!(reader, Reader::Stored { .. } | Reader::Deletes);
-        match self.item.is_some_and(|item| item < self.row) && self.delete_steps == 0 {
-            true if self.readers == [Reader::Idle; READERS] => Outcome::Stays,
-            true if !self.readers.iter().any(is_storing) => Outcome::Read,
-            _ => Outcome::Safe,
+        match self.item.filter(|(row, _)| *row < self.row && self.delete_steps == 0) {
+            None => Outcome::Safe,
+            _ if self.readers.iter().any(is_storing) => Outcome::Safe,
+            Some((_, true)) => Outcome::Expires,
+            _ if self.readers == [Reader::Idle; READERS] => Outcome::Stays,
+            _ => Outcome::Read,
         }
     }
 }
 
 /// Returns the worst outcome, and the shortest order of events that leads to it.
 fn explore(design: Design, misses: u8, traces: bool) -> (Outcome, Vec<String>) {
-    let start = World {
+    let mut start = World {
         row: 0,
         delete_steps: 0,
         item: None,
@@ -175,6 +217,10 @@ fn explore(design: Design, misses: u8, traces: bool) -> (Outcome, Vec<String>) {
         has_added: [false; READERS],
         misses_left: misses,
     };
+    // After a few fills over one connection, the marker follows the hints of connections. It then drops least.
+    for event in [Event::Miss(name(0)), Event::Set(name(0), 0)].repeat(3) {
+        start.marker.on(event, NOW, design.terms());
+    }
     let hasher = RandomState::new();
     let (mut seen, mut queue) = (HashSet::from([hasher.hash_one(&start)]), VecDeque::from([(start, 0)]));
     let (mut steps, mut worst) = (vec![(0, String::new())], (Outcome::Safe, 0));
@@ -223,20 +269,26 @@ fn main() {
     let misses = misses.map_or(3, |misses| misses.parse().expect("--ops takes the number of misses"));
     let traces = words.iter().any(|word| word == "--trace");
     let (own, pool) = (false, true);
-    for (fill, is_pooled, without, expected) in [
-        (Fill::Set, own, Without::Nothing, Outcome::Safe),
-        (Fill::Add, own, Without::Nothing, Outcome::Safe),
-        (Fill::GetOrSet, own, Without::Nothing, Outcome::Safe),
-        (Fill::Set, pool, Without::Nothing, Outcome::Safe),
-        // On a shared connection, a real miss can be taken for the echo of another client.
-        (Fill::Add, pool, Without::Nothing, Outcome::Stays),
-        (Fill::GetOrSet, pool, Without::Nothing, Outcome::Stays),
-        (Fill::Set, own, Without::Mark, Outcome::Stays),
-        (Fill::Set, own, Without::MarkFirst, Outcome::Stays),
-        (Fill::Set, own, Without::SecondLook, Outcome::Stays),
-        (Fill::Set, own, Without::EveryMiss, Outcome::Stays),
+    let (router, short, long) = (Deleter::Router, Deleter::Client(Life::Short), Deleter::Client(Life::Long));
+    for (fill, is_pooled, deleter, without, expected) in [
+        (Fill::Set, own, router, Without::Nothing, Outcome::Safe),
+        (Fill::Add, own, router, Without::Nothing, Outcome::Safe),
+        (Fill::GetOrSet, own, router, Without::Nothing, Outcome::Safe),
+        (Fill::Add, own, Deleter::Both, Without::Nothing, Outcome::Safe),
+        (Fill::Add, own, short, Without::Nothing, Outcome::Safe),
+        // On shared connections, the hints can be wrong.
+        (Fill::Set, pool, router, Without::Nothing, Outcome::Expires),
+        (Fill::Add, pool, router, Without::Nothing, Outcome::Expires),
+        (Fill::GetOrSet, pool, router, Without::Nothing, Outcome::Expires),
+        (Fill::Add, pool, Deleter::Both, Without::Nothing, Outcome::Expires),
+        (Fill::Add, pool, long, Without::Nothing, Outcome::Safe),
+        (Fill::Add, pool, router, Without::BriefLife, Outcome::Stays),
+        (Fill::Set, own, router, Without::Mark, Outcome::Stays),
+        (Fill::Set, own, router, Without::MarkFirst, Outcome::Stays),
+        (Fill::Set, own, router, Without::SecondLook, Outcome::Stays),
+        (Fill::Set, own, router, Without::EveryMiss, Outcome::Stays),
     ] {
-        let design = Design { fill, is_pooled, without };
+        let design = Design { fill, is_pooled, deleter, without };
         let (outcome, trace) = explore(design, misses, traces);
         let note = if outcome == expected { "" } else { " NOT AS EXPECTED" };
         println!("{design:?}: {outcome:?}{note}");

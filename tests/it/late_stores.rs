@@ -129,21 +129,20 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
 }
 
 #[test]
-fn a_slow_reader_costs_a_popular_key_one_more_read_for_each_change() {
+fn a_slow_reader_costs_a_popular_key_at_most_one_more_read_for_each_change() {
     let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &PATIENT);
     let [mut slow, mut quick] = cluster.clients();
     assert_eq!(slow.get("user:1"), None);
     for version in 0..10 {
         cluster.change(Some("1"));
         // This is Django's `get_or_set`. If its second get counted, each round would cost more than the one before.
-        let mut reads = 0;
-        while quick.get("user:1").is_none() {
-            reads += 1;
-            quick.send(format!("add user:1 0 0 1\r\n{version}\r\nget user:1\r\n"));
-            quick.read_line();
-            while quick.read_line() != "END" {}
-        }
-        assert_eq!(reads, 2, "change {version}");
+        let mut get_or_set = || {
+            assert_eq!(quick.get("user:1"), None);
+            quick.ask(&format!("add user:1 0 0 1\r\n{version}"));
+            quick.get("user:1").is_some()
+        };
+        // The first fills show that the client stores over the connection of its miss.
+        assert!(get_or_set() || version < 2 && get_or_set(), "change {version}");
     }
     slow.set("user:1", "old");
     assert_eq!(slow.get("user:1"), None);
@@ -200,8 +199,75 @@ fn a_lock_by_add_has_one_holder_also_if_clients_read_it_first() {
     });
     assert!(taken.load(Ordering::Relaxed) > 0);
     let [mut client, _] = cluster.clients();
-    let is_taken = |_| client.ask("add lock 0 0 1\r\nx") == "STORED";
-    assert!((0..100).any(is_taken), "the lock can be taken again");
+    // On a very slow machine, a brief value can occupy the lock.
+    eventually(PATIENCE, "the lock can be taken again", || {
+        let reply = client.ask("add lock 0 0 1\r\nx");
+        (reply == "STORED").then_some(()).ok_or(reply)
+    });
+}
+
+#[test]
+fn a_miss_without_a_store_does_not_block_a_lock() {
+    let route = json!({"type": "LeaseRoute", "target": "PoolRoute|main", "wait": "1ms"});
+    let cluster = Cluster::start(Program::CacheNode, 1, &route, &PATIENT);
+    let [mut monitor, mut worker] = cluster.clients();
+    for (key, ttl) in [("user:lock", 0), ("lock", 60)] {
+        for turn in 0..10 {
+            assert_eq!([monitor.get(key), worker.get(key)], [None, None]);
+            let add = format!("add {key} 0 {ttl} 1\r\n{turn}");
+            assert_eq!(worker.ask(&add), "STORED", "{key}, turn {turn}");
+            assert_eq!(worker.ask(&format!("delete {key}")), "DELETED");
+        }
+    }
+}
+
+#[test]
+fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
+    let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &PATIENT);
+    let [mut client, _] = cluster.clients();
+    assert_eq!(client.get("user:1"), None);
+    cluster.change(Some("1"));
+    let is_filled = |fill: usize| {
+        assert_eq!(client.get("user:1"), None);
+        client.set("user:1", fill.to_string());
+        let ttl = |server: &Process| Client::connect(server.addr()).ask("mg user:1 t");
+        let ttls = cluster.servers.each_ref().map(ttl);
+        assert!(
+            !ttls.contains(&"HD t-1".to_owned()),
+            "the value may be the old one"
+        );
+        ttls != ["EN"; 2]
+    };
+    assert!((0..10).any(is_filled));
+}
+
+#[test]
+fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
+    for program in [Program::CacheNode, Program::Memcached] {
+        let cluster = Cluster::start(program, 1, &json!("PoolRoute|main"), &PATIENT);
+        let mut servers = (cluster.servers.each_ref()).map(|server| Client::connect(server.addr()));
+        let (value, mut names) = ("x".repeat(20_000), 0..);
+        let mut evict = |more: u64| {
+            for server in &mut servers {
+                let wanted = server.stat("evictions") + more;
+                while server.stat("evictions") < wanted {
+                    (names.by_ref().take(20)).for_each(|name| server.set(&format!("big:{name}"), &value));
+                }
+            }
+        };
+        evict(1);
+        let [mut first, mut second] = cluster.clients();
+        let keys = || (0..20).map(|id| (id.to_string(), format!("user:{id}")));
+        keys().for_each(|(_, key)| assert_eq!(first.get(&key), None));
+        evict(50);
+        for (id, key) in keys() {
+            cluster.change(Some(&id));
+            second.set(&key, "old");
+            assert_eq!(first.get(&key), None, "{program:?}: {key}");
+            first.set(&key, "new");
+            assert_eq!(second.get(&key), Some(b"new".to_vec()), "{program:?}: {key}");
+        }
+    }
 }
 
 #[test]

@@ -151,7 +151,7 @@ worker_counters! {
     stale_hits "router_stale_hits_total" []
         "Gets of missing keys that were answered with the last known value (serve_stale)";
     late_stores "router_late_stores_dropped_total" []
-        "Sets and adds that were dropped because their value may be from before a delete";
+        "Sets and adds that were dropped or stored only briefly, because their value may be from before a delete";
     marker_failures "router_marker_failures_total" []
         "Times the marker of a key could not be read or changed. A late store of the key may then pass";
     coalesced "router_coalesced_gets_total" ["coalesced_gets"]

@@ -2,15 +2,21 @@
 //! It decides whether a store may carry a value from before that delete.
 //!
 //! A store does not say which miss it answers, and a connection pool may send it over any connection. So the
-//! marker counts. If `n` misses from before the delete are open, at most `n` stores are old. Stores are dropped
-//! until one of these holds:
+//! marker counts. If `n` misses from before the delete are open, at most `n` stores are old. A value is *certain*
+//! to be fresh if one of these holds:
 //!
 //! - All misses are answered.
 //! - `n + 1` stores have brought the same value. One of them is fresh, so the value is.
 //! - The time in which a miss may be answered is over.
 //!
-//! Django's `get_or_set` reads the key again after its `add`, and never answers that miss. Counting such an *echo*
-//! would make each dropped store cause another one. An echo is therefore remembered, but not counted.
+//! Connections give only hints, because threads may share them. A value that a hint speaks for is stored
+//! *briefly*, so a wrong hint leaves no old value behind. The hints are:
+//!
+//! - The store comes over a connection that has missed the key since the delete.
+//! - Django's `get_or_set` reads the key again after its `add`, and never answers that miss. If such an *echo*
+//!   held stores back, each dropped store would cause another one.
+//!
+//! A lock cannot be stored briefly, so [`Marker::is_lock`] has its own rule.
 //!
 //! `docs/model/late_stores.rs` includes this file, so it uses only `std` and edition 2021.
 
@@ -25,20 +31,26 @@ const LISTED_MAX: usize = 32;
 const GROUPS: Millis = 16;
 /// After this many stores over a connection without a miss, the clients are taken to share a connection pool.
 const STRAYS_OF_A_POOL: u8 = 2;
+/// After this many stores in a row over the connection of a miss, each client is taken to have its own connection.
+const STREAK_OF_OWN_CONNECTIONS: u8 = 3;
+/// After this many more stores than old misses, those are taken to get no answer.
+const SPARE_STORES: u32 = 2;
+/// Clients that compete for a lock answer their misses within this time.
+const COMPETES_WITHIN: Millis = 1000;
 /// How long a marker without misses is kept. A store that is under way must still learn of a delete.
 const EMPTY_LASTS: Millis = 10_000;
-/// Stands for the number of doubtful stores of a value that is known to be fresh.
-const PROVEN: u32 = u32::MAX;
 /// The first byte of a stored marker.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
-/// The times that a marker allows for.
+/// What a marker allows for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Terms {
     /// The longest time from a miss to its store.
     pub store_within: Millis,
     /// How long after a delete every store is dropped, and every miss counts as one from before it.
     pub refill_after: Millis,
+    /// Whether a rule names the key. Then each change of its row causes an [`Event::Change`].
+    pub has_rule: bool,
 }
 
 /// Identifies a client's connection among those of all routers.
@@ -47,9 +59,21 @@ pub(crate) struct Connection(pub u32);
 
 impl Connection {
     pub(crate) const UNKNOWN: Self = Self(0);
+
+    /// Stands for the connection in a set of 64 bits. The lowest bit of its number is not random.
+    const fn bit(self) -> u64 {
+        1 << ((self.0 >> 1) % u64::BITS)
+    }
 }
 
-/// What a client did with the key.
+/// Whether a value expires within [`Terms::store_within`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Life {
+    Short,
+    Long,
+}
+
+/// What happened to the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Event {
     Miss(Connection),
@@ -57,8 +81,11 @@ pub(crate) enum Event {
     MissAfterAdd(Connection),
     /// A `set`, with a hash of its value.
     Set(Connection, u64),
-    Add(Connection, u64),
-    Delete,
+    Add(Connection, u64, Life),
+    /// A client's delete. It may report a change, or release a lock.
+    Delete(Connection),
+    /// The router's delete for a changed row.
+    Change,
 }
 
 /// What to do with a store.
@@ -68,10 +95,31 @@ pub(crate) enum Verdict {
     Unrelated,
     /// Store the value, and take it back if the key is deleted meanwhile.
     Fresh,
+    /// Like `Fresh`, but only a hint says so. Store the value briefly.
+    Likely,
     /// The value may be old. Drop it.
     Doubtful,
-    /// Drop the value. A miss was not counted, so the value that the key holds may be old too.
+    /// Drop the value. It contradicts the hint for the brief value that the key holds, so delete that too.
     Surplus,
+}
+
+/// Who has deleted the key last.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Deleter {
+    #[default]
+    Router,
+    Client,
+    /// A client that has added the key over the same connection, as the holder of a lock does.
+    Holder,
+}
+
+/// What the stores since the last miss and delete have left in the key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Content {
+    #[default]
+    Nothing,
+    Brief,
+    Lasting,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -94,19 +142,49 @@ struct Miss {
     is_old: bool,
 }
 
+/// A count of the stores that can still bring an old value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Doubt {
+    old: u32,
+    /// How many more stores of the value that was offered last are in doubt.
+    left: u32,
+}
+
+impl Doubt {
+    /// Counts a store, and returns whether its value is beyond doubt.
+    fn clears(&mut self, offered: Option<u64>, value: u64) -> bool {
+        let left = match offered == Some(value) {
+            true => self.left.min(self.old),
+            false => self.old,
+        };
+        self.left = left.saturating_sub(1);
+        left == 0
+    }
+}
+
 /// The state of one key. It is stored as an item beside the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Marker {
     /// Oldest first.
     misses: Vec<Miss>,
-    /// At most this many stores can still bring an old value, and only until `old_until`.
-    old: u32,
+    /// Counts all misses, and all but the echoes. Both counts end at `old_until`.
+    certain: Doubt,
+    likely: Doubt,
     old_until: Millis,
+    /// Like `old_until`, but without the deletes that may have released a lock.
+    changed_until: Millis,
     deletes: u32,
     deleted_at: Millis,
-    /// The hash of the last value that was offered since the delete, and how many more stores of it are doubtful.
-    offered: Option<(u64, u32)>,
+    /// The hash of the last value that was offered since the delete.
+    offered: Option<u64>,
+    /// After how many more stores the old misses are taken to get no answer.
+    patience: u32,
+    /// The connections that have added the key since the delete.
+    adders: u64,
+    deleter: Deleter,
+    content: Content,
     strays: u8,
+    streak: u8,
     /// With a connection pool: how many dropped `add`s have not had their echo, and until when it may come.
     echoes_due: u32,
     echoes_until: Millis,
@@ -128,30 +206,22 @@ impl Marker {
                     false => event == Event::MissAfterAdd(connection),
                 };
                 self.echoes_due = self.echoes_due.saturating_sub(1);
-                self.missed(
-                    connection,
-                    if is_echo { State::Echo } else { State::Open },
-                    now,
-                    terms,
-                );
+                let state = if is_echo { State::Echo } else { State::Open };
+                self.missed(connection, state, now, terms);
             }
-            Event::Delete => self.deleted(now, terms),
-            Event::Set(connection, value) | Event::Add(connection, value) => {
-                let is_filled = self.is_proven();
-                let verdict = match self.stored(connection, value) {
-                    Verdict::Unrelated if self.is_closed(now, terms) => Verdict::Doubtful,
-                    verdict => verdict,
+            Event::Change => self.deleted(Deleter::Router, now, terms),
+            Event::Delete(connection) => {
+                let is_holder = self.adders & connection.bit() != 0;
+                let deleter = if is_holder {
+                    Deleter::Holder
+                } else {
+                    Deleter::Client
                 };
-                match verdict {
-                    // The echoes will find a value.
-                    Verdict::Fresh | Verdict::Unrelated => self.echoes_due = 0,
-                    _ if matches!(event, Event::Add(..)) && self.is_pooled() && !is_filled => {
-                        self.echoes_due = self.echoes_due.saturating_add(1);
-                        self.echoes_until = now + ECHO_WITHIN;
-                    }
-                    _ => {}
-                }
-                return verdict;
+                self.deleted(deleter, now, terms);
+            }
+            Event::Set(connection, value) => return self.stored(connection, value, None, now, terms),
+            Event::Add(connection, value, life) => {
+                return self.stored(connection, value, Some(life), now, terms);
             }
         }
         Verdict::Unrelated
@@ -160,7 +230,7 @@ impl Marker {
     /// Records that the key may have been deleted at the time `at`, without a change of its marker.
     pub(crate) fn catch_up(&mut self, at: Millis, terms: Terms) {
         if self.deleted_at < at && self.misses.iter().any(|miss| miss.at < at) {
-            self.deleted(at, terms);
+            self.deleted(Deleter::Router, at, terms);
         }
     }
 
@@ -187,19 +257,18 @@ impl Marker {
         self.strays >= STRAYS_OF_A_POOL
     }
 
-    const fn is_proven(&self) -> bool {
-        matches!(self.offered, Some((_, PROVEN)))
+    fn count(&self, state: State) -> u32 {
+        let misses = self.misses.iter().filter(|miss| miss.state == state);
+        misses.fold(0, |sum, miss| sum.saturating_add(miss.count))
     }
 
-    fn open(&self) -> u32 {
-        let open = self.misses.iter().filter(|miss| miss.state == State::Open);
-        open.fold(0, |sum, miss| sum.saturating_add(miss.count))
-    }
-
-    /// Echoes count here. If one was a real miss, its store may have been taken for the answer to an old one.
     fn unanswered(&self) -> u32 {
-        let echoes = self.misses.iter().filter(|miss| miss.state == State::Echo);
-        echoes.fold(self.open(), |sum, _| sum.saturating_add(1))
+        self.count(State::Open).saturating_add(self.count(State::Echo))
+    }
+
+    fn has_old_miss(&self, connection: Connection) -> bool {
+        let is_its = |miss: &Miss| miss.connection == connection && miss.state == State::Open;
+        self.misses.iter().any(|miss| miss.is_old && is_its(miss))
     }
 
     fn on_time(&mut self, now: Millis, terms: Terms) {
@@ -212,86 +281,129 @@ impl Marker {
             }
             now < miss.at.saturating_add(terms.store_within)
         });
-        self.old = if now < self.old_until {
-            self.old.min(self.unanswered())
-        } else {
-            0
-        };
+        if now >= self.old_until {
+            (self.certain.old, self.likely.old) = (0, 0);
+        }
+        self.limit_doubts();
         if now >= self.echoes_until {
             self.echoes_due = 0;
         }
     }
 
+    /// No more stores can be old than misses are open.
+    fn limit_doubts(&mut self) {
+        self.certain.old = self.certain.old.min(self.unanswered());
+        self.likely.old = self.likely.old.min(self.count(State::Open));
+        if self.certain.old == 0 {
+            self.changed_until = 0;
+        }
+    }
+
     fn missed(&mut self, connection: Connection, state: State, now: Millis, terms: Terms) {
         let is_old = self.is_closed(now, terms);
-        if is_old && state == State::Open {
-            self.old = self.old.saturating_add(1);
-            (self.old_until, self.offered) = (now + terms.store_within, None);
+        if is_old {
+            self.certain.old = self.certain.old.saturating_add(1);
+            self.likely.old = self.likely.old.saturating_add(u32::from(state == State::Open));
+            self.old_until = self.old_until.max(now + terms.store_within);
+            (self.changed_until, self.offered) = (self.old_until, None);
         }
-        let mut miss = Miss {
+        self.content = Content::Nothing;
+        self.misses.push(Miss {
             connection,
             at: now,
             count: 1,
             state,
             is_old,
+        });
+        let is_listed = |miss: &Miss| miss.connection != Connection::UNKNOWN;
+        let oldest = |state| {
+            let fits = |miss: &Miss| is_listed(miss) && miss.state == state;
+            self.misses.iter().position(fits)
         };
-        if self.misses.len() >= LISTED_MAX {
-            let oldest = |state| self.misses.iter().position(|miss| miss.state == state);
-            if let Some(place) = oldest(State::Taken).or_else(|| oldest(State::Echo)) {
-                self.misses.remove(place);
-            } else if state != State::Open {
-                return;
-            } else {
-                // The group's time is rounded up, so that no miss ends early.
-                let step = (terms.store_within / GROUPS).max(1);
-                (miss.connection, miss.at) = (Connection::UNKNOWN, now.next_multiple_of(step));
-                let is_group = |other: &&mut Miss| other.connection == miss.connection && other.at >= miss.at;
-                if let Some(group) = self.misses.iter_mut().find(is_group) {
-                    group.count = group.count.saturating_add(1);
-                    return;
-                }
+        let newest = self.misses.len() - 1;
+        if connection == Connection::UNKNOWN {
+            self.group(newest, terms);
+        } else if self.misses.iter().filter(|miss| is_listed(miss)).count() > LISTED_MAX {
+            match oldest(State::Taken) {
+                Some(place) => drop(self.misses.remove(place)),
+                None => self.group(oldest(State::Echo).unwrap_or(newest), terms),
             }
         }
-        self.misses.push(miss);
     }
 
-    fn deleted(&mut self, at: Millis, terms: Terms) {
+    /// Forgets the connection of a miss, and counts it with others of about the same time.
+    fn group(&mut self, place: usize, terms: Terms) {
+        let mut miss = self.misses.remove(place);
+        // The time is rounded up, so that no miss ends early.
+        let step = (terms.store_within / GROUPS).max(1);
+        (miss.connection, miss.at) = (Connection::UNKNOWN, miss.at.next_multiple_of(step));
+        let name = |miss: &Miss| (miss.connection, miss.state, miss.at);
+        match self.misses.iter_mut().find(|group| name(group) == name(&miss)) {
+            Some(group) => {
+                group.count = group.count.saturating_add(1);
+                group.is_old |= miss.is_old;
+            }
+            None => self.misses.insert(place, miss),
+        }
+    }
+
+    fn deleted(&mut self, deleter: Deleter, at: Millis, terms: Terms) {
         self.misses.iter_mut().for_each(|miss| miss.is_old = true);
         let last = self.misses.iter().map(|miss| miss.at).max().unwrap_or(0);
-        (self.old, self.old_until) = (self.open(), last.max(at).saturating_add(terms.store_within));
+        self.old_until = last.max(at).saturating_add(terms.store_within);
+        (self.certain.old, self.likely.old) = (self.unanswered(), self.count(State::Open));
+        if deleter == Deleter::Router || deleter == Deleter::Client && !terms.has_rule {
+            self.changed_until = self.old_until;
+        }
+        self.deleter = deleter;
+        self.patience = self.likely.old.saturating_add(SPARE_STORES);
         (self.deletes, self.deleted_at) = (self.deletes.wrapping_add(1), at.max(self.deleted_at));
-        self.offered = None;
+        (self.offered, self.adders, self.content) = (None, 0, Content::Nothing);
     }
 
-    fn stored(&mut self, connection: Connection, value: u64) -> Verdict {
-        let Some(place) = self.answered(connection) else {
-            return Verdict::Unrelated;
+    /// Judges a store. `add` is `None` for a `set`.
+    fn stored(
+        &mut self,
+        connection: Connection,
+        value: u64,
+        add: Option<Life>,
+        now: Millis,
+        terms: Terms,
+    ) -> Verdict {
+        let verdict = match self.answered(connection) {
+            None if self.is_closed(now, terms) => Verdict::Doubtful,
+            None => Verdict::Unrelated,
+            Some(place) => {
+                let miss = self.misses[place];
+                let is_lock = add.is_some_and(|life| self.is_lock(connection, life, miss, now, terms));
+                let may_be_lock = add.is_some() && self.deleter != Deleter::Router;
+                let verdict = match self.judge(connection, value, miss) {
+                    Verdict::Likely | Verdict::Surplus if may_be_lock && !self.is_stuck(now) => {
+                        Verdict::Doubtful
+                    }
+                    verdict => verdict,
+                };
+                self.close(place, connection);
+                if is_lock { Verdict::Fresh } else { verdict }
+            }
         };
-        let miss = self.misses[place];
-        let is_own = miss.connection == connection;
-        let verdict = match miss.state {
-            State::Open => self.judge(value),
-            _ if self.offered == Some((value, PROVEN)) => Verdict::Fresh,
-            _ if miss.is_old => Verdict::Surplus,
-            _ => self.judge(value),
-        };
-        if !is_own && miss.connection != Connection::UNKNOWN {
-            self.strays = self.strays.saturating_add(1).min(STRAYS_OF_A_POOL);
+        match (verdict, add) {
+            (Verdict::Doubtful, Some(_)) => {}
+            (Verdict::Doubtful | Verdict::Surplus, _) => self.content = Content::Nothing,
+            (Verdict::Likely, Some(_)) if self.content == Content::Lasting => {}
+            (Verdict::Likely, _) => self.content = Content::Brief,
+            (Verdict::Fresh | Verdict::Unrelated, _) => self.content = Content::Lasting,
         }
-        // The key is deleted now. A store that was let through just before must be taken back too.
-        self.deletes = self.deletes.wrapping_add(u32::from(verdict == Verdict::Surplus));
-        if miss.count > 1 {
-            self.misses[place].count -= 1;
-        } else if miss.state == State::Open
-            && !is_own
-            && !self.is_pooled()
-            && miss.connection != Connection::UNKNOWN
-        {
-            self.misses[place].state = State::Taken;
-        } else {
-            self.misses.remove(place);
+        if self.content != Content::Nothing {
+            // The echoes will find a value.
+            self.echoes_due = 0;
+        } else if add.is_some() && self.is_pooled() {
+            self.echoes_due = self.echoes_due.saturating_add(1);
+            self.echoes_until = now + ECHO_WITHIN;
         }
-        self.old = self.old.min(self.unanswered());
+        if add.is_some() && matches!(verdict, Verdict::Fresh | Verdict::Unrelated) {
+            self.adders |= connection.bit();
+        }
         verdict
     }
 
@@ -301,7 +413,6 @@ impl Marker {
         let open_of = |connection| last(&|miss| miss.connection == connection && miss.state == State::Open);
         let own = || {
             open_of(connection)
-                .or_else(|| last(&|miss| miss.connection == connection && miss.is_old))
                 .or_else(|| last(&|miss| miss.connection == connection))
                 .or_else(|| open_of(Connection::UNKNOWN))
         };
@@ -313,37 +424,86 @@ impl Marker {
             .or_else(|| last(&|miss| miss.state == State::Echo))
     }
 
-    fn judge(&mut self, value: u64) -> Verdict {
-        let doubtful = match self.offered {
-            Some((offered, PROVEN)) if offered == value => 0,
-            Some((offered, doubtful)) if offered == value => doubtful.min(self.old),
-            _ => self.old,
-        };
-        match doubtful.checked_sub(1) {
-            Some(left) => {
-                self.offered = Some((value, left.min(PROVEN - 1)));
-                Verdict::Doubtful
-            }
-            None => {
-                self.offered = (self.old > 0).then_some((value, PROVEN));
-                Verdict::Fresh
-            }
+    /// Whether an `add` that is taken to answer `miss` passes as a lock, although old misses are open.
+    ///
+    /// Only deletes that may have released the lock may lie behind those misses. If the `add` fills the key after
+    /// all, its value must still go: by the delete for the changed row, or because it expires soon.
+    fn is_lock(&self, connection: Connection, life: Life, miss: Miss, now: Millis, terms: Terms) -> bool {
+        match terms.has_rule {
+            _ if now < self.changed_until => false,
+            true if miss.connection == connection => !miss.is_old,
+            true => self.deleter == Deleter::Holder,
+            false => life == Life::Short && !miss.is_old && !self.has_old_miss(connection),
         }
+    }
+
+    /// Whether stores are likely to be dropped for long. Only then may a brief value occupy a key that can be a lock.
+    fn is_stuck(&self, now: Millis) -> bool {
+        let is_slow = |miss: &Miss| {
+            miss.is_old && miss.state != State::Taken && now.saturating_sub(miss.at) >= COMPETES_WITHIN
+        };
+        self.misses.iter().any(is_slow) && (self.likely.old == 0 || self.patience == 0)
+    }
+
+    fn judge(&mut self, connection: Connection, value: u64, miss: Miss) -> Verdict {
+        // The counts have lost this miss to a write without a read.
+        if miss.state == State::Taken && miss.is_old {
+            return Verdict::Doubtful;
+        }
+        let offered = self.offered.replace(value);
+        let is_certain = self.certain.clears(offered, value);
+        // In a pool, an open miss stands for any other, so it does not matter whether it is old.
+        let may_be_fresh = !miss.is_old || self.is_pooled() && miss.state == State::Open;
+        let is_likely = self.likely.clears(offered, value);
+        let is_overdue = self.patience == 0;
+        self.patience = self.patience.saturating_sub(1);
+        let is_own = miss.connection == connection && connection != Connection::UNKNOWN && !self.is_pooled();
+        let is_trusted = self.streak >= STREAK_OF_OWN_CONNECTIONS && !self.has_old_miss(connection);
+        if is_certain {
+            Verdict::Fresh
+        } else if may_be_fresh && (is_likely || is_own && (is_trusted || is_overdue)) {
+            Verdict::Likely
+        } else if miss.state == State::Echo && self.content == Content::Brief {
+            Verdict::Surplus
+        } else {
+            Verdict::Doubtful
+        }
+    }
+
+    /// Ends the miss at `place`, for a store over `connection`.
+    fn close(&mut self, place: usize, connection: Connection) {
+        let miss = self.misses[place];
+        let is_stray = ![connection, Connection::UNKNOWN].contains(&miss.connection);
+        self.strays = (self.strays.saturating_add(u8::from(is_stray))).min(STRAYS_OF_A_POOL);
+        self.streak = match miss.connection == connection {
+            true => self.streak.saturating_add(1).min(STREAK_OF_OWN_CONNECTIONS),
+            false => 0,
+        };
+        if miss.count > 1 {
+            self.misses[place].count -= 1;
+        } else if miss.state == State::Open && is_stray && !self.is_pooled() {
+            self.misses[place].state = State::Taken;
+        } else {
+            self.misses.remove(place);
+        }
+        self.limit_doubts();
     }
 
     /// Writes the marker as the value of an item. All numbers take 8 bytes, least significant first.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let (value, doubtful) = self
-            .offered
-            .map_or((0, 0), |(value, left)| (value, u64::from(left) + 1));
         let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
+        let flags = (self.deleter as u8) << 1 | u8::from(self.offered.is_some());
+        let small = u32::from_le_bytes([flags, self.strays, self.streak, self.content as u8]);
         let head = [
-            pair(self.old, self.deletes),
+            pair(self.certain.old, self.certain.left),
+            pair(self.likely.old, self.likely.left),
+            pair(self.deletes, self.patience),
+            pair(small, self.echoes_due),
             self.old_until,
+            self.changed_until,
             self.deleted_at,
-            value,
-            doubtful,
-            pair(self.strays.into(), self.echoes_due),
+            self.offered.unwrap_or(0),
+            self.adders,
             self.echoes_until,
         ];
         let misses = self.misses.iter().flat_map(|miss| {
@@ -364,9 +524,12 @@ impl Marker {
                 u32::try_from(number & 0xFFFF_FFFF).unwrap_or(0),
             )
         };
-        let ((old, deletes), old_until, deleted_at) = (pair(next()?), next()?, next()?);
-        let (value, doubtful) = (next()?, next()?.checked_sub(1));
-        let ((strays, echoes_due), echoes_until) = (pair(next()?), next()?);
+        let doubt = |(old, left)| Doubt { old, left };
+        let (certain, likely) = (doubt(pair(next()?)), doubt(pair(next()?)));
+        let ((deletes, patience), (small, echoes_due)) = (pair(next()?), pair(next()?));
+        let [flags, strays, streak, content] = small.to_le_bytes();
+        let (old_until, changed_until, deleted_at) = (next()?, next()?, next()?);
+        let (value, adders, echoes_until) = (next()?, next()?, next()?);
         let read_miss = || {
             let ((connection, count), time) = (pair(next()?), next()?);
             Some(Miss {
@@ -379,12 +542,19 @@ impl Marker {
         };
         Some(Self {
             misses: std::iter::from_fn(read_miss).take(4 * LISTED_MAX).collect(),
-            old,
+            certain,
+            likely,
             old_until,
+            changed_until,
             deletes,
             deleted_at,
-            offered: doubtful.and_then(|left| Some((value, u32::try_from(left).ok()?))),
-            strays: u8::try_from(strays).ok()?,
+            offered: (flags & 1 != 0).then_some(value),
+            patience,
+            adders,
+            deleter: *[Deleter::Router, Deleter::Client, Deleter::Holder].get(usize::from(flags >> 1))?,
+            content: *[Content::Nothing, Content::Brief, Content::Lasting].get(usize::from(content))?,
+            strays,
+            streak,
             echoes_due,
             echoes_until,
         })
@@ -393,31 +563,36 @@ impl Marker {
 
 #[cfg(test)]
 mod tests {
-    use super::{Connection, Event, Marker, Terms, Verdict};
+    use super::{Connection, Event, Life, Marker, Terms, Verdict};
 
-    const TERMS: Terms = Terms {
+    const RULE: Terms = Terms {
         store_within: 60_000,
         refill_after: 0,
+        has_rule: true,
+    };
+    const LEASE_ROUTE: Terms = Terms {
+        has_rule: false,
+        ..RULE
     };
 
-    /// Plays a story, and returns `+` for each store that passes, and `-` for each that is dropped. `m1` is a miss
-    /// over connection 1, and `e1` one after an `add`. `s1x` and `a1x` store the value `x`. `d` is a delete, `t` a
-    /// `TRUNCATE`, and `w` waits 40 s.
+    /// Plays a story, and returns `+` for each store that passes, `~` for a brief one, `-` for one that is
+    /// dropped, and `!` for a surplus. `m1` is a miss over connection 1, and `e1` one after an `add`. `s1x` and
+    /// `a1x` store the value `x`, and `l1x` adds it with a short life. `d` is a changed row, `r1` a client's delete,
+    /// `t` a `TRUNCATE`, and `w` waits 40 s.
     fn play(story: &str, terms: Terms) -> String {
         let (mut marker, mut now, mut verdicts) = (Marker::default(), 1_000_000, String::new());
-        for step in story.split(' ') {
+        for step in story.split_whitespace() {
             now += 1;
-            let (connection, value) = (step.as_bytes().get(1).copied(), step.as_bytes().get(2).copied());
-            let (connection, value) = (
-                Connection(connection.unwrap_or(0).into()),
-                value.unwrap_or(0).into(),
-            );
+            let byte = |place| step.as_bytes().get(place).copied().unwrap_or(0);
+            let (connection, value) = (Connection(u32::from(byte(1)) * 2), byte(2).into());
             let event = match &step[..1] {
                 "m" => Event::Miss(connection),
                 "e" => Event::MissAfterAdd(connection),
                 "s" => Event::Set(connection, value),
-                "a" => Event::Add(connection, value),
-                "d" => Event::Delete,
+                "a" => Event::Add(connection, value, Life::Long),
+                "l" => Event::Add(connection, value, Life::Short),
+                "r" => Event::Delete(connection),
+                "d" => Event::Change,
                 "t" => {
                     marker.catch_up(now, terms);
                     continue;
@@ -430,7 +605,9 @@ mod tests {
             match marker.on(event, now, terms) {
                 _ if value == 0 => {}
                 Verdict::Fresh | Verdict::Unrelated => verdicts.push('+'),
-                Verdict::Doubtful | Verdict::Surplus => verdicts.push('-'),
+                Verdict::Likely => verdicts.push('~'),
+                Verdict::Doubtful => verdicts.push('-'),
+                Verdict::Surplus => verdicts.push('!'),
             }
             assert_eq!(Marker::decode(&marker.encode()).as_ref(), Some(&marker));
         }
@@ -447,72 +624,112 @@ mod tests {
             ("m1 m2 d s1x a2x m1 a1y", "--+", "two readers"),
             ("m1 m2 s1x d s2x", "+-", "the key was filled in between"),
             ("m1 d m2 s2y s1x", "--", "either store may be the old one"),
-            (
-                "m1 d m2 s2y m2 s2y s1x",
-                "-+-",
-                "two equal values prove each other",
-            ),
-            (
-                "m1 d m2 s2y m2 s2y d m2 s2y",
-                "-+-",
-                "a proof ends with the next delete",
-            ),
+            ("m1 d m2 s2y m2 s2y s1x", "-+-", "equal values"),
+            ("m1 d m2 s2y m2 s2y d m2 s2y", "-+-", "a delete ends a proof"),
             ("m1 d w m2 s2y w m2 s2z", "-+", "the time is over"),
-            (
-                "m1 s2y d s1x",
-                "+-",
-                "a write without a read does not hide the miss",
-            ),
-            ("m1 d a1x e1 d m2 a2y", "-+", "an echo is not counted"),
-            ("m1 d a1x e1 d a1y", "--", "but its own answer is dropped"),
+            ("m1 s2y d s1x", "+-", "a write without a read hides no miss"),
+            ("m1 d a1x e1 d a1y", "--", "the answer to an echo"),
             ("m1 t s2x t m1 s1y", "-+", "a truncated table"),
         ] {
-            assert_eq!(play(story, TERMS), verdicts, "{story}: {why}");
+            assert_eq!(play(story, RULE), verdicts, "{story}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_only_a_hint_speaks_for_is_stored_briefly() {
+        for (story, verdicts, why) in [
+            ("m1 d a1x e1 d m2 a2y", "-~", "the echo may be a real miss"),
+            ("m1 d a1x e1 d m2 a2x a1y", "-~!", "and was one"),
+            ("m1 d a1x e1 d m2 a2y m2 a2y", "-~+", "equal values"),
+            ("m1 d m2 s2a m2 s2b m2 s2c m2 s2d", "---~", "values that differ"),
+            ("m1 d m1 s1a m1 s1b m1 s1c m1 s1d", "---~", "one connection"),
+            ("m1 d m2 s3a m2 s3b m2 s3c m2 s2d", "----", "a connection pool"),
+            ("m2 s2a m2 s2a m2 s2a m1 d m2 s2b s1a", "+++~-", "a streak"),
+            ("m2 s2a m2 s2a m2 s2a m2 d m2 s2a", "+++-", "a shared connection"),
+        ] {
+            assert_eq!(play(story, RULE), verdicts, "{story}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_miss_without_an_answer_does_not_block_a_lock() {
+        for (story, with_rule, in_lease_route, why) in [
+            ("m9 m1 l1a r1 m9 m2 l2b r2 m1 l1c", "+++", "+++", "a monitor"),
+            ("m9 m9 l1a r1 m9 l1b r1 m9 l1c", "+++", "+++", "no read first"),
+            ("m9 m1 a1a r1 m1 a1b", "++", "+-", "a long life"),
+            ("m1 m1 l1a r1 m1 l1b", "++", "+-", "the same connection looked"),
+            ("m9 m1 l1a r2 m1 l1b", "++", "+-", "another client deletes"),
+            ("m9 m1 l1a r1 l9a", "+-", "+-", "a late fill"),
+            ("m9 r1 l2a", "-", "-", "a late fill over another connection"),
+            ("m9 m1 l1a r1 m1 s1b", "+-", "+-", "a set is no lock"),
+            ("m9 m1 l1a d r1 m1 l1b", "+-", "+-", "the row has changed"),
+        ] {
+            assert_eq!(play(story, RULE), with_rule, "{story}: {why}");
+            assert_eq!(play(story, LEASE_ROUTE), in_lease_route, "{story}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_brief_value_does_not_occupy_a_lock_that_clients_will_soon_get() {
+        for (story, verdicts, why) in [
+            ("m2 a1x r1 m1 a1y", "++", "a write without a read"),
+            (
+                "m1 a1x m1 a1x m1 a1x m2 r1 m1 a1y a2z m1 a1y",
+                "+++--+",
+                "a competitor",
+            ),
+            (
+                "m1 a1x e2 r1 m1 a1y a2z m1 a1y",
+                "+--+",
+                "one that was refused before",
+            ),
+            (
+                "m1 a1x m1 a1x m9 m1 a1x w r1 m1 a1x e1 a1x",
+                "+++-+",
+                "equal values",
+            ),
+            (
+                "m1 r2 a1x e1 w r2 m2 a2y",
+                "-~",
+                "an echo shows that it is no lock",
+            ),
+        ] {
+            assert_eq!(play(story, LEASE_ROUTE), verdicts, "{story}: {why}");
         }
     }
 
     #[test]
     fn nothing_is_stored_until_refill_after() {
-        let refill_after = 1000;
-        assert_eq!(
-            play(
-                "d s2x m1 s1x m1 s1x m2 w s2x m1 s1y",
-                Terms {
-                    refill_after,
-                    ..TERMS
-                }
-            ),
-            "----+"
-        );
+        let terms = Terms {
+            refill_after: 1000,
+            ..RULE
+        };
+        assert_eq!(play("d s2x m1 s1x m1 s1x m2 w s2x m1 s1y", terms), "----+");
+        assert_eq!(play("r1 m1 a1x e1 a1x m1 a1x m1 a1x", terms), "----");
     }
 
     #[test]
-    fn a_popular_key_costs_one_store_for_each_open_miss_and_change() {
-        for (add, echo) in [("a2", "e2"), ("a3", "m4")] {
-            let round = format!(" d m2 {add}x {echo} m2 {add}x");
-            let story = format!("m5 a6x m5 a6x m1{}", round.repeat(50));
-            let story = if echo == "e2" { &story[14..] } else { &story };
-            assert!(play(story, TERMS).ends_with(&"-+".repeat(50)), "{add}");
-        }
+    fn a_slow_reader_costs_a_popular_key_at_most_one_store_for_each_change() {
+        let own = format!("m2 a2x m2 a2x m2 a2x m1{}", " d m2 a2x".repeat(50));
+        assert!(play(&own, RULE).ends_with(&"~".repeat(50)));
+        let pool = format!("m5 a6x m5 a6x m1{}", " d m2 a3x m4 m2 a3x".repeat(50));
+        assert!(play(&pool, RULE).ends_with(&"-~".repeat(49)));
     }
 
     #[test]
     fn any_number_of_misses_is_counted_in_a_small_marker() {
-        let (mut marker, clients) = (Marker::default(), || (1..=5000).map(Connection));
-        for connection in clients() {
-            marker.on(Event::Miss(connection), connection.0.into(), TERMS);
+        for miss in [Event::Miss, Event::MissAfterAdd] {
+            let (mut marker, clients) = (Marker::default(), || (1..=5000).map(Connection));
+            for connection in clients() {
+                marker.on(miss(connection), connection.0.into(), RULE);
+            }
+            marker.on(Event::Change, 6000, RULE);
+            assert!(marker.encode().len() < 1000);
+            let mut set = |connection, value| marker.on(Event::Set(connection, value), 6000, RULE);
+            for connection in clients() {
+                assert_eq!(set(connection, 7), Verdict::Doubtful);
+            }
+            assert_eq!(set(Connection(1), 8), Verdict::Unrelated);
         }
-        marker.on(Event::Delete, 6000, TERMS);
-        assert!(marker.encode().len() < 1000);
-        for connection in clients() {
-            assert_eq!(
-                marker.on(Event::Set(connection, 7), 6000, TERMS),
-                Verdict::Doubtful
-            );
-        }
-        assert_eq!(
-            marker.on(Event::Set(Connection(1), 8), 6000, TERMS),
-            Verdict::Unrelated
-        );
     }
 }

@@ -35,11 +35,13 @@ impl fmt::Debug for Markers {
     }
 }
 
+/// The terms for a key that matches a rule.
 pub(crate) fn terms(store_within: Duration, refill_after: Duration) -> Terms {
     let millis = |time: Duration| u64::try_from(time.min(TIME_MAX).as_millis()).unwrap_or(0);
     Terms {
         store_within: millis(store_within),
         refill_after: millis(refill_after),
+        has_rule: true,
     }
 }
 

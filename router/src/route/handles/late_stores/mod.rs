@@ -10,8 +10,8 @@
 //! | delete | mark, then delete |
 //!
 //! A dropped `set` deletes the key and is answered "stored", as if its item were evicted at once. A dropped `add`
-//! is answered "not stored", so that no client believes that it holds a lock. `docs/model/late_stores.rs` checks
-//! every order of these steps.
+//! is answered "not stored", so that no client believes that it holds a lock. So is an `add` whose value is
+//! stored only briefly. `docs/model/late_stores.rs` checks every order of these steps.
 
 mod notes;
 
@@ -28,12 +28,13 @@ use changes::Rules;
 use database_log::positions::Positions;
 use database_log::sampler::{self, Sample};
 use invalidation::MARKER_SUFFIX;
+use protocol::{Expiry, Exptime};
 
 use super::read_after;
-use crate::database::marker::{Connection, ECHO_WITHIN, Event, Millis, Terms, Verdict};
+use crate::database::marker::{Connection, ECHO_WITHIN, Event, Life, Millis, Terms, Verdict};
 use crate::database::markers::{Markers, terms};
 use crate::route::config::check::Checker;
-use crate::route::engine::task::join_all;
+use crate::route::engine::task::{join_all, unix};
 use crate::route::engine::{
     Answer, Blueprint, Explanation, Handle, Origin, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
@@ -47,6 +48,8 @@ use notes::{Noted, Notes};
 /// How many keys, and how many connections for each, a worker remembers after an `add`.
 const ADDED_KEYS_MAX: usize = 8192;
 const ADDERS_MAX: usize = 256;
+/// The time to live of a value that is only likely to be fresh.
+const BRIEF: Duration = Duration::from_secs(4);
 
 /// The keys that a handle protects.
 #[derive(Clone, Copy)]
@@ -70,7 +73,10 @@ pub(crate) fn of_lease_route(
     store_within: Duration,
     checker: &Checker<'_>,
 ) -> Blueprint {
-    let keys = Keys::Others(terms(store_within, Duration::ZERO));
+    let keys = Keys::Others(Terms {
+        has_rule: false,
+        ..terms(store_within, Duration::ZERO)
+    });
     blueprint(target, plain, keys, checker)
 }
 
@@ -142,6 +148,25 @@ fn has_rule(rules: &Rules, key: &[u8]) -> bool {
     is_named(key) || key.starts_with(b"/") && behind_prefix().is_some_and(is_named)
 }
 
+fn expires_within(exptime: Exptime, time: Duration) -> bool {
+    let now = unix();
+    match exptime.expiry(now) {
+        Expiry::Never => false,
+        Expiry::Immediately => true,
+        Expiry::At(end) => end.0.saturating_sub(now.0) <= time.as_secs(),
+    }
+}
+
+/// Cuts the time to live of a store to [`BRIEF`].
+fn briefly(request: &OwnedRequest) -> Rc<OwnedRequest> {
+    Rc::new(
+        request.with_exptime(|exptime| match expires_within(exptime, BRIEF) {
+            true => exptime,
+            false => Exptime(BRIEF.as_secs().cast_signed()),
+        }),
+    )
+}
+
 impl LateStoresRoute {
     /// The key without the position of the database that a client may have appended.
     fn bare<'k>(&self, key: &'k [u8]) -> &'k [u8] {
@@ -198,8 +223,8 @@ impl LateStoresRoute {
         }
     }
 
-    /// Whether this get is the first one after an `add` over its connection.
-    fn is_echo(&self, key: &[u8], connection: Connection) -> bool {
+    /// Whether this request is the first one after an `add` over its connection. The `add` is then forgotten.
+    fn take_echo(&self, key: &[u8], connection: Connection) -> bool {
         let (mut added, now) = (self.added.borrow_mut(), self.notes.now());
         let Some(adders) = added.get_mut(key) else {
             return false;
@@ -229,7 +254,7 @@ impl LateStoresRoute {
         let (reply, event) = match reply {
             Some(reply) => (reply, Event::Miss(connection)),
             None => {
-                let event = match self.is_echo(key, connection) {
+                let event = match self.take_echo(key, connection) {
                     true => Event::MissAfterAdd(connection),
                     false => Event::Miss(connection),
                 };
@@ -256,7 +281,7 @@ impl LateStoresRoute {
 
     async fn store(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let (key, connection) = (self.bare(&request.key), self.connection(cx.client));
-        let (Some(protection), Some(look), Some((flags, _, data))) = (
+        let (Some(protection), Some(look), Some((flags, exptime, data))) = (
             self.protection(key),
             self.notes.look(key, request.from),
             request.value(),
@@ -264,8 +289,10 @@ impl LateStoresRoute {
             return cx.ask(&self.target, &request).await;
         };
         let value = cluster::spooky64(&data) ^ u64::from(flags);
+        let store_within = Duration::from_millis(protection.terms.store_within);
         let event = match request.op {
-            Op::Add => Event::Add(connection, value),
+            Op::Add if expires_within(exptime, store_within) => Event::Add(connection, value, Life::Short),
+            Op::Add => Event::Add(connection, value, Life::Long),
             _ => Event::Set(connection, value),
         };
         let since = self.notes.missed_delete(&look);
@@ -284,10 +311,11 @@ impl LateStoresRoute {
                 self.drop_store(verdict, &request, &cx).await
             }
             _ => {
-                let reply = cx.ask(&self.target, &request).await;
+                let brief = (verdict == Verdict::Likely && protection.drops).then(|| briefly(&request));
+                let reply = cx.ask(&self.target, brief.as_ref().unwrap_or(&request)).await;
                 let is_stored = reply.kind() == Kind::Stored;
                 let is_overtaken = is_stored
-                    && (verdict == Verdict::Fresh || protection.terms.refill_after > 0)
+                    && (verdict != Verdict::Unrelated || protection.terms.refill_after > 0)
                     && self.notes.was_deleted(&look, (deletes, since), &cx).await;
                 if is_overtaken && protection.drops {
                     self.worker.counters.late_stores.add(1);
@@ -296,12 +324,18 @@ impl LateStoresRoute {
                     if let Some((positions, sample)) = self.sample(key).filter(|_| is_stored) {
                         let origin = match verdict {
                             Verdict::Unrelated => sampler::Origin::NoMiss,
-                            Verdict::Fresh if !is_overtaken => sampler::Origin::FreshMiss,
+                            Verdict::Fresh | Verdict::Likely if !is_overtaken => sampler::Origin::FreshMiss,
                             _ => sampler::Origin::OldMiss,
                         };
                         positions.sampler.stored(sample, &data, origin);
                     }
-                    reply
+                    let is_brief = is_stored && brief.is_some();
+                    self.worker.counters.late_stores.add(is_brief.into());
+                    match request.op {
+                        // As a lock, the value would end before its holder expects it.
+                        Op::Add if is_brief => Reply::plain(Kind::NotStored, &request),
+                        _ => reply,
+                    }
                 }
             }
         };
@@ -349,13 +383,17 @@ impl LateStoresRoute {
         let Some((protection, look)) = self.protection(key).zip(self.notes.look(key, request.from)) else {
             return cx.ask(&self.target, &request).await;
         };
-        let mark = self.notes.note(&look, Event::Delete, protection.terms, &cx);
         if !(self.is_of_rules() && request.from == FROM_ROUTER) {
-            mark.await;
+            let connection = self.connection(cx.client);
+            // The next get follows this delete, not an `add`.
+            self.take_echo(key, connection);
+            let event = Event::Delete(connection);
+            self.notes.note(&look, event, protection.terms, &cx).await;
             return cx.ask(&self.target, &request).await;
         }
         // The key of a changed row does not wait for its marker, because most keys have none. If it has one, a
         // store may have come in between. A client's delete cannot be repeated like this: it may release a lock.
+        let mark = self.notes.note(&look, Event::Change, protection.terms, &cx);
         let deleted = cx.ask(&self.target, &request);
         let (noted, deleted) = (mark.await, deleted.await);
         if matches!(noted, Noted::NoMarker) || deleted.failed() {

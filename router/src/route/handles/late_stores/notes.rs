@@ -167,7 +167,8 @@ impl Notes {
         };
         if matches!(all[0], Noted::Failed(_)) {
             self.worker.counters.marker_failures.add(1);
-            if events.contains(&Event::Delete) {
+            let is_delete = |event: &Event| matches!(event, Event::Delete(_) | Event::Change);
+            if events.iter().any(is_delete) {
                 self.shared.miss_delete(name, self.now());
             }
         }
