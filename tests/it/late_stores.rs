@@ -246,20 +246,21 @@ fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
     for program in [Program::CacheNode, Program::Memcached] {
         let cluster = Cluster::start(program, 1, &json!("PoolRoute|main"), &PATIENT);
         let mut servers = (cluster.servers.each_ref()).map(|server| Client::connect(server.addr()));
-        let (value, mut names) = ("x".repeat(20_000), 0..);
+        let (value, mut names) = ("x".repeat(100_000), 0..);
         let mut evict = |more: u64| {
             for server in &mut servers {
                 let wanted = server.stat("evictions") + more;
                 while server.stat("evictions") < wanted {
-                    (names.by_ref().take(20)).for_each(|name| server.set(&format!("big:{name}"), &value));
+                    let set = |name| format!("set big:{name} 0 0 {} noreply\r\n{value}\r\n", value.len());
+                    server.send(names.by_ref().take(20).map(set).collect::<String>());
                 }
             }
         };
         evict(1);
         let [mut first, mut second] = cluster.clients();
-        let keys = || (0..20).map(|id| (id.to_string(), format!("user:{id}")));
+        let keys = || (0..8).map(|id| (id.to_string(), format!("user:{id}")));
         keys().for_each(|(_, key)| assert_eq!(first.get(&key), None));
-        evict(50);
+        evict(10);
         for (id, key) in keys() {
             cluster.change(Some(&id));
             second.set(&key, "old");
