@@ -73,6 +73,11 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
             wishes::discover(round);
         }
         routes::offer(round);
+    } else if !(seen.wants.is_empty() && view.wants.is_empty()) {
+        round.delay(
+            "a router has used an outdated list, and first deletes old values on all servers: start or remove those that are down"
+                .to_owned(),
+        );
     }
     let own_delays = round.decision.delays.clone();
     if view.leader() == Some(&terms.id) && !seen.is_astray {

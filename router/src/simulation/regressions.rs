@@ -470,3 +470,19 @@ fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
     let away = What::Isolate(Process::Server(0), Link::Refuses);
     keeps_the_promises(cluster, &[(0, 18_000, dies), (6500, 11_000, away)]);
 }
+
+#[test]
+fn dead_servers_can_be_replaced_after_the_coordinator_has_returned_with_their_addresses() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        ..cluster(Weather::Storm, 2)
+    };
+    let restored = What::Restart(Process::Router(0), End::Kill, Folder::Older);
+    let restarts = What::Restart(Process::Router(1), End::Kill, Folder::Same);
+    let events = [
+        (0, 0, What::NewAddresses),
+        (1800, 10_000, restored),
+        (3000, 100, restarts),
+    ];
+    keeps_the_promises(cluster, &events);
+}

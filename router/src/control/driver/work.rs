@@ -208,8 +208,23 @@ impl Driver {
                 self.watch_doubts();
                 return;
             }
+            // A server that stays down must not hold up the change that removes it.
+            let is_given_up = matches!(outcome, Outcome::Failed(_)) && self.is_unwanted(&cleaning.address);
+            if is_given_up && self.astray.remove(&cleaning.address) {
+                self.watch_doubts();
+            }
         }
         self.seen.outcomes.insert(job, (outcome, clock::now()));
+    }
+
+    /// Whether a requested list removes this server from its pool.
+    fn is_unwanted(&self, address: &str) -> bool {
+        self.seen.followed.iter().any(|(pool, record)| {
+            let stored = self.view.wants.get(pool).map(|want| &want.record);
+            let had = || addresses(&record.new).contains(address) || addresses(&record.old).contains(address);
+            let want = self.seen.wants.get(pool).or(stored);
+            want.is_some_and(|want| had() && !addresses(&want.servers).contains(address))
+        })
     }
 
     fn work_for(&mut self, job: &Job, copying: Option<&Arc<Copying>>) -> Result<Work, String> {
