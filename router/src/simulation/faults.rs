@@ -42,6 +42,8 @@ pub(super) struct Faults {
     router_started: Cell<Option<Duration>>,
     snapshot_ended: Cell<Option<Duration>>,
     pub has_moved_servers: Cell<bool>,
+    /// Whether a router has restarted as another one. The others take over for it after `--router-dead-after`.
+    pub has_lost_router: Cell<bool>,
 }
 
 impl Faults {
@@ -60,6 +62,7 @@ impl Faults {
             router_started: Cell::default(),
             snapshot_ended: Cell::default(),
             has_moved_servers: Cell::default(),
+            has_lost_router: Cell::default(),
         }
     }
 
@@ -127,6 +130,8 @@ impl Faults {
                         Folder::Empty => machine.set_disk_image(DiskImage::default()),
                         Folder::Older => machine.set_disk_image(self.older_folders[router].clone()),
                     }
+                    self.has_lost_router
+                        .update(|has_lost| has_lost || folder == Folder::Empty);
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
                     let is_lost =
                         folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);

@@ -383,7 +383,8 @@ impl Story {
             eventually(world, Broken::NoRecovery, patience, is_accepted).await;
         }
         // If all servers have moved, nothing is served until the earlier changes and the last one are done.
-        let recovery_max = if self.faults.has_moved_servers.get() {
+        // A router that is gone can leave a server closed.
+        let recovery_max = if self.faults.has_moved_servers.get() || self.faults.has_lost_router.get() {
             patience
         } else {
             RECOVERY_MAX
