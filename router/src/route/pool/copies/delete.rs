@@ -63,8 +63,10 @@ pub(super) async fn delete(
         [leader] => !release(leader, request, &mut missed, cx).await,
         _ => false,
     };
-    if cx.now() > began.after(CLAIM_STANDS) || cx.connections_ended() != ended {
-        // A claim may have expired, or a restart may have removed it. A copy of the old value could have followed.
+    let has_missed = missed.failure.is_some();
+    if has_missed || cx.now() > began.after(CLAIM_STANDS) || cx.connections_ended() != ended {
+        // A claim may have expired, or a restart or a pending delete may have removed it. A copy of the old value
+        // could have followed, also from a server that this delete has missed.
         disturbed.extend(leader.iter().filter(|_| is_replaced).map(|leader| leader.member));
         for member in disturbed {
             claims::delete(member, request, &mut missed, cx).await;

@@ -134,6 +134,17 @@ fn a_delete_claims_every_owner_before_it_releases_one() {
 }
 
 #[test]
+fn a_delete_that_missed_an_owner_removes_what_has_replaced_its_claim() {
+    let (replaced, kept): (&[&str], &[&str]) =
+        (&[ITEM, "HD c7~", "EX~", "DELETED~"], &[ITEM, "HD c8~", "HD~"]);
+    let story = play("delete k~", [replaced, kept, &["timeout"]]);
+    assert!(
+        story.ends_with("l: md k C7~ | l: delete k~ | => DELETED~"),
+        "{story}"
+    );
+}
+
+#[test]
 fn an_invalidation_of_a_missing_item_reaches_an_owner_that_does_not_answer() {
     let missing: &[&str] = &["EN~", "EN~", "EN~", "HD c7~", "HD~"];
     for (line, reply) in [
