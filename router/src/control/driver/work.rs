@@ -217,13 +217,16 @@ impl Driver {
         self.seen.outcomes.insert(job, (outcome, clock::now()));
     }
 
-    /// Whether a requested list removes this server from its pool.
+    /// Whether a running or requested change removes this server from its pool.
     fn is_unwanted(&self, address: &str) -> bool {
+        let lacks = |servers| !addresses(servers).contains(address);
         self.seen.followed.iter().any(|(pool, record)| {
             let stored = self.view.wants.get(pool).map(|want| &want.record);
-            let had = || addresses(&record.new).contains(address) || addresses(&record.old).contains(address);
             let want = self.seen.wants.get(pool).or(stored);
-            want.is_some_and(|want| had() && !addresses(&want.servers).contains(address))
+            match lacks(&record.new) {
+                true => !lacks(&record.old),
+                false => want.is_some_and(|want| lacks(&want.servers)),
+            }
         })
     }
 
