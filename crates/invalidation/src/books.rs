@@ -120,10 +120,19 @@ pub(crate) struct Standing {
     pub has_old_routers: bool,
 }
 
+/// Tells whether items may have moved between servers.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Placement {
+    /// Grows when a change of servers begins or ends, and when a server is added.
+    pub version: u64,
+    pub is_changing: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Books {
     pub accounts: Vec<Account>,
     by_address: AHashMap<Address, usize>,
+    pub placement: Placement,
     pub journal: Journal,
     /// What this router knows of the other routers. `None` without a coordinator.
     pub standing: Option<Standing>,
@@ -148,6 +157,7 @@ impl Books {
         Self {
             accounts: Vec::new(),
             by_address: AHashMap::new(),
+            placement: Placement::default(),
             journal: Journal::default(),
             standing: None,
             wakers: Arc::default(),

@@ -89,6 +89,8 @@ pub struct Recipients {
     pub replicated: Vec<ReplicatedPool>,
     /// All servers in use, by address.
     pub servers: AHashMap<Address, Arc<Server>>,
+    /// Whether a change of servers is in progress.
+    pub is_changing: bool,
 }
 
 /// What this router has learned about the other routers from the shared item on the cache servers.
@@ -269,6 +271,12 @@ impl Ledger {
             all.map(|server| (server.address.to_string(), server)).collect();
         let is_first = !all.is_empty() && books.accounts.iter().all(|account| account.server.is_none());
         let numbers: Vec<usize> = all.values().map(|server| books.number(&server.address)).collect();
+        let has_joined = numbers
+            .iter()
+            .any(|number| books.accounts[*number].server.is_none());
+        let placement = &mut books.placement;
+        placement.version += u64::from(has_joined || placement.is_changing != recipients.is_changing);
+        placement.is_changing = recipients.is_changing;
         for account in &mut books.accounts {
             let was_read = account.server.is_some();
             account.server = all.remove(&account.name).cloned();

@@ -58,6 +58,7 @@ mod flagger;
 
 mod at_coordinator;
 mod deleter;
+mod matching;
 mod on_servers;
 
 mod run;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use cluster::transition::Phase;
 use futures_util::future::join_all;
-use invalidation::{Pattern, Scope, is_routers_item};
+use invalidation::{Pattern, is_routers_item};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use servers::key_list::{self, InspectError, KeyList, listed_key};
@@ -87,13 +86,14 @@ fn patterns(shared: &Shared, prefix: &str) -> Result<Vec<Pattern>, Refusal> {
 
 /// Returns when the matching keys are misses.
 async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
-    let was_changing = is_changing(shared);
-    record(shared, patterns).await?;
-    // A router that learned of the delete late may have copied an item to a server that was already clean.
-    if was_changing || is_changing(shared) {
-        record(shared, patterns).await?;
-    }
-    Ok(())
+    shared
+        .invalidations
+        .record_matching(patterns)
+        .await
+        .map_err(|why| {
+            let why = format!("the keys are misses at this router, but {why}: send the request again");
+            Refusal(StatusCode::SERVICE_UNAVAILABLE, why)
+        })
 }
 
 /// Runs a request without HTTP, for the simulation. Returns whether the router confirms it.
@@ -103,22 +103,6 @@ pub(crate) async fn deletes_prefix(shared: &Shared, prefix: &str) -> bool {
         Ok(patterns) => shared.why_unready().is_none() && delete(shared, &patterns).await.is_ok(),
         Err(_) => false,
     }
-}
-
-fn is_changing(shared: &Shared) -> bool {
-    let progress = shared.change.progress.borrow();
-    progress.phase != Phase::Steady || progress.is_waiting
-}
-
-/// Leaves the pending deletes, and waits until they are saved and known to the other routers.
-async fn record(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
-    let ledger = &shared.invalidations;
-    let record = |server: Arc<Server>| ledger.record(&server, Scope::Matching(patterns.to_vec()));
-    let saved = join_all(ledger.servers().into_iter().map(record)).await;
-    saved.into_iter().collect::<Result<(), _>>().map_err(|why| {
-        let why = format!("the keys are misses at this router, but {why}: send the request again");
-        Refusal(StatusCode::SERVICE_UNAVAILABLE, why)
-    })
 }
 
 /// The names of the servers that are proxies. The router cannot list or delete the keys behind them.

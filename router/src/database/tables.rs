@@ -14,7 +14,7 @@ use std::time::Duration;
 use changes::Template;
 use database_log::batch::Batch;
 use host::disk::{Disk, Survives};
-use invalidation::{Ledger, Pattern, Scope};
+use invalidation::{Ledger, Pattern};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
@@ -150,16 +150,8 @@ impl Forgetting {
         if patterns.is_empty() {
             return;
         }
-        let servers = ledger.servers();
-        let scope = Scope::Matching(patterns.into_iter().collect());
-        let entries: Vec<_> = servers
-            .iter()
-            .map(|server| ledger.record(server, scope.clone()))
-            .collect();
-        let mut are_saved = ledger.are_durable();
-        for entry in entries {
-            are_saved &= entry.await.is_ok();
-        }
+        let recorded = ledger.record_matching(&Vec::from_iter(patterns)).await;
+        let (servers, are_saved) = (ledger.servers(), ledger.are_durable() && recorded.is_ok());
         let cleaned = async {
             for server in &servers {
                 ledger.clean(server).await;

@@ -374,6 +374,7 @@ impl Driver {
         self.is_confirming = true;
         self.watch_doubts();
         let mut recipients = config.recipients();
+        recipients.is_changing = self.builder.all_moving().next().is_some();
         for server in self.builder.all_moving().flat_map(|(_, moving)| &moving.servers) {
             recipients
                 .servers

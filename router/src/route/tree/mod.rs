@@ -187,6 +187,7 @@ impl Config {
     pub(crate) fn recipients(&self) -> Recipients {
         let servers = self.servers();
         Recipients {
+            is_changing: false,
             replicated: self.replicated.clone(),
             servers: servers
                 .map(|(_, server)| (server.address.clone(), Arc::clone(server)))

@@ -1,0 +1,93 @@
+//! Deletes keys by pattern on all servers, also while items move between them.
+
+use crate::ledger::{Ledger, NotSaved};
+use crate::scope::{Pattern, Scope};
+
+impl Ledger {
+    /// Records that all servers must delete the matching keys. Returns when no router reads or copies them.
+    ///
+    /// A router that learns of it late can still copy an item to a server that is clean already, or that has just
+    /// joined. So the delete is recorded again until it has been known before, or the servers have been at rest.
+    pub async fn record_matching(&self, patterns: &[Pattern]) -> Result<(), NotSaved> {
+        let mut was_known = false;
+        loop {
+            let before = self.books.lock().placement;
+            let (servers, scope) = (self.servers(), Scope::Matching(patterns.to_vec()));
+            let entries: Vec<_> = servers
+                .iter()
+                .map(|server| self.record(server, scope.clone()))
+                .collect();
+            let mut result = Ok(());
+            for entry in entries {
+                result = result.and(entry.await);
+            }
+            let is_same = self.books.lock().placement == before;
+            if is_same && (!before.is_changing || was_known || result.is_err()) {
+                return result;
+            }
+            was_known = result.is_ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::task::{Context, Waker};
+    use std::time::Duration;
+
+    use servers::server::Server;
+
+    use crate::ledger::{BacklogConfig, Ledger, Marks, Recipients};
+    use crate::scope::Pattern;
+
+    /// Deletes by pattern on server `a` while the servers become `after`. Returns the servers of each round.
+    fn rounds(was_changing: bool, after: &[&str], is_changing: bool) -> Vec<String> {
+        let ledger = Ledger::in_memory(BacklogConfig {
+            limit_bytes: 1 << 20,
+            replay_rate: 1,
+            quiet_period: Duration::ZERO,
+            lease: None,
+            marks: Some(Marks::Durable),
+        });
+        let configure = |names: &[&str], is_changing| {
+            let servers = names
+                .iter()
+                .map(|name| Server::for_tests(&format!("{name}={name}:1")));
+            ledger.configure(Recipients {
+                replicated: Vec::new(),
+                servers: servers.map(|server| (server.address.clone(), server)).collect(),
+                is_changing,
+            });
+        };
+        configure(&["a"], was_changing);
+        let patterns = [Pattern(vec![b"row:".to_vec(), Vec::new()])];
+        let (mut recorded, mut rounds) = (pin!(ledger.record_matching(&patterns)), Vec::new());
+        while recorded
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_pending()
+        {
+            configure(after, is_changing);
+            let is_cleaned = |server: &Arc<Server>| {
+                let gate = ledger.replica(server);
+                let has_entry = !ledger.books.lock().accounts[gate.number].is_clean();
+                ledger.discard(&gate);
+                has_entry
+            };
+            let cleaned = ledger.servers().into_iter().filter(is_cleaned);
+            rounds.push(cleaned.map(|server| server.name.clone()).collect());
+        }
+        rounds
+    }
+
+    #[test]
+    fn a_delete_by_pattern_is_repeated_if_items_may_have_moved() {
+        assert_eq!(rounds(false, &["a"], false), ["a"]);
+        assert_eq!(rounds(false, &["a", "b"], false), ["a", "ab"]);
+        assert_eq!(rounds(false, &["a", "b"], true), ["a", "ab"]);
+        assert_eq!(rounds(true, &["a"], true), ["a", "a"]);
+        assert_eq!(rounds(true, &["a"], false), ["a", "a"]);
+    }
+}
