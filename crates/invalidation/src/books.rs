@@ -103,6 +103,15 @@ struct Waiter {
     needs: Vec<Need>,
     batch: u64,
     until: Instant,
+    on_disk_error: OnDiskError,
+}
+
+/// What a waiting request does if its entries cannot be saved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDiskError {
+    Fail,
+    /// Its reply is decided already. It still waits until the other routers know the entries.
+    Wait,
 }
 
 /// What a router with a coordinator knows of the other routers.
@@ -414,7 +423,13 @@ impl Books {
 
     /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.
     /// Reports a refusal after the timeout `patience`.
-    pub(crate) fn wait(&mut self, ack: Ack, needs: Vec<Need>, patience: Duration) {
+    pub(crate) fn wait(
+        &mut self,
+        ack: Ack,
+        needs: Vec<Need>,
+        patience: Duration,
+        on_disk_error: OnDiskError,
+    ) {
         let now = clock::now();
         let batch = self.journal.taken + u64::from(!self.journal.is_empty());
         let waiter = Waiter {
@@ -422,6 +437,7 @@ impl Books {
             needs,
             batch,
             until: now + patience,
+            on_disk_error,
         };
         if self.is_served(&waiter, now) {
             return waiter.ack.finish(self.success);
@@ -469,7 +485,9 @@ impl Books {
     pub(crate) fn refuse(&mut self, batch: u64, account: Option<usize>) {
         let is_hit = |need: &Need| account.map_or(need.id > 0, |account| account == need.account);
         let failed = self.waiters.extract_if(.., |waiter| {
-            waiter.batch >= batch && waiter.needs.iter().any(is_hit)
+            waiter.on_disk_error == OnDiskError::Fail
+                && waiter.batch >= batch
+                && waiter.needs.iter().any(is_hit)
         });
         failed.for_each(|waiter| waiter.ack.finish(AckOutcome::Refused));
     }

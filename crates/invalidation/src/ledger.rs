@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use crate::account::{Account, Flagged, Totals, Wide};
 use crate::ack::{Ack, AckOutcome};
 use crate::backlog::EVERYTHING;
-use crate::books::{Books, Need, Standing, Wakers};
+use crate::books::{Books, Need, OnDiskError, Standing, Wakers};
 use crate::gaps::Gaps;
 use crate::gate::ServerBacklog;
 use crate::gutter_keys::GutterKeys;
@@ -428,7 +428,7 @@ impl Ledger {
             Scope::Matching(patterns) => books.add_wide(account, Wide::Matching(patterns)),
             Scope::NotOwned(rings) => books.add_wide(account, Wide::NotOwned(rings)),
         };
-        books.wait(ack, vec![need], self.patience());
+        books.wait(ack, vec![need], self.patience(), OnDiskError::Fail);
         Saved(told)
     }
 
@@ -456,6 +456,7 @@ impl Ledger {
                 id: 0,
             }],
             self.patience(),
+            OnDiskError::Fail,
         );
     }
 
@@ -469,10 +470,11 @@ impl Ledger {
             id: books.last_id(),
         });
         let needs = needs.collect();
-        books.wait(ack, needs, self.patience());
+        books.wait(ack, needs, self.patience(), OnDiskError::Fail);
     }
 
-    /// Finishes `ack` when a server's current pending deletes are saved and known to the other routers.
+    /// Finishes `ack` when a server's current pending deletes are known to the other routers, and saved if the disk
+    /// allows it.
     pub fn when_kept_for(&self, server: &ServerBacklog, entries: Entries, ack: Ack) {
         let (mut books, account) = (self.books.lock(), server.number);
         let sequence = match entries {
@@ -488,6 +490,7 @@ impl Ledger {
                 id,
             }],
             self.patience(),
+            OnDiskError::Wait,
         );
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use host::simulation::{Direction, Link};
+use host::simulation::{Direction, DiskState, Link};
 
 use super::impossible::Situation;
 use super::plan::{
@@ -483,6 +483,25 @@ fn dead_servers_can_be_replaced_after_the_coordinator_has_returned_with_their_ad
         (0, 0, What::NewAddresses),
         (1800, 10_000, restored),
         (3000, 100, restarts),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_full_disk_does_not_release_the_error_of_a_write_that_may_still_arrive() {
+    let cluster = Cluster {
+        server_kind: ServerKind::Memcached,
+        server_timeout: Duration::from_millis(400),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (0, 3000, What::Disk(1, DiskState::Full)),
+        (100, 2000, What::NoServers(1, Link::Holds)),
+        (
+            100,
+            2000,
+            What::Links(1, Process::Coordinator, Link::Holds, Link::Holds),
+        ),
     ];
     keeps_the_promises(cluster, &events);
 }
