@@ -185,13 +185,7 @@ impl Clients {
             self.doubts = (if goes_on { count + 1 } else { 1 }, now);
             if self.doubts.0 >= DOUBTS && self.away_since.is_none() {
                 self.away_since = Some(now);
-                // The database now counts as down. Forget which keys were not stored after a miss, because
-                // the outage has done that to keys that exist, too.
-                self.keys.iter_mut().for_each(|known| {
-                    if *known & 3 != Past::Stored as u16 {
-                        *known = 0;
-                    }
-                });
+                self.forget_absent();
             }
         }
     }
@@ -209,6 +203,15 @@ impl Clients {
                 Past::NotStored | Past::NeverStored => Past::NeverStored,
             };
             self.set_past(*key, past);
+        }
+    }
+
+    /// Forgets which keys were not stored after a miss. When reads time out, that happens to keys that exist, too.
+    pub(super) fn forget_absent(&mut self) {
+        for known in &mut self.keys {
+            if *known & 3 != Past::Stored as u16 {
+                *known = 0;
+            }
         }
     }
 

@@ -312,6 +312,9 @@ impl<T> Gate<T> {
     /// Times out the database reads and client waits that are overdue, and gives queued clients their misses.
     pub fn on_time(&mut self, now: Micros) {
         self.clients.on_time(now);
+        if self.health.take_onset() {
+            self.clients.forget_absent();
+        }
         let hold = self.health.hold();
         while let Some((read, keys)) = self.reads.next_overdue(now, hold) {
             self.not_stored(now, &read, &keys);

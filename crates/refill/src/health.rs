@@ -176,6 +176,7 @@ struct Slow {
     /// When the limit last got an answer.
     answered_at: Micros,
     is_outage: bool,
+    is_new: bool,
 }
 
 #[derive(Debug, Default)]
@@ -319,6 +320,7 @@ impl Health {
             reached_at: now,
             answered_at: now,
             is_outage: false,
+            is_new: true,
         });
     }
 
@@ -344,6 +346,12 @@ impl Health {
         if let Some(slow) = &mut self.slow {
             slow.reached_at = now;
         }
+    }
+
+    /// Returns true once, after the database has become slow.
+    pub(super) fn take_onset(&mut self) -> bool {
+        let slow = self.slow.as_mut();
+        slow.is_some_and(|slow| std::mem::take(&mut slow.is_new))
     }
 
     /// Whether a read that began at this time is part of the surge that has made the database slow.

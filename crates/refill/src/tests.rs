@@ -32,7 +32,10 @@ const START: Micros = 20_000 * MS;
 
 /// A gate that has just seen the answers of the database slow down to 400 ms.
 fn slow() -> Gate<&'static str> {
-    let mut gate = learned();
+    slowed(learned())
+}
+
+fn slowed(mut gate: Gate<&'static str>) -> Gate<&'static str> {
     for key in 0..20 {
         assert_eq!(
             miss(&mut gate, START - 900 * MS, &[2000 + key], "late"),
@@ -131,6 +134,17 @@ fn a_key_that_the_database_does_not_have_is_not_limited() {
         assert_eq!(miss(&mut gate, START + 500 * MS, &[1], "reads"), Decision::Miss);
     }
     assert_eq!(gate.figures().in_flight, in_flight);
+}
+
+#[test]
+fn a_key_whose_reads_timed_out_before_the_database_was_shown_slow_is_limited() {
+    let mut gate = learned();
+    for before in [2000 * MS, 1500 * MS] {
+        assert_eq!(miss(&mut gate, START - before, &[7777], "lost"), Decision::Miss);
+    }
+    let mut gate = slowed(gate);
+    fill_up(&mut gate);
+    assert_eq!(miss(&mut gate, START, &[7777], "again"), Decision::Wait);
 }
 
 #[test]
