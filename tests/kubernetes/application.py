@@ -145,7 +145,7 @@ class Application:
                 if key in stored:
                     self.misses.append((key, *stored.pop(key), time.time()))
                 else:
-                    self.note("misses of deleted keys")
+                    self.note("misses of keys that are not stored")
                 write(key)
             elif "ERROR" not in reply:
                 name, _, found = reply.partition("=")
