@@ -57,7 +57,10 @@ impl Route for MaxDelayRoute {
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         let is_hidden = request.op.is_get() && self.positions.hides(request.key);
-        is_hidden.then(|| "a miss: the router is more than max_delay behind the database".into())
+        Some(match is_hidden {
+            true => "a miss: the router is more than max_delay behind the database".into(),
+            false => "max_delay: the request passes".into(),
+        })
     }
 }
 
@@ -126,8 +129,12 @@ impl Route for ReadAfterRoute {
     }
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        let (key, _) = split(request.key)?;
-        Some(format!("read after a position of the database: as {}", key.escape_ascii()).into())
+        Some(match split(request.key) {
+            Some((key, _)) => {
+                format!("read after a position of the database: as {}", key.escape_ascii()).into()
+            }
+            None => "the key names no position of the database".into(),
+        })
     }
 }
 
@@ -160,6 +167,9 @@ mod tests {
             ("delete k|after=0/101~", "a?"),
         ] {
             assert_eq!(tree.goes(line), goes, "{line}");
+        }
+        for line in ["get k~", "delete k~", "get k|after=0/100~"] {
+            assert!(tree.plan(line).contains("a at "), "{}", tree.plan(line));
         }
         let story = tree.play("get k|after=0/100~", &[("a", &["VALUE k 0 1~x~END~"])]);
         assert_eq!(story, "a: get k~\n=> VALUE k|after=0/100 0 1~x~END~");
