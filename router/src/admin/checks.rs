@@ -42,6 +42,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Value {
         "names": super::names_json(shared),
         "invalidations": super::pending(admin),
         "database": changes::to_json(admin),
+        "miss_limit": shared.live.guards.figures().limit,
         "change": change::to_json(admin),
     });
     if let (Some(report), Value::Object(traffic)) =

@@ -282,6 +282,37 @@ mod tests {
     }
 
     #[test]
+    fn all_is_not_well_while_the_database_causes_old_values_or_misses() {
+        for (field, value, words) in [
+            (
+                "database",
+                json!({"rule_problems": ["users is not published"]}),
+                "users is not published",
+            ),
+            (
+                "database",
+                json!({"log": {"keys_are_misses": true}}),
+                "are misses",
+            ),
+            ("database", json!({"log": {"behind_seconds": 61}}), "old values"),
+            ("miss_limit", json!(4), "refuses gets"),
+        ] {
+            let mut cluster = healthy();
+            cluster["routers"][1]["report"][field] = value;
+            let (problems, screen) = status(cluster);
+            assert!(problems == 1 && screen.contains(words), "{screen}");
+        }
+    }
+
+    #[test]
+    fn a_router_whose_new_process_is_not_known_yet_gets_a_second_look() {
+        let mut cluster = healthy();
+        let error = "its admin address h:1 leads to another process";
+        cluster["routers"][9] = json!({"name": "router9:9311", "contact": "silent", "error": error});
+        assert!(from_value::<Overview>(cluster).unwrap().is_settling());
+    }
+
+    #[test]
     fn all_is_not_well_while_a_router_could_not_be_asked() {
         let mut cluster = healthy();
         cluster["routers"][9] = json!({"name": "far:9311", "contact": "private"});

@@ -70,6 +70,8 @@ pub(crate) struct Report {
     pub names: Vec<Name>,
     pub invalidations: Invalidations,
     pub database: Option<Database>,
+    /// How many reads of the database are allowed at a time, while it is slow.
+    pub miss_limit: Option<u64>,
     pub change: Change,
 }
 
@@ -85,6 +87,7 @@ pub(crate) struct Name {
 #[serde(default)]
 pub(crate) struct Database {
     pub rules_error: Option<String>,
+    pub rule_problems: Vec<String>,
     pub log: Option<Log>,
 }
 
@@ -93,6 +96,7 @@ pub(crate) struct Database {
 pub(crate) struct Log {
     pub error: Option<String>,
     pub behind_seconds: Option<f64>,
+    pub keys_are_misses: bool,
 }
 
 /// The share of the gets at these routers that were hits in the last minute. `None` without gets.
@@ -123,7 +127,11 @@ impl Overview {
         };
         let mut servers = self.pools.iter().flat_map(|pool| &pool.servers);
         let mut starting = self.reports().filter(|(_, report)| report.has_just_started());
-        self.has_returning_server()
+        // A restarted router answers at its address before the coordinator knows its new process.
+        let mut routers = self.routers.iter().filter(|router| !self.is_restarted(router));
+        let is_unknown = |why: &String| why.ends_with("leads to another process");
+        routers.any(|router| router.error.as_ref().is_some_and(is_unknown))
+            || self.has_returning_server()
             || servers.all(|server| server.error.is_none()) && starting.any(|(_, report)| is_learning(report))
     }
 

@@ -257,13 +257,8 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
         why.into_iter()
             .for_each(|why| add(format!("{what}: {why}"), cure));
     }
-    if log.is_some_and(|log| log.error.is_none() && log.behind_seconds > Some(BEHIND_MAX_SECONDS.into())) {
-        add(
-            "the router is more than a minute behind the log of the database, so clients may read old values"
-                .to_owned(),
-            "Look for a long transaction or a slow server. GET /changes has the details.",
-        );
-    }
+    found.extend(of_database(report));
+    let mut add = |what: String, cure: &str| found.push(problem(&what, cure));
     for name in &report.names {
         if let Some(why) = &name.last_error {
             add(
@@ -272,6 +267,38 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
             );
         }
     }
+    found
+}
+
+/// The reasons for old values and for refused gets that lie with the database.
+fn of_database(report: &Report) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if report.miss_limit.is_some() {
+        found.push(problem(
+            "clients are slow to fill their misses, so the router delays or refuses gets that miss",
+            "Check the database. The limit ends when fills are fast again.",
+        ));
+    }
+    let Some(database) = &report.database else {
+        return found;
+    };
+    for why in &database.rule_problems {
+        found.push(problem(
+            &format!("a rule misses changes, so clients may read old values: {why}"),
+            "Correct the rule or the table. Then delete the rule's keys with `hearth delete --prefix`.",
+        ));
+    }
+    let delay = database.log.as_ref().filter(|log| log.error.is_none()).and_then(|log| {
+        let is_late = log.behind_seconds > Some(BEHIND_MAX_SECONDS.into());
+        match log.keys_are_misses {
+            true => Some("the router is more than max_delay behind the log of the database, so keys with a rule are misses"),
+            false => is_late.then_some(
+                "the router is more than a minute behind the log of the database, so clients may read old values",
+            ),
+        }
+    });
+    let cure = "Look for a long transaction or a slow server. GET /changes has the details.";
+    found.extend(delay.map(|what| problem(what, cure)));
     found
 }
 
