@@ -129,7 +129,7 @@ pub(crate) struct Standing {
     pub has_old_routers: bool,
 }
 
-/// Tells whether items may have moved between servers.
+/// The state of the server lists. A delete by pattern compares it before and after its wait, and repeats if it differs.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Placement {
     /// Grows when a change of servers begins or ends, and when a server is added.

@@ -327,8 +327,8 @@ async fn servers(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &json!({"servers": servers}))
 }
 
-/// Lists the DNS and discovery names that the router resolves. For each name, `found` lists the servers in use,
-/// and `heard` lists those that the latest lookup returned.
+/// Lists the DNS and discovery names that the router resolves. In the JSON of each name, the field `found` has the
+/// servers in use. The field `heard` has the servers that the latest lookup returned.
 async fn names(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &json!({"names": names_json(&admin.shared)}))
 }

@@ -13,7 +13,8 @@ use crate::admin::deletes_prefix;
 const PREFIX: &str = "row:1";
 
 impl Plan {
-    /// Places the delete near another event. Routers without a coordinator do not tell each other of it.
+    /// Adds a delete by prefix shortly after another event of the plan. Several routers without a coordinator get
+    /// none, because only one of them would know of it.
     pub(super) fn draw_prefix(&mut self) {
         let (mut dice, cluster) = (Dice(self.seed.rotate_left(48) ^ 0x9_F1C5), &self.cluster);
         let is_promised = cluster.routers == 1 || cluster.keeper().is_some();

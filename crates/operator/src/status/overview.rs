@@ -176,8 +176,8 @@ impl Overview {
         routers.filter_map(|router| Some((router.name.as_str(), router.report.as_ref()?)))
     }
 
-    /// The change of servers, as the router reports it that knows the most. Only the leader copies, and a router may
-    /// not have heard of a change yet.
+    /// Returns the report of a change of servers that shows the most progress. Only the leading router copies items,
+    /// and the other routers learn of a change later.
     pub(crate) fn change(&self) -> Change {
         let changes = self.reports().map(|(_, report)| &report.change);
         let rank = |change: &Change| (!change.is_over(), change.copied);
