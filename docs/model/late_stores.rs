@@ -11,7 +11,7 @@
 //! Where clients share connections, an old value may be read if it **expires** soon.
 
 #[allow(dead_code)]
-#[path = "../../router/src/database/marker.rs"]
+#[path = "../../router/src/database/marker/mod.rs"]
 mod marker;
 
 use std::collections::{HashSet, VecDeque};

@@ -18,7 +18,9 @@
 //!
 //! A lock cannot be stored briefly, so [`Marker::is_lock`] has its own rule.
 //!
-//! `docs/model/late_stores.rs` includes this file, so it uses only `std` and edition 2021.
+//! `docs/model/late_stores.rs` includes this module, so it uses only `std` and edition 2021.
+
+mod stored;
 
 /// Unix time or a duration, in milliseconds.
 pub(crate) type Millis = u64;
@@ -39,8 +41,6 @@ const SPARE_STORES: u32 = 2;
 const COMPETES_WITHIN: Millis = 1000;
 /// How long a marker without misses is kept. A store that is under way must still learn of a delete.
 const EMPTY_LASTS: Millis = 10_000;
-/// The first byte of a stored marker.
-const FORMAT: u8 = 2;
 
 /// What a marker allows for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -488,77 +488,6 @@ impl Marker {
         }
         self.limit_doubts();
     }
-
-    /// Writes the marker as the value of an item. All numbers take 8 bytes, least significant first.
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
-        let flags = (self.deleter as u8) << 1 | u8::from(self.offered.is_some());
-        let small = u32::from_le_bytes([flags, self.strays, self.streak, self.content as u8]);
-        let head = [
-            pair(self.certain.old, self.certain.left),
-            pair(self.likely.old, self.likely.left),
-            pair(self.deletes, self.patience),
-            pair(small, self.echoes_due),
-            self.old_until,
-            self.changed_until,
-            self.deleted_at,
-            self.offered.unwrap_or(0),
-            self.adders,
-            self.echoes_until,
-        ];
-        let misses = self.misses.iter().flat_map(|miss| {
-            let time = miss.at << 3 | (miss.state as u64) << 1 | u64::from(miss.is_old);
-            [pair(miss.connection.0, miss.count), time]
-        });
-        let numbers = head.into_iter().chain(misses).flat_map(u64::to_le_bytes);
-        std::iter::once(FORMAT).chain(numbers).collect()
-    }
-
-    /// Reads what [`Marker::encode`] wrote.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut numbers = bytes.strip_prefix(&[FORMAT])?.chunks(8);
-        let mut next = || Some(u64::from_le_bytes(numbers.next()?.try_into().ok()?));
-        let pair = |number: u64| {
-            (
-                (number >> 32) as u32,
-                u32::try_from(number & 0xFFFF_FFFF).unwrap_or(0),
-            )
-        };
-        let doubt = |(old, left)| Doubt { old, left };
-        let (certain, likely) = (doubt(pair(next()?)), doubt(pair(next()?)));
-        let ((deletes, patience), (small, echoes_due)) = (pair(next()?), pair(next()?));
-        let [flags, strays, streak, content] = small.to_le_bytes();
-        let (old_until, changed_until, deleted_at) = (next()?, next()?, next()?);
-        let (value, adders, echoes_until) = (next()?, next()?, next()?);
-        let read_miss = || {
-            let ((connection, count), time) = (pair(next()?), next()?);
-            Some(Miss {
-                connection: Connection(connection),
-                at: time >> 3,
-                count,
-                state: *[State::Open, State::Echo, State::Taken].get((time >> 1 & 3) as usize)?,
-                is_old: time & 1 == 1,
-            })
-        };
-        Some(Self {
-            misses: std::iter::from_fn(read_miss).take(4 * LISTED_MAX).collect(),
-            certain,
-            likely,
-            old_until,
-            changed_until,
-            deletes,
-            deleted_at,
-            offered: (flags & 1 != 0).then_some(value),
-            patience,
-            adders,
-            deleter: *[Deleter::Router, Deleter::Client, Deleter::Holder].get(usize::from(flags >> 1))?,
-            content: *[Content::Nothing, Content::Brief, Content::Lasting].get(usize::from(content))?,
-            strays,
-            streak,
-            echoes_due,
-            echoes_until,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -580,7 +509,11 @@ mod tests {
     /// `a1x` store the value `x`, and `l1x` adds it with a short life. `d` is a changed row, `r1` a client's delete,
     /// `t` a `TRUNCATE`, and `w` waits 40 s.
     fn play(story: &str, terms: Terms) -> String {
-        let (mut marker, mut now, mut verdicts) = (Marker::default(), 1_000_000, String::new());
+        play_on(Marker::default(), story, terms)
+    }
+
+    fn play_on(mut marker: Marker, story: &str, terms: Terms) -> String {
+        let (mut now, mut verdicts) = (1_000_000, String::new());
         for step in story.split_whitespace() {
             now += 1;
             let byte = |place| step.as_bytes().get(place).copied().unwrap_or(0);
@@ -695,6 +628,23 @@ mod tests {
             ),
         ] {
             assert_eq!(play(story, LEASE_ROUTE), verdicts, "{story}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_marker_of_format_1_still_holds_late_stores_back() {
+        for (file, story, verdicts) in [
+            ("open-miss", "s1x", "+"),
+            ("open-miss", "d s2x m1 s1y", "-+"),
+            ("deleted", "s1x a2x m1 a1y", "--+"),
+            ("deleted", "m3 l3a", "-"),
+            ("deleted", "w w m3 s3y", "+"),
+            ("echo", "a1y", "-"),
+            ("echo", "m2 a2x a1y", "~!"),
+        ] {
+            let path = format!("../tests/stored/marker-1/{file}.bin");
+            let marker = Marker::decode(&std::fs::read(path).unwrap()).unwrap();
+            assert_eq!(play_on(marker, story, RULE), verdicts, "{file}: {story}");
         }
     }
 
