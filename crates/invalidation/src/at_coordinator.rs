@@ -22,7 +22,7 @@ use crate::statement::Statement;
 const RENEWAL: Duration = Duration::from_secs(2);
 /// The pause after a request to the coordinator has failed.
 const REST: Duration = Duration::from_millis(500);
-/// How often the router polls the coordinator while it has announced pending deletes.
+/// How often the router polls the coordinator while it has announced pending deletes, or reaches no server.
 const BUSY_TICK: Duration = Duration::from_millis(250);
 /// How often the router reads the records of all other routers while none has pending deletes. This is rare
 /// because there may be a thousand routers.
@@ -97,8 +97,10 @@ impl Announcer {
     async fn act(&mut self) -> Result<(), StoreError> {
         let (session, renewed) = self.session().await?;
         self.cluster.statement();
+        let asked_at = clock::now();
         let records = self.read().await?;
         let swaps = self.decide(&records, session, renewed);
+        self.cluster.was_informed(asked_at);
         if swaps.is_empty() {
             return self.wait(&records, renewed).await;
         }
@@ -389,6 +391,7 @@ impl Announcer {
         } = &*self.cluster;
         let own = records.statements.get(&membership.process);
         let has_notices = own.is_some_and(|(_, statement)| !statement.notices.is_empty());
+        let is_busy = has_notices || !self.cluster.reaches_servers.get();
         let rest = (renewed + RENEWAL).saturating_duration_since(clock::now());
         let [notices, marks, readers] = ["notice", "pending", "reader"].map(|kind| self.key(kind, ""));
         tokio::select! {
@@ -397,7 +400,7 @@ impl Announcer {
             changed = membership.store.watch(&notices, records.revision) => changed,
             changed = membership.store.watch(&marks, records.revision) => changed,
             changed = membership.store.watch(&readers, records.revision), if has_notices => changed,
-            () = sleep(if has_notices { rest.min(BUSY_TICK) } else { rest }) => Ok(()),
+            () = sleep(if is_busy { rest.min(BUSY_TICK) } else { rest }) => Ok(()),
         }
     }
 }

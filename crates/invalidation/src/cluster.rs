@@ -41,6 +41,8 @@ pub(crate) struct Cluster {
     pub reaches_servers: Cell<bool>,
     /// Whether a server has ever answered this process.
     pub has_met_server: Cell<bool>,
+    /// When the latest request for the other routers' notices began that a server or the coordinator answered.
+    pub informed_at: Cell<Option<Instant>>,
     pub started: Instant,
 }
 
@@ -57,6 +59,7 @@ impl Cluster {
             has_failed: Cell::new(false),
             reaches_servers: Cell::new(true),
             has_met_server: Cell::new(false),
+            informed_at: Cell::new(None),
             started: clock::now(),
         }
     }
@@ -66,6 +69,10 @@ impl Cluster {
         let (mut exchange, now) = (self.exchange.borrow_mut(), clock::now());
         exchange.is_out_of_touch = self.is_out_of_touch(now);
         exchange.compose(&mut self.ledger.books.lock(), now)
+    }
+
+    pub(crate) fn was_informed(&self, asked_at: Instant) {
+        self.informed_at.update(|at| at.max(Some(asked_at)));
     }
 
     /// When this router's coordinator session expires. Until then, the other routers wait for its

@@ -3,7 +3,7 @@
 //!
 //! A router serves reads only within one [`LEASE`] of the start of its last poll. An announcement that has
 //! been on the servers for one lease is therefore known to every router that reaches one of them. A failed
-//! poll also renews the lease.
+//! poll also renews the lease, as long as another server or the coordinator answers.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -155,6 +155,11 @@ impl Lookout {
             true => verdict.lease_until,
             false => verdict.lease_until.min(cluster.session_until()),
         };
+        // A router that reaches nobody must not send gets. They would arrive as soon as its network is back.
+        let until = match host::without("a cut-off router does not read") {
+            true => until,
+            false => until.min(cluster.informed_at.get().map(|at| at + looks::LEASE)),
+        };
         let has_servers = !posts.is_empty() || books.accounts.iter().all(|account| account.server.is_none());
         if let Some(standing) = books.standing.as_mut().filter(|_| has_servers) {
             standing.reads_until = standing.reads_until.max(until);
@@ -162,7 +167,9 @@ impl Lookout {
         books.check_lease(now);
         exchange.known(&mut books, verdict.known);
         drop(books);
-        cluster.reaches_servers.set(verdict.is_any_answering);
+        if cluster.reaches_servers.replace(verdict.is_any_answering) && !verdict.is_any_answering {
+            cluster.ledger.wakers.coordinator.notify_one();
+        }
         let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
         let peers = Peers {
             out_of_touch: exchange.out_of_touch(now).cloned().collect(),
@@ -183,7 +190,8 @@ impl Lookout {
     async fn watch(self: Rc<Self>, watcher: Rc<Watcher>) {
         let mut link = None;
         loop {
-            watcher.post.borrow_mut().begin(clock::now());
+            let began = clock::now();
+            watcher.post.borrow_mut().begin(began);
             let was_connected = link.is_some();
             let mut looked = self.look(&watcher, &mut link).await;
             if looked.is_err() && was_connected {
@@ -199,9 +207,10 @@ impl Lookout {
                     Outcome::Failed
                 }
             });
-            self.cluster
-                .has_met_server
-                .update(|has_met| has_met || outcome != Outcome::Failed);
+            if outcome != Outcome::Failed {
+                self.cluster.has_met_server.set(true);
+                self.cluster.was_informed(began);
+            }
             watcher.post.borrow_mut().end(outcome, clock::now());
             self.conclude();
             match outcome {

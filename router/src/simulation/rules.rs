@@ -5,11 +5,13 @@
 
 use std::time::Duration;
 
+use host::simulation::Link;
+
 use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind, Weather, What};
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(&str, CanMatter); 29] = [
+pub(super) const RULES: [(&str, CanMatter); 30] = [
     ("contents", |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -24,6 +26,10 @@ pub(super) const RULES: [(&str, CanMatter); 29] = [
     }),
     ("notices on the servers", |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
+    }),
+    ("a cut-off router does not read", |plan| {
+        let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
+        plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
     ("epochs", |plan| {
         plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))

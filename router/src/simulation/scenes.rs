@@ -119,6 +119,12 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             (0, 4000, cut(router, keeper)),
             (500, 3000, cut(other, Process::Server(server))),
         ]);
+        // A router reaches nobody, and the network delivers its gets after another router has confirmed a delete.
+        scenes.push(vec![
+            (0, 2500, cut(other, Process::Server(server))),
+            (100, 1500, What::Isolate(Process::Router(router), Link::Holds)),
+            (150, 0, What::DeletePrefix(other)),
+        ]);
         // A server list request waits at a router that cannot reach the coordinator, while a later request is
         // sent, possibly to another router.
         let (early, late) = (list(router, Some(server), Way::Api), cluster.draw_list(dice));
