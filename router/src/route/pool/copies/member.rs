@@ -113,6 +113,8 @@ impl Found {
 #[derive(Default)]
 pub(super) struct Missed<'m> {
     waiting: Vec<&'m Member>,
+    /// How many of them [`Missed::record_early`] has recorded already.
+    recorded_early: usize,
     /// The first failure of a server.
     pub failure: Option<Reply>,
     /// Why a pending delete could not be saved, or the other routers could not be notified.
@@ -134,10 +136,11 @@ impl<'m> Missed<'m> {
             return;
         }
         let members = std::mem::take(&mut self.waiting);
+        let is_first = std::mem::take(&mut self.recorded_early) < members.len();
         self.enqueue(&members, request, cx).await;
         // One server may have deleted the key before all routers knew of the others. It could then have got a
-        // copy from one of them.
-        if members.len() > 1 && members.iter().any(|member| member.may_read(&request.key)) {
+        // copy from one of them. This router does not always see that, so it records them at least twice.
+        if members.len() > 1 && (is_first || members.iter().any(|member| member.may_read(&request.key))) {
             self.enqueue(&members, request, cx).await;
         }
     }
@@ -166,8 +169,10 @@ impl<'m> Missed<'m> {
     /// they may get a copy of the leader's old value in between.
     pub(super) async fn record_early(&mut self, request: &OwnedRequest, cx: &TaskContext) {
         let members = self.waiting.clone();
-        self.record(request, cx).await;
-        self.waiting = members;
+        self.recorded_early = members.len();
+        if !members.is_empty() {
+            self.enqueue(&members, request, cx).await;
+        }
     }
 
     /// Forgets the servers that were added, because the request has changed nothing.

@@ -89,7 +89,7 @@ fn a_server_that_misses_a_set_gets_a_pending_delete() {
         (
             "set k 0 0 1~x~",
             [&["timeout"], &["timeout"], &["timeout"]],
-            "f: claim | g: claim | f is owed k | g is owed k | f is owed k | g is owed k | l: set k 0 0 1~x~ \
+            "f: claim | g: claim | f is owed k | g is owed k | l: set k 0 0 1~x~ \
              | f is owed k | g is owed k | l is owed k | f is owed k | g is owed k | l is owed k | => timeout",
         ),
     ]);
@@ -142,6 +142,17 @@ fn a_delete_that_missed_an_owner_removes_what_has_replaced_its_claim() {
         story.ends_with("l: md k C7~ | l: delete k~ | => DELETED~"),
         "{story}"
     );
+}
+
+#[test]
+fn a_delete_that_missed_several_owners_is_recorded_twice_also_while_none_can_be_read() {
+    let tree = tree(r#"{"type": "ReplicatedPoolRoute", "pool": "R"}"#);
+    tree.stop_reads();
+    let plan = tree.plan("get k~");
+    let servers = plan.lines().filter_map(|line| line.trim().split_once(" at "));
+    let says = Vec::from_iter(servers.map(|(name, _)| (name, &["timeout"][..])));
+    let story = tree.play("delete k~", &says);
+    assert_eq!(story.matches("is owed k").count(), 2 * 3, "{story}");
 }
 
 #[test]

@@ -107,6 +107,13 @@ impl Recording {
         }
     }
 
+    /// Makes every key unreadable at every server, as the end of the router's read lease does.
+    pub(crate) fn stop_reads(&self) {
+        for (_, server) in &self.destinations {
+            self.ledger.miss(server, b"");
+        }
+    }
+
     fn account(&self, id: ServerId) -> Arc<invalidation::ServerBacklog> {
         let found = self.destinations.iter().find(|(known, _)| *known == id);
         self.ledger.replica(&found.expect("a server of the tree").1)
