@@ -505,3 +505,69 @@ fn a_full_disk_does_not_release_the_error_of_a_write_that_may_still_arrive() {
     ];
     keeps_the_promises(cluster, &events);
 }
+
+#[test]
+fn a_router_that_reaches_nobody_sends_no_gets_that_arrive_later() {
+    let events = [
+        (
+            0,
+            2500,
+            What::Links(1, Process::Server(2), Link::Refuses, Link::Refuses),
+        ),
+        (100, 1600, What::Isolate(Process::Router(0), Link::Holds)),
+        (150, 0, What::DeletePrefix(1)),
+    ];
+    keeps_the_promises(cluster(Weather::Storm, 2), &events);
+}
+
+#[test]
+fn a_delete_by_prefix_covers_a_server_that_the_workers_are_about_to_leave() {
+    let cluster = Cluster {
+        extra: Extra::Ejection,
+        ..cluster(Weather::Storm, 1)
+    };
+    let slow = What::Disk(0, DiskState::Slow(Duration::from_millis(400)));
+    let events = [
+        (0, 3000, slow),
+        (100, 0, list(Some(2))),
+        (600, 0, What::DeletePrefix(0)),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_router_that_has_paused_for_a_switch_of_routes_does_not_take_back_its_offer() {
+    let cluster = Cluster {
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 2)
+    };
+    for router in 0..2 {
+        let late = What::Links(
+            router,
+            Process::Coordinator,
+            Link::Open,
+            Link::Slow(Duration::from_millis(300)),
+        );
+        let events = [
+            (0, 3000, late),
+            (100, 0, What::Routes(Edit::OtherKindOfPool)),
+            (1200, 0, What::Abort(router)),
+        ];
+        keeps_the_promises(cluster, &events);
+    }
+}
+
+#[test]
+fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile() {
+    let events = [
+        (
+            0,
+            7700,
+            What::Restart(Process::Router(1), End::Kill, Folder::Empty),
+        ),
+        (100, 2000, What::Routes(Edit::OtherKindOfPool)),
+        (150, 10_000, What::Isolate(Process::Router(0), Link::Holds)),
+        (10_000, 2000, What::Pause(Process::Server(2))),
+    ];
+    keeps_the_promises(cluster(Weather::Storm, 2), &events);
+}

@@ -368,6 +368,10 @@ impl Story {
         if has_flags && world.situations.borrow().include(Situation::StateLost) {
             (0..world.cluster.servers).for_each(|server| world.start(Process::Server(server), None));
         }
+        // A coordinator with older records takes servers at new addresses for strangers, which need `force`.
+        if self.faults.has_moved_servers.get() && world.situations.borrow().include(Situation::StateLost) {
+            self.operator.doubt();
+        }
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
             self.operator.restore_files().await;

@@ -82,7 +82,8 @@ impl Driver {
     async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
         if !self.is_alone() {
             expect_same_hashes(&self.layout, &records)?;
-            if self.was_unlisted && self.has_missed_a_switch() {
+            let was_away = self.was_unlisted || self.seen.heard == 0;
+            if was_away && self.has_missed_a_switch() {
                 (self.layout, self.has_records) = (self.own.layout.clone(), false);
             }
             if !self.has_records {
@@ -373,16 +374,24 @@ impl Driver {
         }
         self.is_confirming = true;
         self.watch_doubts();
+        // The workers read the former servers until they have switched, so a delete by pattern must still cover them.
+        let former = self.shared.invalidations.servers();
+        self.tell_ledger(config, if serves { &former } else { &[] });
+        self.update_offer(config);
+    }
+
+    /// Tells the ledger which servers are in use: those of `config`, the old owners of moving keys, and `former`.
+    fn tell_ledger(&self, config: &Config, former: &[Arc<servers::server::Server>]) {
         let mut recipients = config.recipients();
         recipients.is_changing = self.builder.all_moving().next().is_some();
-        for server in self.builder.all_moving().flat_map(|(_, moving)| &moving.servers) {
+        let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
+        for server in old_owners.chain(former) {
             recipients
                 .servers
                 .entry(server.address.clone())
                 .or_insert_with(|| Arc::clone(server));
         }
         self.shared.invalidations.configure(recipients);
-        self.update_offer(config);
     }
 
     /// Makes this router delete the stale values on the servers that a pool's record lists as unclean,
@@ -415,6 +424,7 @@ impl Driver {
 
     /// Tells the rest of the router that `config` is in use.
     pub(super) fn announce(&mut self, config: Arc<Config>) {
+        self.tell_ledger(&config, &[]);
         self.shared.server_lists.publish(&config);
         let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
         let servers = config
@@ -614,7 +624,7 @@ impl Driver {
         let routes = &self.seen.routes;
         let switch = self.view.switches.get(&routes.shape.fingerprint());
         let pausing = switch.and_then(|switch| match switch.record.is_decided {
-            true => self.pausing.filter(|_| routes.offers.is_some()),
+            true => (routes.offers.is_some()).then(|| self.pausing.unwrap_or(switch.revision)),
             false => (routes.offers.as_ref() == Some(&switch.record.to)).then_some(switch.revision),
         });
         if pausing != self.pausing {
@@ -624,6 +634,12 @@ impl Driver {
             // has been replaced.
             self.is_stale |= pausing.is_some();
         }
+    }
+
+    /// Whether the router's own configuration must stay as it is. The others may switch at any moment, because this
+    /// router has paused. If its own switch has just failed, an operator must be able to repair the configuration.
+    pub(super) fn is_bound_to_offer(&self) -> bool {
+        self.pausing.is_some() && self.rests_until.is_none_or(|rest| rest <= clock::now())
     }
 
     /// Checks whether all requests that began under earlier configurations have ended, and records it if so.

@@ -24,6 +24,7 @@ use coordination::store::{SESSION_TTL, Swap};
 use servers::clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
+use tracing::debug;
 
 use super::order::Order;
 use super::workers::Workers;
@@ -64,6 +65,7 @@ impl Driver {
             self.peers = peers.borrow_and_update().clone();
             let wake = self.round(&requests).await;
             reads_all.send_replace(self.seen.offer.is_some());
+            let is_free = !self.is_bound_to_offer();
             tokio::select! {
                 biased;
                 // Stop the control loop when the router has ended, and also if the sender of that signal was
@@ -71,8 +73,8 @@ impl Driver {
                 _ = ended.wait_for(|ended| *ended) => break,
                 Some(report) = reports.recv() => self.learn(report),
                 Some(done) = self.work.join_next() => self.job_ended(done),
-                Some(order) = orders.recv() => self.obey(order).await,
-                Ok(()) = names.changed() => self.names_changed(),
+                Some(order) = orders.recv(), if is_free => self.obey(order).await,
+                Ok(()) = names.changed(), if is_free => self.names_changed(),
                 Ok(()) = peers.changed() => {}
                 () = cluster.is_asked_about.notified() => drop(requests.send(Request::Read)),
                 () = sleep_until(wake.into()) => {}
@@ -142,6 +144,7 @@ impl Driver {
     ) -> bool {
         self.add_notes(std::mem::take(&mut decision.notes));
         let mut write = |swap: Swap, free: Vec<String>, written: Written| {
+            debug!(key = swap.key, value = swap.value, "writing a record");
             self.written = Some(written);
             // Sending cannot fail, because the task that talks to the record store runs as long as this one.
             let _ = requests.send(Request::Write { swap, free });
