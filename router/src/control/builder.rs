@@ -193,6 +193,15 @@ impl Builder {
     /// state.
     fn transitions(&mut self, base: &Definition, layout: &Layout, records: &Records) -> Transitions {
         let mut known = std::mem::take(&mut self.moving);
+        for (name, (before, _, moving)) in &known {
+            let is_back =
+                |record: &PoolRecord| record.phase == Phase::Steady && Placement::after(record) == *before;
+            if records.get(name).is_some_and(is_back) {
+                moving
+                    .is_taken_back
+                    .store(true, std::sync::atomic::Ordering::Relaxed);
+            }
+        }
         for (name, record) in records.iter().filter(|(_, record)| record.phase != Phase::Steady) {
             let (before, after) = (Placement::before(record), Placement::after(record));
             let moving = match known.remove(name) {

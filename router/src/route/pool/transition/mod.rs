@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster::transition::{LEASE, Phase};
-use invalidation::ServerBacklog;
+use invalidation::{MARKER_SUFFIX, ServerBacklog};
 
 use super::copy::{Found, Place, claim, fetch, read_key_state};
 use super::hash::ring::KeyRing;
@@ -325,6 +325,18 @@ impl TransitionRoute {
         Reply::server_error("the key is being moved: try again")
     }
 
+    /// Stores a marker of late stores, and leaves a copy at the old owner. If the change is taken back, a lost item
+    /// costs a miss, but a lost marker would let an old value in.
+    async fn store_marker(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let reply = self
+            .decide(Rc::clone(&old), Rc::clone(&request), cx.clone())
+            .await;
+        if let Some(copy) = request.as_set().filter(|_| reply.kind() == Kind::Stored) {
+            cx.detach(&old, &Rc::new(copy));
+        }
+        reply
+    }
+
     /// Runs the request at the new owner. Unless it is a plain read, deletes the key at the old owner first.
     async fn ask_new(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         if !matches!(request.op, Op::Get | Op::Gets)
@@ -339,12 +351,13 @@ impl TransitionRoute {
         worker.in_next_phase(Arc::as_ptr(&self.moving) as usize, self)
     }
 
-    /// Delays a request until the change of servers enters its next phase, then routes it again. Returns an
-    /// error if that takes too long.
-    async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+    /// Delays a request until the change of servers enters its next phase or is taken back, then routes it again.
+    /// Returns an error if that takes too long.
+    async fn wait(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PATIENCE);
         while cx.now() < deadline {
-            if let Some(next) = self.in_next_phase(cx.worker()) {
+            let back = || self.moving.is_taken_back.load(Relaxed).then(|| Rc::clone(&old));
+            if let Some(next) = self.in_next_phase(cx.worker()).or_else(back) {
                 return cx.ask(&next, &request).await;
             }
             cx.sleep(LOOK).await;
@@ -377,8 +390,11 @@ impl Route for TransitionRoute {
             (Op::Get, ReplyFormat::Retrieval) => Box::pin(self.get(old, request, cx)),
             (Op::Set, ReplyFormat::Store) => Box::pin(self.write(old, request, cx)),
             (Op::Delete, _) if !request.has_condition() => Box::pin(self.write(old, request, cx)),
-            _ if self.phase == Phase::Fence => Box::pin(self.wait(request, cx)),
+            _ if self.phase == Phase::Fence => Box::pin(self.wait(old, request, cx)),
             (Op::Set, _) => Box::pin(self.write(old, request, cx)),
+            (Op::Add | Op::Cas, _) if self.phase == Phase::Pull && request.key.ends_with(MARKER_SUFFIX) => {
+                Box::pin(self.store_marker(old, request, cx))
+            }
             _ => Box::pin(self.decide(old, request, cx)),
         }
     }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
 use cluster::transition::{LEASE, Phase};
@@ -43,6 +43,8 @@ pub(crate) struct Moving {
     pub counters: Arc<MovingCounters>,
     /// The last time at which a claim (the placeholder item of a copy) may have been abandoned on a server.
     claim_lost: Mutex<Option<Instant>>,
+    /// Set when the pool has returned to the servers of `before`.
+    pub is_taken_back: AtomicBool,
 }
 
 impl fmt::Debug for Moving {
@@ -62,6 +64,7 @@ impl Moving {
             before,
             counters: Arc::clone(counters),
             claim_lost: Mutex::default(),
+            is_taken_back: AtomicBool::new(false),
         }))
     }
 

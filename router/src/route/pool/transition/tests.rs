@@ -50,6 +50,23 @@ fn check(phase: Phase, line: &str, a: &[&str], b: &[&str], story: &str) {
 }
 
 #[test]
+fn a_marker_stays_at_the_old_owner_too_in_case_the_change_is_taken_back() {
+    for (key, reply, is_copied) in [
+        ("k|#|hearth.misses", "HD~", true),
+        ("k|#|hearth.misses", "EX~", false),
+        ("k", "HD~", false),
+    ] {
+        let (old, new) = (["DELETED~", "HD~"], ["VA 1 t9 f0 c5~x~", reply]);
+        let story = tree(Phase::Pull).play(&format!("ms {key} 1 C5 T130~y~"), &[("a", &old), ("b", &new)]);
+        assert_eq!(
+            story.contains(&format!("a: ms {key} 1 T130~y~")),
+            is_copied,
+            "{story}"
+        );
+    }
+}
+
+#[test]
 fn in_fence_the_old_owner_is_read_and_nothing_is_kept() {
     assert_eq!(tree(Phase::Fence).goes("get k~"), "a");
     assert_eq!(tree(Phase::Fence).goes("mg k v c~"), "a");
