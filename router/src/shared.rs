@@ -80,6 +80,9 @@ pub(crate) struct PoolCopies {
     pub full: usize,
     /// The names of the servers that are being refilled.
     pub filling: Vec<String>,
+    /// The processes that count as full, by their addresses.
+    #[serde(skip)]
+    pub full_runs: BTreeMap<String, coordination::contents::Run>,
 }
 
 impl Default for Progress {

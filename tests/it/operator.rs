@@ -45,7 +45,7 @@ fn fleet(servers: usize, routers: usize, args: &[&str]) -> Fleet {
 }
 
 /// Runs `hearth` with these words. Returns its exit code, and all its output in one line.
-fn hearth(router: &Process, words: &str) -> (i32, String) {
+pub(crate) fn hearth(router: &Process, words: &str) -> (i32, String) {
     let (code, output, errors) = run(router, words);
     let text = output + &errors;
     for line in text.lines() {

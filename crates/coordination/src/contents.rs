@@ -18,6 +18,21 @@ pub struct Run {
 }
 
 impl Run {
+    /// Reads a server's `stats`. `stat` returns the value with a name.
+    pub fn of<'s>(stat: impl Fn(&str) -> Option<&'s String>) -> Self {
+        let text = |name| stat(name).map_or("", String::as_str);
+        let number = |name| text(name).parse::<u64>().unwrap_or(0);
+        let started = number("time").saturating_sub(number("uptime"));
+        let (id, started) = match text("contents_id") {
+            // memcached takes both times from one counter, so its start time is exact.
+            "" if stat("libevent").is_some() => (format!("{}/{started}", text("pid")), 0),
+            "" => (text("pid").to_owned(), started),
+            id => (format!("{id}/{}", text("contents_generation")), 0),
+        };
+        let flushes = number("cmd_flush");
+        Self { id, started, flushes }
+    }
+
     pub fn is_same(&self, other: &Self) -> bool {
         (&self.id, self.flushes) == (&other.id, other.flushes)
             && self.started.abs_diff(other.started) <= START_ERROR_SECONDS

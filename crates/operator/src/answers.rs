@@ -140,7 +140,7 @@ impl Delay {
         let known = CURES.iter().find(|(words, _)| self.why.contains(words));
         match known {
             _ if self.needs_force && self.why.contains("does not have it yet") => {
-                "Give the same configuration to all routers. To switch without them, run `hearth confirm`."
+                "Give the same configuration to all routers. `hearth confirm` switches this router alone, and clients can then read old values."
             }
             _ if self.needs_force || self.why.contains("\"force\"") => {
                 "If you want this change, run `hearth confirm`. That deletes the items on servers which are new to the pool. Otherwise run `hearth abort`."
@@ -152,7 +152,11 @@ impl Delay {
 }
 
 /// The cures for a change that waits, by words of the router's reason. The first match counts.
-const CURES: [(&str, &str); 9] = [
+const CURES: [(&str, &str); 10] = [
+    (
+        "does not have it yet",
+        "Give the same configuration to all routers, or stop those that must not get it.",
+    ),
     (
         "\"cold\"",
         "Start the server again. To go on without these items, run `hearth confirm --cold`.",

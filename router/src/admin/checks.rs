@@ -6,13 +6,14 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordination::contents::Run;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::page::Recorder;
 use super::page::routers::Report;
 use super::peers::{self, ASKED_MAX, Other};
-use super::probe::probe;
+use super::probe::{Contents, probe};
 use super::{Admin, answer, change, changes};
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
@@ -109,10 +110,21 @@ async fn pool(view: &PoolView, shared: &Shared) -> Value {
                 .and_then(|probed| Some(probed.as_ref().err()?.to_string()))
         );
         let contents = probed.and_then(Result::ok);
+        let address = server["address"].as_str().unwrap_or_default();
+        let has_restarted = |contents: &Contents| is_newer_than_known(shared, view, address, &contents.run);
+        server["restart_unnoticed"] = json!(contents.as_ref().is_some_and(has_restarted));
         let memory = contents.as_ref().and_then(|contents| contents.memory);
         server["items"] = json!(memory.and(contents).map(|contents| contents.items));
         server["bytes"] = json!(memory.map(|(used, _)| used));
         server["limit_bytes"] = json!(memory.map(|(_, limit)| limit));
     }
     pool
+}
+
+/// Whether a server still counts as a full copy, although it has restarted or was flushed since.
+fn is_newer_than_known(shared: &Shared, view: &PoolView, address: &str, run: &Run) -> bool {
+    let progress = shared.change.progress.borrow();
+    let copies = progress.copies.get(&view.pool.name);
+    let known = copies.and_then(|copies| copies.full_runs.get(address));
+    known.is_some_and(|known| !known.is_same(run))
 }

@@ -34,6 +34,7 @@ pub(super) async fn of(
         Ok(Contents {
             memory: Some(_),
             items,
+            ..
         }) if !proxies[place] && !met.contains(&servers[place].address.to_string()) => *items,
         _ => 0,
     };

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use coordination::contents::Run;
 use servers::plain::connection;
 use servers::proxy;
 use servers::server::{Address, Server};
@@ -19,6 +20,7 @@ pub(super) struct Contents {
     /// The bytes in use and their limit. A proxy reports none.
     pub memory: Option<(u64, u64)>,
     pub items: u64,
+    pub run: Run,
 }
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
@@ -35,6 +37,7 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
     Ok(Contents {
         memory: number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0)),
         items: number("curr_items").unwrap_or(0),
+        run: Run::of(|name| stats.get(name)),
     })
 }
 

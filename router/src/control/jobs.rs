@@ -97,17 +97,7 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
         }
         loop {
             let stats = connection.stats().await?;
-            let text = |name: &str| stats.get(name).map_or("", String::as_str);
-            let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
-            let started = number("time").saturating_sub(number("uptime"));
-            let (id, started) = match text("contents_id") {
-                // memcached takes both times from one counter, so its start time is exact.
-                "" if stats.contains_key("libevent") => (format!("{}/{started}", text("pid")), 0),
-                "" => (text("pid").to_owned(), started),
-                id => (format!("{id}/{}", text("contents_generation")), 0),
-            };
-            let flushes = number("cmd_flush");
-            let run = Run { id, started, flushes };
+            let run = Run::of(|name| stats.get(name));
             if !matches!(&last, Some(Outcome::Runs(known)) if known.is_same(&run)) {
                 return io::Result::Ok(Outcome::Runs(run));
             }

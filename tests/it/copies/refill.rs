@@ -78,6 +78,24 @@ fn two_routers_keep_idle_keys_while_all_memcached_of_three_zones_restart_and_are
 }
 
 #[test]
+fn status_is_not_well_before_a_server_that_has_just_restarted_is_refilled() {
+    let plan = Plan::new(Program::CacheNode, Layout::Copies(2), 3);
+    let (mut pool, idle) = (plan.start(), Keys::new("idle", IDLE_KEYS));
+    idle.store(&mut pool.client(0));
+    for place in 0..plan.servers {
+        let held = idle.count(&mut pool.servers[place].client());
+        pool.servers[place].restart();
+        eventually(PATIENCE, "all is well", || {
+            match crate::operator::hearth(&pool.routers[0], "status") {
+                (0, _) => Ok(()),
+                (_, text) => Err(text),
+            }
+        });
+        assert_eq!(idle.count(&mut pool.servers[place].client()), held, "n{place}");
+    }
+}
+
+#[test]
 fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
     let plan = Plan {
         router_args: &["--migration-rate", "1"],

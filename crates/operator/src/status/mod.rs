@@ -215,7 +215,7 @@ mod tests {
 
     fn healthy() -> Value {
         let server = |number| json!({"name": format!("cache{number}"), "address": format!("cache{number}.cache.default.svc.cluster.local:11211"), "zone": "eu-west-1a", "items": 12_000_000, "bytes": 1_u64 << 32, "limit_bytes": 1_u64 << 33});
-        let report = json!({"hits_per_second": 900, "misses_per_second": 100, "change": {"phase": "steady", "cluster": {"name": "shop"}}});
+        let report = json!({"hits_per_second": 900, "misses_per_second": 100, "database": {}, "change": {"phase": "steady", "cluster": {"name": "shop"}}});
         let router =
             |number| json!({"name": format!("router{number}:9311"), "contact": "answers", "report": report});
         json!({
@@ -295,6 +295,7 @@ mod tests {
                 "are misses",
             ),
             ("database", json!({"log": {"behind_seconds": 61}}), "old values"),
+            ("database", Value::Null, "no invalidation rules"),
             ("miss_limit", json!(4), "refuses gets"),
         ] {
             let mut cluster = healthy();

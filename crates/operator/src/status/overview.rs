@@ -37,6 +37,8 @@ pub(crate) struct Server {
     pub leaves: bool,
     /// Why it did not answer just now.
     pub error: Option<String>,
+    /// Whether it has restarted or was flushed, and still counts as a full copy.
+    pub restart_unnoticed: bool,
     pub items: Option<u64>,
     pub bytes: Option<u64>,
     pub limit_bytes: Option<u64>,
@@ -132,6 +134,7 @@ impl Overview {
         let is_unknown = |why: &String| why.ends_with("leads to another process");
         routers.any(|router| router.error.as_ref().is_some_and(is_unknown))
             || self.has_returning_server()
+            || servers.clone().any(|server| server.restart_unnoticed)
             || servers.all(|server| server.error.is_none()) && starting.any(|(_, report)| is_learning(report))
     }
 

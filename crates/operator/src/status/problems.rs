@@ -38,6 +38,13 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         }
         let mut has_silent = false;
         for server in &pool.servers {
+            if server.restart_unnoticed {
+                let what = format!(
+                    "the server {} has restarted or was flushed, and is not refilled yet",
+                    server.name
+                );
+                found.push(problem(&what, "Wait. Restart no other server."));
+            }
             // In the last phase, the items of a leaving server are copied.
             let error = server
                 .error
@@ -92,8 +99,15 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         });
     }
     let mut seen_by: BTreeMap<Problem, BTreeSet<&str>> = BTreeMap::new();
+    let has_rules = cluster.reports().any(|(_, report)| report.database.is_some());
     for (router, report) in cluster.reports() {
-        for problem in of_router(report, &silent) {
+        let without_rules = (has_rules && report.database.is_none()).then(|| {
+            problem(
+                "the router has no invalidation rules, so it lets late stores pass",
+                "Give all routers the same --invalidation-rules.",
+            )
+        });
+        for problem in of_router(report, &silent).into_iter().chain(without_rules) {
             seen_by.entry(problem).or_default().insert(router);
         }
     }
@@ -137,6 +151,10 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
             .and_then(|cluster| cluster.trouble.as_ref()),
         &report.unready,
     ) {
+        (Some(why), _) if why.ends_with("the same configuration") => add(
+            format!("the router does not serve: {why}"),
+            "Correct the file of this router, or those of the others.",
+        ),
         (Some(why), _) => add(
             format!("the router cannot use its coordinator: {why}"),
             "Check the coordinator, and the router's --coordinator. Changes of servers wait until then.",

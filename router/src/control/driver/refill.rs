@@ -98,7 +98,11 @@ impl Driver {
         };
         let Copies { wanted, full } = Copies::of(record, |server| !is_behind(server));
         let filling = record.new.iter().filter(is_filling);
+        let known_full = record.contents.iter().filter(|(_, known)| known.is_full);
         PoolCopies {
+            full_runs: known_full
+                .map(|(address, known)| (address.clone(), known.run.clone()))
+                .collect(),
             wanted,
             full,
             filling: filling.map(|server| server.name.clone()).collect(),
