@@ -129,12 +129,19 @@ impl Lookout {
                 .map(|(_, server)| Arc::clone(server))
                 .collect()
         };
-        tasks.retain(|(watcher, task)| chosen.contains(&watcher.server) && task.is_running());
+        let is_over = |(watcher, task): &mut (Rc<Watcher>, Task)| {
+            !chosen.contains(&watcher.server) || !task.is_running()
+        };
+        let ended = Vec::from_iter(tasks.extract_if(.., is_over).map(|(watcher, _)| watcher));
         for server in chosen {
             if tasks.iter().all(|(watcher, _)| watcher.server != server) {
+                // This router's entry stays on a server whose settings have changed, so it need not be seen anew.
+                let former = ended
+                    .iter()
+                    .find(|former| former.server.address == server.address);
                 let watcher = Rc::new(Watcher {
+                    post: RefCell::new(former.map(|former| former.post.take()).unwrap_or_default()),
                     server,
-                    post: RefCell::default(),
                     found: RefCell::default(),
                     wake: Notify::new(),
                 });
