@@ -9,6 +9,7 @@ use coordination::records::{PoolRecord, Seen, Want};
 use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
+use crate::vetting;
 
 /// Maximum number of times that a server list change is aborted because requests in flight did not finish.
 ///
@@ -196,7 +197,8 @@ fn copy(
                 if gives_up {
                     round.delay(format!("items are still to be copied: {why}. {GO_ON_COLD}"));
                 }
-                gives_up && (is_awaited || has_moved(record, &source))
+                gives_up
+                    && (is_awaited || has_moved(record, &source) && vetting::is_silent(round, pool, &source))
             }
             Some(_) => {
                 done.insert(source);

@@ -49,8 +49,13 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         }
         return;
     }
-    let is_free = offer.force || host::without("routes switch together");
+    // Routers that disagree about a key's copies would leave old values for good, so `force` does not allow that.
+    let is_free = offer.force && !offer.changes_copies || host::without("routes switch together");
     let is_simple = group.len() == 1 && !round.has_unlisted_router() && !offer.changes_copies;
+    // A router that has yet to follow the last switch belongs to this group, but still shows its former routes.
+    if !is_free && view.switches.values().any(|switch| switch.record.is_decided) {
+        return round.delay("another router has not followed the last switch of routes yet".to_owned());
+    }
     if is_vetted && (is_free || is_simple) {
         return round.act(Action::SwitchRoutes);
     }
@@ -59,10 +64,14 @@ pub(crate) fn offer(round: &mut Round<'_>) {
     });
     let behind: Vec<&str> = behind.map(|(_, router, _)| router.name.as_str()).collect();
     if !behind.is_empty() {
-        return round.delay_until_forced(format!(
+        let why = format!(
             "the new configuration moves keys, and the router {} does not have it yet: all routers switch when they have it",
             behind.join(", ")
-        ));
+        );
+        return match offer.changes_copies {
+            true => round.delay(why),
+            false => round.delay_until_forced(why),
+        };
     }
     if leads && is_vetted && round.seen.out_of_touch.is_empty() {
         let since = round.since(format!("offer/{offers}"));

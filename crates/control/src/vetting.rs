@@ -42,17 +42,25 @@ pub(crate) fn joining<'m>(old: &[Server], new: &'m [Server]) -> Vec<&'m Server> 
         .collect()
 }
 
-/// Probes the servers before and after a change. `None` until each has answered or failed.
-pub(crate) fn probe<'r: 'm, 'm>(round: &mut Round<'r>, change: &'m Move) -> Option<Probes<'m>> {
-    let rest = |outcome: &Outcome| match outcome {
+fn probe_one<'r>(round: &mut Round<'r>, pool: &str, address: &str) -> Option<&'r Outcome> {
+    let (pool, address) = (pool.to_owned(), address.to_owned());
+    round.need(Job::Probe { pool, address }, |outcome| match outcome {
         Outcome::Failed(_) => Some(SILENCE_LASTS),
         _ => Some(ANSWER_LASTS),
-    };
+    })
+}
+
+/// Probes one server, and returns whether it has failed to answer.
+pub(crate) fn is_silent(round: &mut Round<'_>, pool: &str, address: &str) -> bool {
+    matches!(probe_one(round, pool, address), Some(Outcome::Failed(_)))
+}
+
+/// Probes the servers before and after a change. `None` until each has answered or failed.
+pub(crate) fn probe<'r: 'm, 'm>(round: &mut Round<'r>, change: &'m Move) -> Option<Probes<'m>> {
     let servers = change.old.iter().chain(&change.new);
     let outcomes: Vec<_> = servers
         .map(|server| {
-            let (pool, address) = (change.pool.clone(), server.address.clone());
-            let outcome = round.need(Job::Probe { pool, address }, rest)?;
+            let outcome = probe_one(round, &change.pool, &server.address)?;
             Some((server.address.as_str(), outcome))
         })
         .collect();

@@ -44,8 +44,8 @@ pub(super) struct SavedRecord {
     pub own: Value,
     pub shape: Shape,
     pub pools: Records,
-    /// The outstanding requests for new server lists, by pool. They are saved only by a router without a
-    /// coordinator.
+    /// The outstanding requests for new server lists, by pool. A router with a coordinator saves only those that
+    /// the coordinator has not got yet.
     pub wants: BTreeMap<String, Want>,
     pub doubts: Doubts,
 }

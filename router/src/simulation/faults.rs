@@ -299,9 +299,14 @@ impl Faults {
     /// Outdated reads are excused then.
     fn take_stock(&self) {
         let cluster = &self.world.cluster;
-        let channels = || (0..cluster.servers).map(Process::Server).chain(cluster.keeper());
-        let has_server =
-            |router| (0..cluster.servers).any(|server| self.reaches(router, Process::Server(server)));
+        let running = Vec::from_iter((0..cluster.routers).filter_map(|router| self.world.running(router)));
+        let is_used = |server: &usize| {
+            let is_it = |entry: &String| entry.starts_with(&format!("s{server}="));
+            running.is_empty() || running.iter().any(|router| router.servers().iter().any(is_it))
+        };
+        let servers = Vec::from_iter((0..cluster.servers).filter(is_used).map(Process::Server));
+        let channels = || servers.iter().copied().chain(cluster.keeper());
+        let has_server = |router| servers.iter().any(|server| self.reaches(router, *server));
         let are_apart = |one, other| {
             !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel))
         };

@@ -219,7 +219,9 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         slow_since = slow_since
             .or(Some(sent))
             .filter(|_| elapsed() - sent > SLOW_WRITE);
-        if weather == Weather::ReplicaAway && slow_since.is_some_and(|since| sent - since > slow_for_max) {
+        // Each truncated table makes writes wait again, until the other routers know of it.
+        let must_be_fast = weather == Weather::ReplicaAway && !world.cluster.has_rows();
+        if must_be_fast && slow_since.is_some_and(|since| sent - since > slow_for_max) {
             world.fail(
                 Broken::SlowWrites,
                 format!("writes still wait at router {router}"),

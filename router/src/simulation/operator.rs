@@ -83,6 +83,8 @@ impl Operator {
     /// other request, the cluster must end with `servers`.
     async fn wish(&self, servers: &[String], spread: Duration, request: impl Future<Output = bool>) {
         self.doubt();
+        let awake = self.world.routers.iter().map(|router| router.frozen_until.get());
+        let awake = awake.max().unwrap_or_default();
         let (number, has_rival, taken) = {
             let mut last = self.last.borrow_mut();
             let has_rival = last
@@ -97,14 +99,13 @@ impl Operator {
                 Duration::ZERO
             };
             last.quiet_from = last.quiet_from.max(elapsed() + spread + margin);
-            let awake = self.world.routers.iter().map(|router| router.frozen_until.get());
-            let (number, taken) = (last.number, awake.fold(last.quiet_from, Duration::max));
+            let (number, taken) = (last.number, awake.max(last.quiet_from));
             last.open.insert(number, taken + WAITS_IN_LINE + margin);
             (number, has_rival, taken)
         };
         let is_accepted = request.await;
         // A paused router still takes a request for which the operator has stopped waiting.
-        if is_accepted || taken <= elapsed() {
+        if is_accepted && awake <= elapsed() || taken <= elapsed() {
             self.last.borrow_mut().open.remove(&number);
         }
         if is_accepted && !has_rival && self.last.borrow().number == number {

@@ -571,3 +571,83 @@ fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile(
     ];
     keeps_the_promises(cluster(Weather::Storm, 2), &events);
 }
+
+#[test]
+fn late_stores_are_dropped_when_a_change_is_taken_back() {
+    let cluster = Cluster {
+        extra: Extra::Rows,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (0, 0, list(Some(1))),
+        (0, 300, What::Late(0, Request::Claims)),
+        (50, 250, What::StoreLate(0)),
+        (200, 0, What::Abort(0)),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_restored_coordinator_does_not_serve_by_routes_that_a_cut_off_router_has_left() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        router_dead_after: Duration::from_secs(60),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (0, 200, What::Routes(Edit::OtherKindOfPool)),
+        (
+            1000,
+            500,
+            What::Restart(Process::Router(0), End::Kill, Folder::Older),
+        ),
+        (
+            1200,
+            4500,
+            What::Links(1, Process::Router(0), Link::Refuses, Link::Refuses),
+        ),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_list_that_waits_for_the_coordinator_outlasts_a_restart_of_its_router() {
+    let cluster = Cluster {
+        coordinator: Coordinator::Separate,
+        ..cluster(Weather::Storm, 1)
+    };
+    let (router, without, way) = (0, Some(1), Way::File);
+    let events = [
+        (0, 2000, What::Isolate(Process::Coordinator, Link::Refuses)),
+        (100, 0, What::List { router, without, way }),
+        (500, 500, restart(0)),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_reload_costs_no_hits_while_the_coordinator_is_away() {
+    let away = What::Isolate(Process::Coordinator, Link::Refuses);
+    keeps_the_promises(
+        cluster(Weather::Calm, 2),
+        &[(0, 9000, away), (6500, 0, What::Routes(Edit::Harmless))],
+    );
+}
+
+#[test]
+fn a_router_does_not_switch_back_before_the_other_has_followed_its_last_switch() {
+    let cluster = Cluster {
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 2)
+    };
+    let switch = What::Routes(Edit::OtherKindOfPool);
+    for router in 0..2 {
+        let slow = What::Links(
+            router,
+            Process::Coordinator,
+            Link::Open,
+            Link::Slow(Duration::from_millis(300)),
+        );
+        keeps_the_promises(cluster, &[(0, 3000, slow), (100, 0, switch), (1200, 0, switch)]);
+    }
+}

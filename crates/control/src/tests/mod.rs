@@ -69,6 +69,8 @@ struct Cluster {
     /// The servers that do not answer (`silent`), and the servers that hold items of unknown origin (`full`).
     silent: BTreeSet<String>,
     full: BTreeSet<String>,
+    /// A server that makes every copy fail, because it does not take the items.
+    failing_target: Option<&'static str>,
     /// How often each server has restarted.
     restarts: BTreeMap<String, u32>,
     /// A log for tests to assert on: the resize phases entered and the jobs run, except probes, in order.
@@ -86,6 +88,7 @@ impl Cluster {
             routers: Vec::new(),
             silent: BTreeSet::new(),
             full: BTreeSet::new(),
+            failing_target: None,
             restarts: BTreeMap::new(),
             story: Vec::new(),
         };
@@ -218,6 +221,9 @@ impl Cluster {
         };
         if self.silent.contains(address) {
             return Outcome::Failed(format!("{address} does not answer"));
+        }
+        if let (Job::Copy { .. }, Some(target)) = (job, &self.failing_target) {
+            return Outcome::Failed(format!("{target} does not answer"));
         }
         if matches!(job, Job::Watch { .. }) {
             return Outcome::Runs(Run {
@@ -479,6 +485,28 @@ fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() 
 }
 
 #[test]
+fn a_replaced_server_is_given_up_only_if_it_is_the_one_that_fails() {
+    for (old_fails, after_a_minute) in [(true, "steady: a"), (false, "pull: a -> a")] {
+        let mut cluster = Cluster::of(1, Mode::Alone, "a");
+        cluster.want(0, "a", |want| {
+            (want.servers[0].address, want.force) = ("new".to_owned(), true);
+        });
+        while cluster.count("pull: a -> a") == 0 {
+            cluster.step(0);
+        }
+        match old_fails {
+            true => drop(cluster.silent.insert("a".to_owned())),
+            false => cluster.failing_target = Some("new"),
+        }
+        cluster.run(60);
+        assert_eq!(cluster.ring(), after_a_minute);
+        cluster.failing_target = None;
+        cluster.run(2);
+        assert_eq!(cluster.count("copy a"), usize::from(!old_fails));
+    }
+}
+
+#[test]
 fn a_source_that_missed_its_probe_gets_a_second_try() {
     for (returns, copies) in [(true, 1), (false, 0)] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
@@ -599,4 +627,23 @@ fn routers_switch_routes_only_when_all_have_them_and_have_paused() {
     cluster.story.sort();
     assert_eq!(cluster.story, ["r0 switches", "r1 switches"]);
     assert!(cluster.view().switches.is_empty());
+}
+
+#[test]
+fn force_does_not_let_routers_disagree_about_copies() {
+    for (changes_copies, switches) in [(true, 0), (false, 1)] {
+        let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+        cluster.offer_other_routes(0);
+        cluster.routers[0].seen.offer = Some(Offer {
+            force: true,
+            changes_copies,
+            ..Offer::default()
+        });
+        cluster.run(100);
+        assert_eq!(cluster.count("r0 switches"), switches);
+        assert_eq!(
+            cluster.waits_for("r1 does not have it yet", false),
+            changes_copies
+        );
+    }
 }

@@ -711,9 +711,18 @@ impl Driver {
         };
         if let Some(until) = self.in_touch_until() {
             let mut absent = self.peers.out_of_touch_in_force.iter();
+            let is_offered = |(pool, kind): (&String, &String)| {
+                let [used, own] = [&self.layout, &self.own.layout].map(|layout| layout.shape.0.get(pool));
+                used.is_some_and(|used| used.kind != *kind) && own.is_some_and(|own| own.kind == *kind)
+            };
             return match terms.on_partition {
                 // The coordinator has returned with older records than another router still uses.
-                _ if absent.any(|other| other.epochs.iter().any(is_behind)) => GateState::Closed,
+                _ if absent.any(|other| {
+                    other.epochs.iter().any(is_behind) || other.kinds.iter().any(is_offered)
+                }) =>
+                {
+                    GateState::Closed
+                }
                 _ if self.pausing.is_some() || lacks_record => GateState::Paused,
                 OnPartition::Serve => GateState::OpenUntil(horizon),
                 OnPartition::Miss => GateState::OpenUntil(until - MARGIN),
@@ -756,7 +765,9 @@ impl Driver {
         let Some(folder) = self.place.folder.as_ref().filter(|_| is_news && self.has_records) else {
             return;
         };
-        let pools = self.seen.followed.keys().filter(|_| self.is_alone());
+        // A coordinator keeps the requests that it has got. A router without one keeps all.
+        let is_kept_here = |pool: &&String| self.is_alone() || self.seen.wants.contains_key(*pool);
+        let pools = self.seen.followed.keys().filter(is_kept_here);
         let record = SavedRecord {
             cluster: self.shared.cluster.as_ref().map(|cluster| cluster.name.clone()),
             source: self.own.source.clone(),

@@ -165,7 +165,7 @@ impl Driver {
             Action::Refill { pool, address, swap } => {
                 return write(swap, Vec::new(), Written::Refill(pool, address));
             }
-            Action::Want { pool, swap: None } => drop(self.seen.wants.remove(&pool)),
+            Action::Want { pool, swap: None } => self.is_unsaved |= self.seen.wants.remove(&pool).is_some(),
             Action::Distrust(None) => self.seen.is_suspicious = false,
             Action::Follow => self.follow().await,
             Action::SwitchRoutes => self.switch_routes().await,
@@ -177,6 +177,7 @@ impl Driver {
         match wrote.and_then(|is_made| self.written.take().filter(|_| is_made)) {
             Some(Written::Want(pool, want)) if self.seen.wants.get(&pool) == Some(&*want) => {
                 self.seen.wants.remove(&pool);
+                self.is_unsaved = true;
             }
             Some(Written::Refill(pool, address)) => drop(self.gaps.remove(&(pool, address))),
             _ => {}

@@ -161,6 +161,10 @@ impl Driver {
                 self.layout.shape = record.shape;
             }
             self.seen.followed = self.layout.adapted(std::mem::take(&mut self.seen.followed));
+            self.seen.wants = record.wants;
+            self.seen
+                .wants
+                .retain(|pool, _| is_same_source && self.layout.record_of(pool).is_some());
             return;
         }
         let base = self.own.config.definition.clone();
