@@ -263,6 +263,38 @@ fn keys_are_misses_while_the_log_stands_still() {
 }
 
 #[test]
+fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
+    let Some(shop) = Shop::open(&["users"]) else {
+        return;
+    };
+    let (rules, url) = (rules("max_delay = '10m'", &["users"]), shop.database.url());
+    let mut first = shop.router(&rules, &url);
+    shop.store(&["users:7"]);
+    let saved = shop.folder.path().join("state0/database-read.json");
+    eventually(PATIENCE, "the router has saved its delay", || {
+        saved.exists().then_some(()).ok_or_else(String::new)
+    });
+    first.kill();
+    let read_unix: u64 = std::fs::read_to_string(&saved)
+        .expect("text")
+        .parse()
+        .expect("a number");
+    std::fs::write(&saved, (read_unix - 3600).to_string()).expect("written");
+    let more = ["--sharded", &shop.node.addr().to_string()];
+    let mut without_database = router(
+        shop.folder.path(),
+        0,
+        &rules,
+        &more,
+        "postgres://cache@127.0.0.1:1/shop",
+    );
+    expect_hit(&without_database, "probe", true);
+    assert_eq!(Client::connect(without_database.addr()).get("users:7"), None);
+    without_database.kill();
+    expect_hit(&shop.router(&rules, &url), "users:7", true);
+}
+
+#[test]
 fn a_slot_of_test_decoding_moves_to_pgoutput_without_a_gap() {
     let Some(mut shop) = Shop::open(&["users"]) else {
         return;

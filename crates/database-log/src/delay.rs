@@ -32,6 +32,11 @@ impl Delay {
         self.read_up_to(self.read);
     }
 
+    /// Counts the time since `read` as delay, until the reader has reached the next end of the log.
+    pub(crate) const fn was_last_read_at(&mut self, read: Option<Instant>) {
+        self.checked = read;
+    }
+
     pub(crate) fn read_up_to(&mut self, offset: u64) {
         self.read = offset;
         while self.ends.front().is_some_and(|(end, _)| *end <= offset) {

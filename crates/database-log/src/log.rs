@@ -110,6 +110,11 @@ impl LogStatus {
         self.unread.lock().read_up_to(offset);
     }
 
+    /// Continues the delay of an earlier process, which had read the whole log `age` ago.
+    pub fn inherit_delay(&self, age: Duration) {
+        self.unread.lock().was_last_read_at(clock::now().checked_sub(age));
+    }
+
     /// For how long the log may have contained a change that the router has not read.
     pub fn unread_for(&self) -> Duration {
         let unread = self.unread.lock().at(clock::now());

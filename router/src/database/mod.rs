@@ -10,6 +10,7 @@
 //! - A client that read the row before the change may store it after the delete. The route handle `late_stores`
 //!   drops that store.
 
+mod delay;
 mod deletes;
 pub(crate) mod key_changes;
 pub(crate) mod marker;
@@ -45,7 +46,7 @@ use crate::args::Options;
 pub(crate) use deletes::Connect;
 
 use database_log::batch::{Batch, Stage};
-use database_log::log::{LogStatus, Role};
+use database_log::log::LogStatus;
 use database_log::positions::Positions;
 use database_log::saved::Folder;
 use database_log::sink::ChangeSink;
@@ -67,9 +68,6 @@ const TABLES_MAX: usize = 1000;
 const ORDERS_MAX: usize = 1000;
 /// Maximum number of distinct problems with invalidation rules, such as a missing column, that are logged.
 const PROBLEMS_MAX: usize = 1000;
-
-/// How often the delay is compared with `max_delay`.
-const DELAY_TICK: Duration = Duration::from_millis(250);
 
 /// Why the database options are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -189,7 +187,7 @@ impl Database {
         let (table_orders, tables) = mpsc::channel(TABLES_MAX);
         let rules = Arc::new(rules);
         markers.rules.store(Some(Arc::clone(&rules)));
-        Ok(Some(Arc::new(Self {
+        let database = Self {
             rules_file: path,
             rules: ArcSwap::new(rules),
             markers,
@@ -211,7 +209,9 @@ impl Database {
             url: url.map_err(DatabaseError::Url)?,
             log: LogStatus::default(),
             positions,
-        })))
+        };
+        database.inherit_delay();
+        Ok(Some(Arc::new(database)))
     }
 
     /// Runs until `open`, which connects to a worker, reports that the router accepts no more requests. The
@@ -263,7 +263,7 @@ impl Database {
         };
         let beside = async {
             let forget = self.forget_tables(tables, &ledger, key_changes);
-            tokio::join!(biased; forget, self.watch_rules(), self.watch_delay(), follow);
+            tokio::join!(biased; forget, self.watch_rules(), self.watch_delay(), self.save_delay(), follow);
         };
         tokio::select! {
             biased;
@@ -363,28 +363,6 @@ impl Database {
                     error!(%path, %error, "the invalidation rules have an error: using the last valid ones")
                 }
             }
-        }
-    }
-
-    /// Turns the keys with a rule into misses while the log is unread for longer than `max_delay`.
-    async fn watch_delay(&self) {
-        let Some(positions) = &self.positions else { return };
-        loop {
-            sleep(DELAY_TICK).await;
-            let rules = self.rules.load_full();
-            // A standby sees only what the reader has finished, which can take `repeat_after` longer.
-            let grace = rules.repeat_after * u32::from(self.log.role() == Role::Standby);
-            let is_behind = rules
-                .max_delay
-                .is_some_and(|max| self.log.unread_for() > max + grace);
-            match (positions.hides_keys(), is_behind) {
-                (false, true) => error!(
-                    "the router is more than max_delay behind the database: keys with a rule are misses"
-                ),
-                (true, false) => info!("keys with a rule are served again"),
-                _ => {}
-            }
-            positions.hide_keys_of(is_behind.then_some(rules));
         }
     }
 
