@@ -323,7 +323,8 @@ impl Lookout {
                 .hear_lines(&mut cluster.ledger.books.lock(), &lines, clock::now());
             let (before, line) = (lines.remove(process), self.line());
             had_line &= before.is_some();
-            if before == line {
+            let has_relayed = cluster.exchange.borrow().relay(&mut lines, clock::now());
+            if before == line && !has_relayed {
                 break;
             }
             lines.retain(|process, _| cluster.exchange.borrow().keeps_line(process, began));

@@ -33,6 +33,9 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 /// they do so.
 const STAND_IN_AFTER: Duration = Duration::from_secs(20);
 
+/// A running router puts its announcement on the cache servers within this time.
+const PUBLISHED_WITHIN: Duration = Duration::from_millis(500);
+
 /// Another router process.
 #[derive(Debug)]
 struct Other {
@@ -40,6 +43,8 @@ struct Other {
     /// Another process has taken over this process's pending deletes, up to this version of its announcement.
     replaced: u64,
     seen_at: Instant,
+    /// When this router first saw the present version of `statement`.
+    changed_at: Instant,
     /// The process's last entry in the shared item on the cache servers, and when that entry changed.
     line: Option<(Line, Instant)>,
     /// Since when the process has had no session at the coordinator.
@@ -52,6 +57,7 @@ impl Other {
             statement: Statement::default(),
             replaced: 0,
             seen_at: now,
+            changed_at: now,
             line: None,
             missing_since: None,
         }
@@ -220,6 +226,7 @@ impl Exchange {
                 continue;
             }
             other.statement.clone_from(statement);
+            other.changed_at = now;
             changed.insert(process.clone());
             if !statement.router.is_empty() && statement.router == self.own.router && other.replaced == 0 {
                 predecessors.push(process.clone());
@@ -311,6 +318,23 @@ impl Exchange {
                 other.line = Some((line.clone(), now));
             }
         }
+    }
+
+    /// Adds the announcements that are only at the coordinator to `lines`, if a router does not reach it. Their
+    /// routers may have died before they wrote to the servers. Returns whether any was added.
+    pub(crate) fn relay(&self, lines: &mut Lines, now: Instant) -> bool {
+        let is_needed = self.out_of_touch(now).next().is_some();
+        let mut has_added = false;
+        for (process, other) in self.others.iter().filter(|_| is_needed) {
+            let published = lines.get(process).map_or(0, |line| line.statement.version);
+            let is_overdue = other.changed_at + PUBLISHED_WITHIN <= now;
+            if other.has_notices() && published < other.statement.version && is_overdue {
+                let line = lines.entry(process.clone()).or_default();
+                line.statement.clone_from(&other.statement);
+                has_added = true;
+            }
+        }
+        has_added
     }
 
     /// Whether another router's entry must stay in the shared item on the cache servers, because that router is
