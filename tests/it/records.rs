@@ -219,6 +219,52 @@ fn routes_that_move_keys_wait_until_all_routers_have_them() {
     }
 }
 
+#[test]
+fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
+    let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+    let give = |router: usize, used: &str, unused: &str| {
+        let pool = |server: &Process| json!({"servers": [server.addr().to_string()]});
+        let route = json!({
+            "type": "PrefixSelectorRoute",
+            "policies": {"unused:": format!("PoolRoute|{unused}")},
+            "wildcard": format!("PoolRoute|{used}"),
+        });
+        let config = json!({"pools": {"a": pool(&servers[0]), "b": pool(&servers[1])}, "route": route});
+        let file = folder.path().join(format!("{router}.json"));
+        files::replace(&file, config.to_string());
+        file.display().to_string()
+    };
+    let start = |router, coordinator: &str| {
+        let file = give(router, "a", "b");
+        let args = [
+            "-t",
+            "1",
+            "-c",
+            &file,
+            "--config-poll",
+            "50ms",
+            "--coordinator",
+            coordinator,
+        ];
+        Process::start(Program::Router, &args)
+    };
+    let early = start(0, "own");
+    let late = start(1, &format!("http://{}", early.admin()));
+    give(0, "b", "a");
+    says(&early, "does not have it yet");
+    write(&mut Client::connect(late.addr()), "old");
+    write(&mut Client::connect(early.addr()), "new");
+    read(&mut Client::connect(late.addr()), "new", "while the files differ");
+    give(1, "b", "a");
+    Client::connect(servers[1].addr()).set("place", "b");
+    for router in [&early, &late] {
+        eventually(PATIENCE, "it reads pool b", || {
+            let reply = Client::connect(router.addr()).ask("mg place");
+            if reply == "HD" { Ok(()) } else { Err(reply) }
+        });
+    }
+}
+
 /// Copies one of the saved state folders that `tests/stored/router/README.md` describes.
 fn stored(name: &str) -> TempDir {
     let folder = TempDir::new().expect("a scratch folder");

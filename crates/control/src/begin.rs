@@ -42,7 +42,7 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if view.unconfirmed(seen.revision).next().is_some() {
         return name_absent_routers(round);
     }
-    if let Some(newer) = cleaning::after_rollback(round, pool, record).filter(|_| !round.is_alone()) {
+    if let Some(newer) = cleaning::after_rollback(round, pool, record) {
         return round.write(("ring", pool), seen.revision, &newer);
     }
     let want = want.map(|want| &want.record);

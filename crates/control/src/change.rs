@@ -9,7 +9,7 @@ use coordination::records::{PoolRecord, Seen, Want};
 use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
-use crate::vetting;
+use crate::{cleaning, vetting};
 
 /// Maximum number of times that a server list change is aborted because requests in flight did not finish.
 ///
@@ -56,6 +56,9 @@ pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, 
         && let Some(back) = record.taken_back()
     {
         return enter(round, pool, seen, back, (record.withdrawn, Copied::NotYet));
+    }
+    if let Some(newer) = cleaning::after_rollback(round, pool, record) {
+        return round.write(("ring", pool), seen.revision, &newer);
     }
     let began = round.since(format!("phase/{pool}/{}", record.epoch));
     let are_listed = !round.has_unlisted_router();
@@ -181,7 +184,7 @@ fn copy(
         let outcome = round.need(job, rest);
         is_busy |= outcome.is_none();
         is_over &= match outcome {
-            None => false,
+            None | Some(Outcome::Outdated) => false,
             Some(Outcome::Failed(why) | Outcome::Refused(why)) if is_needed.contains(&source) => {
                 if round.has_lasted(timer(&source), FAILING_MAX) {
                     round.delay(format!(

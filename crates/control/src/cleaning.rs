@@ -80,9 +80,11 @@ pub(crate) fn after_rollback(round: &Round<'_>, pool: &str, record: &PoolRecord)
         .outcomes
         .iter()
         .filter(|(_, (outcome, _))| *outcome == Outcome::Outdated);
-    refused.find(
-        |(job, _)| matches!(job, Job::Clean(order) if order.pool == pool && order.epoch == record.epoch),
-    )?;
+    refused.find(|(job, _)| match job {
+        Job::Clean(order) => order.pool == pool && order.epoch == record.epoch && !round.is_alone(),
+        Job::Copy { pool: of, epoch, .. } => of == pool && *epoch == record.epoch,
+        _ => false,
+    })?;
     let mut ring = record.distrusted();
     ring.epoch = ring.epoch.max(round.seen.unix_ms / 1000);
     Some(record.with(ring))

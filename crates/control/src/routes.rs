@@ -22,11 +22,13 @@ const ATTEMPT_PERIOD: Duration = Duration::from_secs(7);
 /// Takes the next step of the switch to the new routes that this router proposes.
 pub(crate) fn offer(round: &mut Round<'_>) {
     let (view, own) = (round.view, &round.seen.routes);
-    let (Some(offer), Some(offers)) = (&round.seen.offer, &own.offers) else {
+    let (Some(offer), Some(offers)) = (&round.seen.offer, own.goal()) else {
         return;
     };
-    let shape = own.shape.fingerprint();
-    let switch = view.switches.get(&shape);
+    let name = own.switch_name();
+    let switch = view.switches.get(&name);
+    // The timer must run during an attempt too. Otherwise the next attempt would begin at once.
+    let since = round.since(format!("offer/{offers}"));
     if switch.is_some_and(|switch| switch.record.is_decided) {
         return round.act(Action::SwitchRoutes);
     }
@@ -34,7 +36,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         .routers
         .iter()
         .filter_map(|(id, router)| Some((id, &router.record, router.record.routes.as_ref()?)))
-        .filter(|(id, _, routes)| routes.shape == own.shape || **id == round.terms.id)
+        .filter(|(id, _, routes)| own.switch_with(routes) || **id == round.terms.id)
         .collect();
     let first = group.iter().find(|(_, router, _)| view.is_alive(router));
     let leads = first.is_some_and(|(id, ..)| **id == round.terms.id);
@@ -45,7 +47,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
                 is_decided: true,
                 ..switch.record.clone()
             };
-            round.write(("routes", &shape), switch.revision, &decided);
+            round.write(("routes", &name), switch.revision, &decided);
         }
         return;
     }
@@ -60,7 +62,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         return round.act(Action::SwitchRoutes);
     }
     let behind = group.iter().filter(|(id, router, routes)| {
-        **id != round.terms.id && (routes.offers.as_ref() != Some(offers) || !view.is_alive(router))
+        **id != round.terms.id && (!own.offer_like(routes) || !view.is_alive(router))
     });
     let behind: Vec<&str> = behind.map(|(_, router, _)| router.name.as_str()).collect();
     if !behind.is_empty() {
@@ -74,13 +76,12 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         };
     }
     if leads && is_vetted && round.seen.out_of_touch.is_empty() {
-        let since = round.since(format!("offer/{offers}"));
         let period = round.now.duration_since(since).as_millis() % ATTEMPT_PERIOD.as_millis();
         // Attempts start only early in each period. One that times out is therefore not repeated at once, and
         // the routers serve requests in between.
         if period < FENCE_MAX.as_millis() {
             let (to, is_decided) = (offers.clone(), false);
-            round.write(("routes", &shape), 0, &Switch { to, is_decided });
+            round.write(("routes", &name), 0, &Switch { to, is_decided });
         }
     }
 }
@@ -146,14 +147,14 @@ pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRec
 /// Removes the records of switches that are over, or that not all routers have confirmed in time.
 pub(crate) fn end_switches(round: &mut Round<'_>) {
     let view = round.view;
-    for (shape, switch) in &view.switches {
+    for (name, switch) in &view.switches {
         let mut routes = view.routers().filter_map(|router| router.routes.as_ref());
         let is_over = match switch.record.is_decided {
-            true => !routes.any(|routes| routes.paused != 0 && routes.shape.fingerprint() == *shape),
+            true => !routes.any(|routes| routes.paused != 0 && routes.switch_name() == *name),
             false => round.has_lasted(format!("switch/{}", switch.revision), FENCE_MAX),
         };
         if is_over {
-            round.delete(("routes", shape), switch.revision);
+            round.delete(("routes", name), switch.revision);
         }
     }
 }

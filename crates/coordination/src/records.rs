@@ -190,7 +190,13 @@ pub fn fingerprint(value: &impl Serialize) -> String {
 pub struct Routes {
     /// How the routes in use map keys to servers.
     pub shape: Shape,
-    /// The fingerprint of the routes that the router proposes to switch to. `None` if its configuration maps
+    /// With several pools: a fingerprint of the route handles, which choose a key's pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handles: Option<String>,
+    /// The `handles` of the routes that the router proposes to switch to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offered_handles: Option<String>,
+    /// The fingerprint of the shape that the router proposes to switch to. `None` if its configuration maps
     /// keys like the routes in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offers: Option<String>,
@@ -198,6 +204,42 @@ pub struct Routes {
     /// not paused.
     #[serde(default)]
     pub paused: Revision,
+}
+
+impl Routes {
+    fn offers_only_handles(&self) -> bool {
+        self.offers == Some(self.shape.fingerprint())
+    }
+
+    /// Whether `other` must take part in the switch that these routes offer. Routers may have other handles on
+    /// purpose, for example in each zone. They share only the switches of their pools.
+    pub fn switch_with(&self, other: &Self) -> bool {
+        self.shape == other.shape && (self.handles == other.handles || !self.offers_only_handles())
+    }
+
+    /// Whether `other` offers the same switch.
+    pub fn offer_like(&self, other: &Self) -> bool {
+        self.offers == other.offers
+            && (self.handles.is_none()
+                || self.handles != other.handles
+                || self.offered_handles == other.offered_handles)
+    }
+
+    /// The name of the [`Switch`] record for the offer.
+    pub fn switch_name(&self) -> String {
+        match self.offers_only_handles() {
+            true => fingerprint(&(&self.shape, &self.handles)),
+            false => self.shape.fingerprint(),
+        }
+    }
+
+    /// What that record names as its goal. `None` without an offer.
+    pub fn goal(&self) -> Option<&String> {
+        match self.offers_only_handles() {
+            true => self.offered_handles.as_ref(),
+            false => self.offers.as_ref(),
+        }
+    }
 }
 
 /// A proposal that all routers with the same routes switch to new ones together. They pause client requests

@@ -37,7 +37,12 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 const GREETING_MAX_BYTES: usize = 64 * 1024;
 /// The error kind that means that the server knows a newer server list change than the epoch that the
 /// connection sent.
-pub(crate) const OUTDATED: io::ErrorKind = io::ErrorKind::PermissionDenied;
+const OUTDATED: io::ErrorKind = io::ErrorKind::PermissionDenied;
+
+/// Whether [`Ledger::connect`] has failed because the server knows a newer epoch.
+pub fn is_outdated(error: &io::Error) -> bool {
+    error.kind() == OUTDATED && error.raw_os_error().is_none()
+}
 
 /// The handshake of a new connection to a server: the requests that identify the server, and the replies so
 /// far.

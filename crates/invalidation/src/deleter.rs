@@ -18,7 +18,7 @@ use tracing::{debug, error, info};
 
 use crate::account::{Job, Owner, Wide};
 use crate::backlog::EVERYTHING;
-use crate::connections::OUTDATED;
+use crate::connections::is_outdated;
 use crate::contents::Kind;
 use crate::doubt::Link;
 use crate::gate::ServerBacklog;
@@ -62,11 +62,7 @@ impl Ledger {
             Ok(Some(Done::Deleted(keys))) => Swept::Deleted(keys),
             Ok(Some(Done::Spared { strays })) => Swept::Shared(strays),
             Err(InspectError::Refused(why)) => Swept::Refused(why),
-            Err(InspectError::Unreachable(error))
-                if error.kind() == OUTDATED && error.raw_os_error().is_none() =>
-            {
-                Swept::Outdated
-            }
+            Err(InspectError::Unreachable(error)) if is_outdated(&error) => Swept::Outdated,
             Err(InspectError::Unreachable(error)) => Swept::Unreached(error.to_string()),
         }
     }

@@ -165,6 +165,7 @@ impl Source {
                 learn(&self.server, Lack::KeyLists, true);
                 Outcome::Refused(why)
             }
+            Err(InspectError::Unreachable(error)) if invalidation::is_outdated(&error) => Outcome::Outdated,
             Err(error) => {
                 warn!(server = name, %error, "cannot copy items from this server");
                 Outcome::Failed(format!("{name} does not answer at {}", self.server.address))
@@ -294,7 +295,10 @@ impl Source {
                 let target = (target, &self.targets[target].0);
                 let stored = match to.entry(target.0) {
                     Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(new) => new.insert(NewOwner::open(self, target.1).await.ok()),
+                    Entry::Vacant(new) => match NewOwner::open(self, target.1).await {
+                        Err(error) if invalidation::is_outdated(&error) => return Err(error),
+                        opened => new.insert(opened.ok()),
+                    },
                 };
                 let copied = match stored {
                     Some(owner) if !owner.holds_claims => {

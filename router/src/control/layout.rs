@@ -9,6 +9,7 @@ use control::{Mode, Pool};
 pub(super) use coordination::records::REPLICATED;
 use coordination::records::{PoolRecord, PoolShape, Shape, fingerprint};
 use invalidation::ReplicatedPool;
+use serde_json::Value;
 
 use crate::route::config::definition::Definition;
 use crate::route::pool::checked::PoolView;
@@ -96,6 +97,24 @@ impl Placement {
     }
 }
 
+/// A configuration without the servers and settings of its pools, also of those that stand inside a handle.
+fn without_pools(written: &Value) -> Value {
+    match written {
+        Value::Object(pool) if pool.contains_key("servers") => pool.get("name").cloned().unwrap_or_default(),
+        Value::Object(fields) => {
+            let kept = fields
+                .iter()
+                .filter(|(name, value)| *name != "pools" || !value.is_object());
+            let sorted = BTreeMap::from_iter(kept).into_iter();
+            sorted
+                .map(|(name, value)| (name.clone(), without_pools(value)))
+                .collect()
+        }
+        Value::Array(values) => values.iter().map(without_pools).collect(),
+        other => other.clone(),
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Layout {
     /// The pools whose server lists are tracked in records. The owners of each key are known, and no other pool
@@ -104,6 +123,8 @@ pub(super) struct Layout {
     /// Maps each pool that has the same hash ring as another pool to that pool, whose record it shares.
     pub twins: BTreeMap<String, String>,
     pub shape: Shape,
+    /// In a cluster with several pools: a fingerprint of the route handles, which choose a key's pool.
+    pub handles: Option<String>,
 }
 
 impl Layout {
@@ -156,7 +177,14 @@ impl Layout {
             };
             layout.shape.0.insert(name.clone(), PoolShape { kind, servers });
         }
+        let may_move_keys = mode == Mode::Cluster && config.pools.len() > 1;
+        layout.handles = may_move_keys.then(|| fingerprint(&without_pools(config.definition.written())));
         layout
+    }
+
+    /// Whether a router may go from one of the layouts to the other without the other routers.
+    pub(super) fn places_like(&self, other: &Self) -> bool {
+        self.shape == other.shape && self.handles == other.handles
     }
 
     /// The name of the record that holds the server list of `pool`. `None` if the list is part of the routes.

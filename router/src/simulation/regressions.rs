@@ -651,3 +651,47 @@ fn a_router_does_not_switch_back_before_the_other_has_followed_its_last_switch()
         keeps_the_promises(cluster, &[(0, 3000, slow), (100, 0, switch), (1200, 0, switch)]);
     }
 }
+
+#[test]
+fn items_are_copied_after_the_coordinator_has_returned_with_older_epochs() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        copies: 2,
+        servers: 4,
+        on_partition: OnPartition::Miss,
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 2)
+    };
+    let restored = What::Restart(Process::Router(0), End::PowerFailure, Folder::Older);
+    let (router, without, way) = (0, Some(3), Way::File);
+    let events = [
+        (0, 0, list(Some(1))),
+        (3900, 880, restored),
+        (4900, 280, What::List { router, without, way }),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_router_without_its_coordinator_learns_what_a_dead_router_has_announced_only_there() {
+    let cluster = Cluster {
+        latency_max_ms: 0,
+        router_dead_after: Duration::from_secs(60),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (0, 100, What::NoServers(0, Link::Holds)),
+        (1, 0, What::DeletePrefix(0)),
+        (
+            30,
+            300,
+            What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
+        ),
+        (
+            200,
+            5000,
+            What::Links(0, Process::Coordinator, Link::Refuses, Link::Refuses),
+        ),
+    ];
+    keeps_the_promises(cluster, &events);
+}

@@ -620,7 +620,12 @@ fn routers_switch_routes_only_when_all_have_them_and_have_paused() {
     assert!(cluster.waits_for("the router r1 does not have it yet", true));
     cluster.routers[1].is_stuck = true;
     cluster.offer_other_routes(1);
-    cluster.run(20);
+    let is_attempted = |_: &u32| {
+        cluster.run(1);
+        !cluster.view().switches.is_empty()
+    };
+    let paused_seconds = (0..21).filter(is_attempted).count();
+    assert!((1..=12).contains(&paused_seconds), "{paused_seconds}");
     assert_eq!(cluster.story, [""; 0]);
     cluster.routers[1].is_stuck = false;
     cluster.run(8);

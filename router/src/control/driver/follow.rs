@@ -1,5 +1,5 @@
-//! Applies the stored pool records (server lists and change phases): builds the workers' configuration, saves
-//! the state file, and allows or stops requests to servers.
+//! Applies the stored pool records (server lists and change phases): builds the workers' configuration, and saves
+//! the state file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
 use control::{Job, Move, Offer};
-use coordination::records::{OnPartition, PoolRecord};
-use coordination::store::{MARGIN, SESSION_TTL};
+use coordination::records::PoolRecord;
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
 use servers::clock;
@@ -23,15 +22,11 @@ use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement, REPLICATED, SHARDED};
 use crate::control::saved::{Saved, SavedRecord};
 use crate::control::workers::SwitchMode;
-use crate::route::state::gate::GateState;
 use crate::route::tree::{Config, NAMES_PATIENCE};
 use crate::shared::Shared;
 
 /// How long the router waits before it retries after failing to apply the pool records or to switch routes.
 const FAILURE_REST: Duration = Duration::from_millis(500);
-/// How long a router that has started or was suspended checks the cache servers for signs of a newer server
-/// list, before it serves without its coordinator.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
 /// A pool's epoch (version number) grows by at least this much in one change of servers. The next constant is
 /// the most that it can grow in one change.
 const EPOCHS_OF_A_CHANGE: u64 = 4;
@@ -161,6 +156,14 @@ impl Driver {
             .filter_map(|router| Some((router, router.routes.as_ref()?)))
             .collect();
         self.layout.shape.clone_from(&own);
+        let handles = &self.own.layout.handles;
+        let mut alike = serving.iter().filter(|(_, routes)| routes.shape == own);
+        if alike.clone().all(|(_, routes)| routes.handles != *handles)
+            && let Some((router, _)) =
+                alike.find(|(_, routes)| handles.is_some() && routes.offered_handles == *handles)
+        {
+            return Err(ChangeError::RoutesAreChanging(router.name.clone()));
+        }
         if serving.iter().any(|(_, routes)| routes.shape == own) {
             return Ok(());
         }
@@ -291,7 +294,7 @@ impl Driver {
     }
 
     pub(super) async fn rebuild(&mut self) -> Result<(), ChangeError> {
-        let is_own = self.layout.shape == self.own.layout.shape || !self.has_records;
+        let is_own = self.layout.places_like(&self.own.layout) || !self.has_records;
         let layout = if is_own { &self.own.layout } else { &self.layout }.clone();
         let has_records = self.has_records;
         let adopted = self.adopt_if(
@@ -316,7 +319,7 @@ impl Driver {
         records: Records,
         mode: SwitchMode,
     ) -> Result<(), ChangeError> {
-        let base = match layout.shape == self.own.layout.shape {
+        let base = match layout.places_like(&self.own.layout) {
             true => self.own.config.definition.clone(),
             false => self.base(),
         };
@@ -544,7 +547,9 @@ impl Driver {
         self.seen.pools = pools.map(|(name, pool)| (name.clone(), pool.clone())).collect();
         let in_use = if self.has_records { &self.layout } else { own };
         self.seen.routes.shape.clone_from(&in_use.shape);
-        let differs = own.shape != self.layout.shape && self.has_records;
+        self.seen.routes.handles.clone_from(&in_use.handles);
+        let differs = !own.places_like(&self.layout) && self.has_records;
+        self.seen.routes.offered_handles = own.handles.clone().filter(|_| differs);
         self.seen.routes.offers = differs.then(|| own.shape.fingerprint());
         let moves = self.own.config.pools.iter().filter_map(|view| {
             let pool = view.pool.name.clone();
@@ -618,30 +623,6 @@ impl Driver {
         server.map_or(address, |(_, server)| &server.name).to_owned()
     }
 
-    /// Pauses client requests while the routers with the same key placement decide whether to switch to new
-    /// routes together.
-    pub(super) fn pause_for_switch(&mut self) {
-        let routes = &self.seen.routes;
-        let switch = self.view.switches.get(&routes.shape.fingerprint());
-        let pausing = switch.and_then(|switch| match switch.record.is_decided {
-            true => (routes.offers.is_some()).then(|| self.pausing.unwrap_or(switch.revision)),
-            false => (routes.offers.as_ref() == Some(&switch.record.to)).then_some(switch.revision),
-        });
-        if pausing != self.pausing {
-            (self.pausing, self.seen.routes.paused) = (pausing, 0);
-            self.set_gate();
-            // Force a rebuild of the routes. The router can only wait for in-flight requests whose route tree
-            // has been replaced.
-            self.is_stale |= pausing.is_some();
-        }
-    }
-
-    /// Whether the router's own configuration must stay as it is. The others may switch at any moment, because this
-    /// router has paused. If its own switch has just failed, an operator must be able to repair the configuration.
-    pub(super) fn is_bound_to_offer(&self) -> bool {
-        self.pausing.is_some() && self.rests_until.is_none_or(|rest| rest <= clock::now())
-    }
-
     /// Checks whether all requests that began under earlier configurations have ended, and records it if so.
     pub(super) async fn confirm(&mut self) {
         let has_claims = |(pool, moving): (&String, &Arc<crate::route::pool::transition::Moving>)| {
@@ -679,82 +660,6 @@ impl Driver {
                 self.shared.invalidations.dismiss(&Address::written(&address));
             }
         }
-    }
-
-    pub(super) fn set_gate(&mut self) {
-        let state = self.gate_state();
-        self.open_until = match state {
-            GateState::OpenUntil(until) => Some(until),
-            GateState::Open | GateState::Paused | GateState::Closed => None,
-        };
-        self.shared.gate.set(state);
-    }
-
-    fn gate_state(&mut self) -> GateState {
-        if self.is_alone() {
-            return self.pausing.map_or(GateState::Open, |_| GateState::Paused);
-        }
-        let (now, terms) = (clock::now(), &self.place.terms);
-        let lacks_record = self
-            .seen
-            .pools
-            .keys()
-            .any(|pool| !self.seen.followed.contains_key(pool));
-        // The other routers change servers without this one only after its session has expired and
-        // `--router-dead-after` has passed.
-        let horizon = now + SESSION_TTL + terms.lost_router_after / 2;
-        let is_behind = |(pool, epoch): (&String, &u64)| {
-            self.seen
-                .followed
-                .get(pool)
-                .is_some_and(|record| *epoch > record.epoch + 1)
-        };
-        if let Some(until) = self.in_touch_until() {
-            let mut absent = self.peers.out_of_touch_in_force.iter();
-            let is_offered = |(pool, kind): (&String, &String)| {
-                let [used, own] = [&self.layout, &self.own.layout].map(|layout| layout.shape.0.get(pool));
-                used.is_some_and(|used| used.kind != *kind) && own.is_some_and(|own| own.kind == *kind)
-            };
-            return match terms.on_partition {
-                // The coordinator has returned with older records than another router still uses.
-                _ if absent.any(|other| {
-                    other.epochs.iter().any(is_behind) || other.kinds.iter().any(is_offered)
-                }) =>
-                {
-                    GateState::Closed
-                }
-                _ if self.pausing.is_some() || lacks_record => GateState::Paused,
-                OnPartition::Serve => GateState::OpenUntil(horizon),
-                OnPartition::Miss => GateState::OpenUntil(until - MARGIN),
-            };
-        }
-        if host::without("serve only by the record") {
-            return GateState::Open;
-        }
-        // The other routers switch routes without a router that is stopped.
-        let has_switched = |(pool, kind): (&String, &String)| {
-            let own = self.layout.shape.0.get(pool);
-            self.was_unlisted && own.is_some_and(|own| own.kind != *kind)
-        };
-        let mut in_force = self.peers.in_force.iter();
-        let is_outdated =
-            in_force.any(|other| other.epochs.iter().any(is_behind) || other.kinds.iter().any(has_switched));
-        let may_serve = terms.on_partition == OnPartition::Serve && self.has_records && !lacks_record;
-        if !may_serve || is_outdated || self.pausing.is_some() {
-            return GateState::Closed;
-        }
-        if self.open_until.is_some_and(|until| until <= now) {
-            self.looks_until = Some(now + LOOK_AGAIN);
-        }
-        // If the coordinator is reachable, current pool records will arrive soon, so do not start serving by
-        // the old ones.
-        if self.is_reachable || !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
-            let open = self.open_until.filter(|until| now < *until);
-            return open.map_or(GateState::Closed, GateState::OpenUntil);
-        }
-        self.served_blind
-            .get_or_insert_with(|| self.seen.followed.clone());
-        GateState::OpenUntil(horizon)
     }
 
     /// Writes the state file, if anything in it has changed.

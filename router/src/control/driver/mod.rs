@@ -6,6 +6,8 @@ mod state;
 mod pods;
 mod refill;
 
+mod gate;
+
 mod follow;
 mod progress;
 mod work;

@@ -63,7 +63,7 @@ impl Driver {
     /// Replaces the router's own configuration. Returns the key placement of the previous one.
     pub(super) fn set_own(&mut self, config: Config, layout: Layout) -> Layout {
         self.builder.remember(&config);
-        if layout.shape != self.own.layout.shape {
+        if !layout.places_like(&self.own.layout) {
             self.offer = Offer::default();
         }
         self.own.config = config;

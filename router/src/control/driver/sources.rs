@@ -51,7 +51,7 @@ impl Driver {
                 self.request(&name, want);
             }
         }
-        if self.layout.shape == self.own.layout.shape {
+        if self.layout.places_like(&self.own.layout) {
             self.layout = self.own.layout.clone();
         }
         let built = self

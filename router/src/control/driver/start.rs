@@ -11,7 +11,7 @@ use servers::clock;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use super::follow::LOOK_AGAIN;
+use super::gate::LOOK_AGAIN;
 use super::state::{Driver, Own, Place};
 use crate::control::builder::Builder;
 use crate::control::doubts::{Doubts, Shares};
@@ -155,10 +155,12 @@ impl Driver {
                 .builder
                 .earlier
                 .last()
-                .filter(|_| record.shape != self.layout.shape);
-            if let Some(config) = earlier.and_then(|earlier| self.checked(earlier)) {
-                self.layout = Layout::of(&config, mode);
-                self.layout.shape = record.shape;
+                .and_then(|earlier| self.checked(earlier));
+            if let Some(mut layout) = earlier.map(|config| Layout::of(&config, mode)) {
+                layout.shape = record.shape;
+                if !layout.places_like(&self.layout) {
+                    self.layout = layout;
+                }
             }
             self.seen.followed = self.layout.adapted(std::mem::take(&mut self.seen.followed));
             self.seen.wants = record.wants;

@@ -174,7 +174,7 @@ impl Driver {
     /// The configuration that supplies the routes: the router's own, or the previous one while a switch of
     /// routes is waiting.
     pub(super) fn base(&self) -> Definition {
-        let has_offer = self.layout.shape != self.own.layout.shape;
+        let has_offer = !self.layout.places_like(&self.own.layout);
         let earlier = self
             .builder
             .earlier

@@ -1,0 +1,113 @@
+//! Decides whether the workers may send requests to servers: not by outdated records, and not during a switch of routes.
+
+use std::time::Duration;
+
+use coordination::records::OnPartition;
+use coordination::store::{MARGIN, SESSION_TTL};
+use servers::clock;
+
+use super::state::Driver;
+use crate::route::state::gate::GateState;
+
+/// How long a router that has started or was suspended checks the cache servers for signs of a newer server
+/// list, before it serves without its coordinator.
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
+
+impl Driver {
+    /// Pauses client requests while the routers with the same key placement decide whether to switch to new
+    /// routes together.
+    pub(super) fn pause_for_switch(&mut self) {
+        let routes = &self.seen.routes;
+        let switch = self.view.switches.get(&routes.switch_name());
+        let pausing = switch.and_then(|switch| match switch.record.is_decided {
+            true => (routes.offers.is_some()).then(|| self.pausing.unwrap_or(switch.revision)),
+            false => (routes.goal() == Some(&switch.record.to)).then_some(switch.revision),
+        });
+        if pausing != self.pausing {
+            (self.pausing, self.seen.routes.paused) = (pausing, 0);
+            self.set_gate();
+            // Force a rebuild of the routes. The router can only wait for in-flight requests whose route tree
+            // has been replaced.
+            self.is_stale |= pausing.is_some();
+        }
+    }
+
+    /// Whether the router's own configuration must stay as it is. The others may switch at any moment, because this
+    /// router has paused. If its own switch has just failed, an operator must be able to repair the configuration.
+    pub(super) fn is_bound_to_offer(&self) -> bool {
+        self.pausing.is_some() && self.rests_until.is_none_or(|rest| rest <= clock::now())
+    }
+
+    pub(super) fn set_gate(&mut self) {
+        let state = self.gate_state();
+        self.open_until = match state {
+            GateState::OpenUntil(until) => Some(until),
+            GateState::Open | GateState::Paused | GateState::Closed => None,
+        };
+        self.shared.gate.set(state);
+    }
+
+    fn gate_state(&mut self) -> GateState {
+        if self.is_alone() {
+            return self.pausing.map_or(GateState::Open, |_| GateState::Paused);
+        }
+        let (now, terms) = (clock::now(), &self.place.terms);
+        let lacks_record = self
+            .seen
+            .pools
+            .keys()
+            .any(|pool| !self.seen.followed.contains_key(pool));
+        // The other routers change servers without this one only after its session has expired and
+        // `--router-dead-after` has passed.
+        let horizon = now + SESSION_TTL + terms.lost_router_after / 2;
+        let is_behind = |(pool, epoch): (&String, &u64)| {
+            self.seen
+                .followed
+                .get(pool)
+                .is_some_and(|record| *epoch > record.epoch + 1)
+        };
+        if let Some(until) = self.in_touch_until() {
+            let mut absent = self.peers.out_of_touch_in_force.iter();
+            let is_offered = |(pool, kind): (&String, &String)| {
+                let [used, own] = [&self.layout, &self.own.layout].map(|layout| layout.shape.0.get(pool));
+                used.is_some_and(|used| used.kind != *kind) && own.is_some_and(|own| own.kind == *kind)
+            };
+            // The coordinator has returned with older records than another router still uses.
+            let is_outdated =
+                absent.any(|other| other.epochs.iter().any(is_behind) || other.kinds.iter().any(is_offered));
+            return match terms.on_partition {
+                _ if is_outdated => GateState::Closed,
+                _ if self.pausing.is_some() || lacks_record => GateState::Paused,
+                OnPartition::Serve => GateState::OpenUntil(horizon),
+                OnPartition::Miss => GateState::OpenUntil(until - MARGIN),
+            };
+        }
+        if host::without("serve only by the record") {
+            return GateState::Open;
+        }
+        // The other routers switch routes without a router that is stopped.
+        let has_switched = |(pool, kind): (&String, &String)| {
+            let own = self.layout.shape.0.get(pool);
+            self.was_unlisted && own.is_some_and(|own| own.kind != *kind)
+        };
+        let mut in_force = self.peers.in_force.iter();
+        let is_outdated =
+            in_force.any(|other| other.epochs.iter().any(is_behind) || other.kinds.iter().any(has_switched));
+        let may_serve = terms.on_partition == OnPartition::Serve && self.has_records && !lacks_record;
+        if !may_serve || is_outdated || self.pausing.is_some() {
+            return GateState::Closed;
+        }
+        if self.open_until.is_some_and(|until| until <= now) {
+            self.looks_until = Some(now + LOOK_AGAIN);
+        }
+        // If the coordinator is reachable, current pool records will arrive soon, so do not start serving by
+        // the old ones.
+        if self.is_reachable || !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
+            let open = self.open_until.filter(|until| now < *until);
+            return open.map_or(GateState::Closed, GateState::OpenUntil);
+        }
+        self.served_blind
+            .get_or_insert_with(|| self.seen.followed.clone());
+        GateState::OpenUntil(horizon)
+    }
+}
