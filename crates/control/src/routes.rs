@@ -27,8 +27,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
     };
     let name = own.switch_name();
     let switch = view.switches.get(&name);
-    // The timer must run during an attempt too. Otherwise the next attempt would begin at once.
-    let since = round.since(format!("offer/{offers}"));
+    let timer = format!("offer/{offers}");
     if switch.is_some_and(|switch| switch.record.is_decided) {
         return round.act(Action::SwitchRoutes);
     }
@@ -42,6 +41,8 @@ pub(crate) fn offer(round: &mut Round<'_>) {
     let leads = first.is_some_and(|(id, ..)| **id == round.terms.id);
     let is_vetted = is_vetted(round, offer);
     if let Some(switch) = switch {
+        // The timer must run during an attempt too. Otherwise the next attempt would begin at once.
+        round.since(timer);
         if leads && group.iter().all(|(.., routes)| routes.paused == switch.revision) {
             let decided = Switch {
                 is_decided: true,
@@ -76,6 +77,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         };
     }
     if leads && is_vetted && round.seen.out_of_touch.is_empty() {
+        let since = round.since(timer);
         let period = round.now.duration_since(since).as_millis() % ATTEMPT_PERIOD.as_millis();
         // Attempts start only early in each period. One that times out is therefore not repeated at once, and
         // the routers serve requests in between.
