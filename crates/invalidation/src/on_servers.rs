@@ -162,7 +162,8 @@ impl Lookout {
             true => verdict.lease_until,
             false => verdict.lease_until.min(cluster.session_until()),
         };
-        // A router that reaches nobody must not send gets. They would arrive as soon as its network is back.
+        // Stop reading if neither a server nor the coordinator answers. The network could hold this router's gets,
+        // and deliver them after another router has confirmed a delete that the server has not applied yet.
         let until = match host::without("a cut-off router does not read") {
             true => until,
             false => until.min(cluster.informed_at.get().map(|at| at + looks::LEASE)),

@@ -119,7 +119,8 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             (0, 4000, cut(router, keeper)),
             (500, 3000, cut(other, Process::Server(server))),
         ]);
-        // A router reaches nobody, and the network delivers its gets after another router has confirmed a delete.
+        // The network holds all packets of one router. It delivers that router's gets after another router has
+        // confirmed a delete by prefix.
         scenes.push(vec![
             (0, 2500, cut(other, Process::Server(server))),
             (100, 1500, What::Isolate(Process::Router(router), Link::Holds)),

@@ -383,7 +383,8 @@ impl Driver {
         self.update_offer(config);
     }
 
-    /// Tells the ledger which servers are in use: those of `config`, the old owners of moving keys, and `former`.
+    /// Gives the ledger every server that a worker may read: the servers of `config`, the old owners of moving keys,
+    /// and `former`, the servers of the previous configuration.
     fn tell_ledger(&self, config: &Config, former: &[Arc<servers::server::Server>]) {
         let mut recipients = config.recipients();
         recipients.is_changing = self.builder.all_moving().next().is_some();
