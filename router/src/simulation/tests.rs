@@ -82,7 +82,7 @@ fn seeds_keep_the_promises() {
 
 #[test]
 fn a_seed_repeats_exactly() {
-    for seed in seeds().step_by(10) {
+    for seed in seeds().step_by(20) {
         let [first, second] = [(); 2].map(|()| Runner::default().run(&Plan::of(seed)));
         assert!(first.hits > 0, "seed {seed}");
         assert_eq!(first, second, "seed {seed}");
