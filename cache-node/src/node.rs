@@ -261,7 +261,8 @@ impl Node {
     pub(crate) fn save_at(&self, moment: Moment) -> Result<(), NodeError> {
         let items = (&self.store, self.flash.as_deref(), self.folder.as_ref());
         let times = (self.clock.now(), moment);
-        folders::save(&self.config, items, self.identity, times)
+        let run = self.routers.own_run(rand::random);
+        folders::save(&self.config, items, (self.identity, run), times)
     }
 
     /// Items in memory and on flash. One that is in both places counts once.

@@ -75,9 +75,9 @@ impl Process {
             let (mut connection, mut items) = (Connection::default(), BytesMut::from(&saved.items[..]));
             while process.serve(&mut connection, now, &mut items, &mut BytesMut::new()) == Served::More {}
             process.node.identity = Identity {
-                id: saved.identity.id,
                 generation: saved.identity.generation + 1,
                 is_restored: process.node.items() > 0,
+                ..saved.identity
             };
         }
         process
@@ -102,6 +102,7 @@ impl Process {
         }
         let identity = Identity {
             generation: self.node.identity.generation + 1,
+            saved_by: Some(self.node.routers.own_run(|| 0)),
             ..self.node.identity
         };
         Saved { identity, items }

@@ -151,9 +151,12 @@ fn the_contents_id_stays_exactly_as_long_as_the_items() {
         let [id, generation, restored] = identity(&node);
         assert!(id != 0 && (generation, restored) == (1, 0), "{options:?}");
         Client::connect(node.addr()).set("key", "value");
+        let hello = Client::connect(node.addr()).ask("hearth hello router run 1");
         stop(&mut node);
         let mut node = Process::start(Program::CacheNode, options);
         assert_eq!(identity(&node), [id, 3, 1], "{options:?}");
+        let saved_by = Client::connect(node.addr()).stat("contents_saved_by");
+        assert_eq!(hello, format!("HELLO {saved_by}"), "{options:?}");
         node.kill();
         let [other, generation, restored] = identity(&Process::start(Program::CacheNode, options));
         assert!(other != id && (generation, restored) == (1, 0), "{options:?}");

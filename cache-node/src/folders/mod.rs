@@ -37,6 +37,8 @@ pub(crate) struct Identity {
     pub(crate) generation: u64,
     /// Whether the node restored saved items at startup.
     pub(crate) is_restored: bool,
+    /// The run id of the process that saved these contents. `None` if the contents are new.
+    pub(crate) saved_by: Option<u64>,
 }
 
 /// Why the node cannot use its `--persist` folder or flash file.
@@ -291,15 +293,18 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
             store.flush(store.seconds(at), store.seconds(now));
         }
     }
-    let (id, generation) = match trust {
-        Trust::Stop { id, generation, .. } if has_memory || has_flash => (id, generation.saturating_add(1)),
-        _other => (rand::random_range(1..=u64::MAX), 1),
+    let (id, generation, saved_by) = match &trust {
+        Trust::Stop { id, generation, stop } if has_memory || has_flash => {
+            (*id, generation.saturating_add(1), Some(stop.nonce))
+        }
+        _other => (rand::random_range(1..=u64::MAX), 1, None),
     };
     let is_restored = store.counters().items + flash.as_ref().map_or(0, |flash| flash.figures().items) > 0;
     let identity = Identity {
         id,
         generation,
         is_restored,
+        saved_by,
     };
     for (folder, found) in in_memory.iter().chain(&on_flash).zip(&found) {
         folder.note_use(found, id);
@@ -321,15 +326,13 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
 pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
     config: &Config,
     (store, flash, persist): (&Store, Option<&Drives>, Option<&PersistDir>),
-    identity: Identity,
+    (identity, run): (Identity, u64),
     (now, moment): (UnixSeconds, Moment),
 ) -> Result<(), E> {
     let (in_memory, on_flash) = folders_of(config);
     let (at, wall) = (store.seconds(now), UnixSeconds(moment.wall));
     let mut stop = Stop {
-        // Set the highest bit, so that this random id cannot be mistaken for the shutdown time that earlier
-        // releases stored in its place.
-        nonce: rand::random::<u64>() | 1 << 63,
+        nonce: run,
         folders: Vec::new(),
         layout: layout_of(config),
         moment,

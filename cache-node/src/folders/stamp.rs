@@ -62,7 +62,7 @@ pub(super) struct Saved {
 /// record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stop {
-    /// A random id of the shutdown. It distinguishes two copies of a folder that were restarted equally often
+    /// The run id of the process. It distinguishes two copies of a folder that were restarted equally often
     /// and so have the same generation.
     pub(super) nonce: u64,
     /// The flash files in their order, then the folder of `--persist`.

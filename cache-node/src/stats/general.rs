@@ -34,8 +34,11 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
     if let Some(flash) = &node.flash {
         super::flash::flash(flash, lines.out());
     }
+    // The following statistics are specific to Hearth and do not exist in memcached.
+    if let Some(run) = node.identity.saved_by {
+        lines.line("contents_saved_by", run);
+    }
     lines
-        // The following statistics are specific to Hearth and do not exist in memcached.
         .line("contents_id", node.identity.id)
         .line("contents_generation", node.identity.generation)
         .line("contents_restored", u8::from(node.identity.is_restored))

@@ -151,17 +151,19 @@ fn sight(books: &mut Books, number: usize, seen: &Sighting, asked_at: Instant) -
         ));
     }
     account.started_unix = Some(seen_unix.saturating_sub(seen.uptime_seconds));
-    let identity = seen.identity.clone();
-    let before = account.contents.replace(Contents {
-        identity,
+    let before = account.contents.take();
+    let is_strange =
+        is_new && (before.as_ref()).is_some_and(|before| !before.are_continued_by(seen, seen_unix));
+    let had_forked = before.is_some_and(|before| before.has_forked && (!is_new || seen.saved_by.is_some()));
+    account.contents = Some(Contents {
+        identity: seen.identity.clone(),
         seen_unix,
+        has_forked: had_forked || is_strange && seen.saved_by.is_some(),
         was_left_to_others: false,
     });
     if is_new {
         account.replaced_at = Some(clock::now());
-        if before.is_some_and(|before| !before.are_continued_by(seen, seen_unix))
-            && !host::without("contents")
-        {
+        if is_strange && !host::without("contents") {
             warn!(
                 server = account.name,
                 "the server has other contents than before, for example from a snapshot: it is emptied before it is read"

@@ -68,6 +68,8 @@ impl Identity {
 pub(crate) struct Sighting {
     pub identity: Identity,
     pub is_restored: bool,
+    /// The run of the `cache-node` process that saved the contents.
+    pub saved_by: Option<String>,
     pub uptime_seconds: u64,
 }
 
@@ -92,6 +94,7 @@ impl Sighting {
         Some(Self {
             identity,
             is_restored,
+            saved_by: stats.get("contents_saved_by").cloned(),
             uptime_seconds,
         })
     }
@@ -103,6 +106,10 @@ pub(crate) struct Contents {
     pub identity: Identity,
     /// When the router last saw this identity, in Unix seconds by the router's clock.
     pub seen_unix: u64,
+    /// Whether the server has returned from a snapshot before. Other snapshots with this contents id may then have a
+    /// higher generation, and yet older items.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_forked: bool,
     /// Whether this router was stopped since, while other routers of its cluster may have used the server.
     #[serde(skip)]
     pub was_left_to_others: bool,
@@ -117,13 +124,16 @@ impl Contents {
         match (&self.identity, &seen.identity) {
             (before, now) if before == now => true,
             (
-                Identity::Node { id, generation, .. },
+                Identity::Node { id, generation, run },
                 Identity::Node {
                     id: same,
                     generation: now,
                     ..
                 },
-            ) if id == same => now > generation,
+            ) if id == same => {
+                let is_next_run = seen.saved_by.as_ref() == Some(run);
+                now > generation && (is_next_run || !self.has_forked || self.was_left_to_others)
+            }
             // Any other change can be the result of several restarts, which the other routers have checked.
             _ if self.was_left_to_others => true,
             (Identity::Memcached { started, .. }, Identity::Memcached { started: now, .. }) => {
@@ -195,11 +205,13 @@ mod tests {
             let contents = Contents {
                 identity: before.clone(),
                 seen_unix: 1000,
+                has_forked: false,
                 was_left_to_others: false,
             };
             let seen = Sighting {
                 identity,
                 is_restored,
+                saved_by: None,
                 uptime_seconds,
             };
             assert_eq!(contents.are_continued_by(&seen, 1100), is_trusted, "{what}");
@@ -213,6 +225,25 @@ mod tests {
                 !what.contains("snapshot"),
                 "{what}"
             );
+        }
+    }
+
+    #[test]
+    fn after_a_snapshot_only_the_items_that_the_last_process_saved_are_trusted() {
+        let contents = Contents {
+            identity: node("a", 3, "r"),
+            seen_unix: 1000,
+            has_forked: true,
+            was_left_to_others: false,
+        };
+        for (saved_by, is_trusted) in [("r", true), ("an earlier run", false)] {
+            let seen = Sighting {
+                identity: node("a", 5, "s"),
+                is_restored: true,
+                saved_by: Some(saved_by.to_owned()),
+                uptime_seconds: 1,
+            };
+            assert_eq!(contents.are_continued_by(&seen, 1100), is_trusted, "{saved_by}");
         }
     }
 
