@@ -45,9 +45,18 @@ const AT_ONCE: SweepOrder = SweepOrder {
 
 impl Ledger {
     /// Makes one attempt to delete the keys that a server no longer owns. Dropping the future cancels it.
-    pub async fn sweep(self: &Arc<Self>, server: &Server, rings: Arc<dyn Rings>, order: SweepOrder) -> Swept {
+    pub async fn sweep(
+        self: &Arc<Self>,
+        server: &Server,
+        rings: Arc<dyn Rings>,
+        mut order: SweepOrder,
+    ) -> Swept {
         let gate = self.replica(server);
         let _turn = gate.turn.lock().await;
+        if order.epoch.is_none() && rings.keeps_nothing() {
+            // Number the attempts, so that a `cache-node` drops the `flush_all` of one that has timed out.
+            order.epoch = Some((self.run.clone(), self.books.lock().new_id()));
+        }
         let before = {
             let backlog = &mut self.books.lock().accounts[gate.number].backlog;
             backlog.hand_out(backlog.last());

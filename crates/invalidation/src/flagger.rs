@@ -75,8 +75,13 @@ impl Flagger {
         let mut failures = 0_u32;
         loop {
             let began = clock::now();
-            let Err(error) = self.serve().await;
+            let mut has_answered = false;
+            let Err(error) = self.serve(&mut has_answered).await;
             debug!(server = %self.pool.servers[self.at].name, %error, "cannot look for stale flags");
+            if has_answered && error.kind() != io::ErrorKind::TimedOut {
+                // Only the connection may be broken. The server's flags count until a new one fails too.
+                continue;
+            }
             if began + tko::PAUSE_MAX < clock::now() {
                 failures = 0;
             }
@@ -87,13 +92,14 @@ impl Flagger {
         }
     }
 
-    async fn serve(&mut self) -> io::Result<std::convert::Infallible> {
+    async fn serve(&mut self, has_answered: &mut bool) -> io::Result<std::convert::Infallible> {
         let pool = Rc::clone(&self.pool);
         let patience = pool.lease.clamp(PATIENCE_MIN, PATIENCE_MAX);
         let mut connection = plain::connection(&pool.servers[self.at], &pool.ledger.tls, patience).await?;
         loop {
             let looked_for = pool.wanted();
             timeout(patience, self.look(&mut connection)).await??;
+            *has_answered = true;
             let pause = if pool.judge() {
                 URGENT_TICK.min(pool.lease / 4)
             } else {
@@ -195,6 +201,7 @@ impl Pool {
             account.totals.without_quorum += u64::from(readable.until > 0 && !readable.with_quorum);
             has_news |=
                 account.gate.readable_until.swap(readable.until, Ordering::AcqRel) == 0 && readable.until > 0;
+            flagged.is_announced &= !watch.has_lost_flag(at, now);
             if has_entries && !flagged.is_announced {
                 let in_force = watch.in_force(at, now).filter(|in_force| in_force.from <= now);
                 flagged.is_announced = in_force.is_some();

@@ -563,6 +563,13 @@ impl Ledger {
         Hold { ledger, account, id }
     }
 
+    /// Whether a [`Hold`] blocks reads from the server.
+    pub fn is_held(&self, server: &Server) -> bool {
+        let books = self.books.lock();
+        let account = books.find(&server.address);
+        account.is_some_and(|account| !account.holds.is_empty())
+    }
+
     /// Drops the pending deletes of a server that has left its pool, because it is emptied before it rejoins.
     /// Its timed-out writes are still tracked.
     pub fn dismiss(&self, server: &Address) {

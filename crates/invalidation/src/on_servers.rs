@@ -40,6 +40,9 @@ const TICKS_UNTIL_OVERDUE: usize = 3;
 /// It is long so that a slow server does not get ever more connections. The read lease does not depend on it,
 /// because a slow poll counts as failed much earlier.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// A connection to a server that has been prompt is replaced after this time. The second try then ends within the
+/// read lease.
+const STUCK_AFTER: Duration = Duration::from_millis(400);
 const ITEM_MAX_BYTES: usize = 512 * 1024;
 /// The TTL of the routers' shared item on the cache servers, in seconds.
 const ITEM_SECONDS: i64 = 60;
@@ -196,17 +199,25 @@ impl Lookout {
     }
 
     async fn watch(self: Rc<Self>, watcher: Rc<Watcher>) {
-        let mut link = None;
+        let (mut link, mut was_prompt) = (None, false);
         loop {
             let began = clock::now();
             watcher.post.borrow_mut().begin(began);
             let was_connected = link.is_some();
-            let mut looked = self.look(&watcher, &mut link).await;
+            let look = self.look(&watcher, &mut link);
+            let mut looked = match was_connected && was_prompt {
+                true => timeout(STUCK_AFTER, look)
+                    .await
+                    .map_err(io::Error::from)
+                    .flatten(),
+                false => look.await,
+            };
             if looked.is_err() && was_connected {
-                // Retry once on a new connection, because the server may be up and have only closed the old
-                // one.
+                // Retry once on a new connection, because the server may be up while the old one is closed or
+                // stuck.
                 looked = self.look(&watcher, &mut link).await;
             }
+            was_prompt = clock::now() < began + STUCK_AFTER / 2;
             let outcome = looked.unwrap_or_else(|error| {
                 debug!(server = %watcher.server.name, %error, "cannot look for notices");
                 if error.kind() == io::ErrorKind::Unsupported {

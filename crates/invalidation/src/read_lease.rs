@@ -150,6 +150,17 @@ impl ReadLease {
         })
     }
 
+    /// Whether servers answer, and none of them has had this router's flag for `replica` for a whole lease. They may
+    /// all have restarted.
+    pub(crate) fn has_lost_flag(&self, replica: usize, now: u64) -> bool {
+        let mut answering = (self.seen.iter())
+            .filter(|seen| matches!(seen.view, ReplicaState::Answered { .. }))
+            .peekable();
+        let stands =
+            |seen: &ReplicaView| seen.own[replica].is_some_and(|since| since + self.lease_micros <= now);
+        answering.peek().is_some() && !answering.any(stands)
+    }
+
     /// When this router's stale flag stops other routers from reading `replica`. The time may be in the future.
     /// `None` while a reachable server does not have the flag yet.
     pub(crate) fn in_force(&self, replica: usize, now: u64) -> Option<EffectiveFlag> {
@@ -204,6 +215,19 @@ mod tests {
         assert_eq!(known(&watch, 2).until, 1300, "one of three is not most");
         look(&mut watch, 1, 1200);
         assert_eq!(known(&watch, 2).until, 1400);
+    }
+
+    #[test]
+    fn a_flag_is_lost_when_all_servers_that_had_it_return_without_it() {
+        let mut watch = quiet(1000);
+        (0..2).for_each(|at| watch.answered(at, 1000, 1000, vec![false; 3], &[false, false, true]));
+        watch.down(0);
+        look(&mut watch, 0, 1400);
+        assert!(!watch.has_lost_flag(2, 1400), "another server still has it");
+        (1..3).for_each(|at| watch.down(at));
+        assert!(watch.has_lost_flag(2, 1400));
+        watch.down(0);
+        assert!(!watch.has_lost_flag(2, 1400), "no server answers");
     }
 
     #[test]
