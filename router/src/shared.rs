@@ -182,7 +182,11 @@ impl Shared {
             return;
         };
         let (ledger, tls) = (Arc::clone(&self.invalidations), self.settings.tls.clone());
-        let key_changes = || self.config.load().key_changes.clone();
+        let key_changes = || {
+            self.gate
+                .is_ready()
+                .then(|| self.config.load().key_changes.clone())
+        };
         database.run(open, ledger, tls, key_changes).await;
     }
 

@@ -40,9 +40,7 @@ struct Request {
 pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answer {
     let (shared, Request { prefix, dry_run }) = (&admin.shared, body.read()?);
     let patterns = patterns(shared, &prefix)?;
-    if let Some(why) = shared.why_unready() {
-        return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
-    }
+    expect_ready(shared)?;
     let servers = shared.invalidations.servers();
     let shown = patterns.iter().map(|pattern| pattern.0.join(&b'*'));
     let shown = Vec::from_iter(shown.map(|pattern| String::from_utf8_lossy(&pattern).into_owned()));
@@ -93,7 +91,16 @@ async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
         .map_err(|why| {
             let why = format!("the keys are misses at this router, but {why}: send the request again");
             Refusal(StatusCode::SERVICE_UNAVAILABLE, why)
-        })
+        })?;
+    // The other routers may have changed the servers while this one waited for them.
+    expect_ready(shared)
+}
+
+fn expect_ready(shared: &Shared) -> Result<(), Refusal> {
+    match shared.why_unready() {
+        Some(why) => Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned())),
+        None => Ok(()),
+    }
 }
 
 /// Runs a request without HTTP, for the simulation. Returns whether the router confirms it.

@@ -221,7 +221,7 @@ impl Database {
         open: Connect,
         ledger: Arc<Ledger>,
         tls: Tls,
-        key_changes: impl Fn() -> KeyChanges,
+        key_changes: impl Fn() -> Option<KeyChanges>,
     ) {
         let Some(Orders { deletes, tables }) = self.ordered.lock().take() else {
             return;
@@ -301,7 +301,7 @@ impl Database {
         &self,
         mut orders: mpsc::Receiver<Forgetting>,
         ledger: &Ledger,
-        key_changes: impl Fn() -> KeyChanges,
+        key_changes: impl Fn() -> Option<KeyChanges>,
     ) {
         let forget = async |order: Forgetting| {
             self.save_note().await;

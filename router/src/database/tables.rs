@@ -28,6 +28,8 @@ pub(super) const ALL: &str = "*";
 /// How long to wait for servers to delete a table's keys after the pending deletes are saved. Routers without a
 /// coordinator can read those keys until they are deleted.
 const SERVER_PATIENCE: Duration = Duration::from_secs(2);
+/// How often to check whether the router knows its servers again.
+const READY_TICK: Duration = Duration::from_millis(50);
 
 /// The tables whose cache keys are not completely deleted yet. The list is saved, so that the next start can
 /// finish the work.
@@ -120,20 +122,21 @@ pub(super) struct Forgetting {
 }
 
 impl Forgetting {
+    /// `changes` says how the routes change keys. It is `None` while the router's list of servers may be outdated.
     pub(super) async fn run(
         &self,
         ledger: &Ledger,
-        changes: impl Fn() -> KeyChanges,
+        changes: impl Fn() -> Option<KeyChanges>,
         repeat_after: Duration,
     ) {
         let first = async {
-            self.record(ledger, &changes()).await;
+            self.record(ledger, &changes).await;
             self.batch.one_applied();
         };
         let repeat = async {
             if !repeat_after.is_zero() {
                 sleep(repeat_after).await;
-                self.record(ledger, &changes()).await;
+                self.record(ledger, &changes).await;
             }
         };
         tokio::join!(biased; first, repeat);
@@ -142,15 +145,23 @@ impl Forgetting {
 
     /// Queues pending deletes for the table's key patterns on all servers. Returns once they are applied or, if
     /// they are saved on disk, after a short wait at most.
-    async fn record(&self, ledger: &Ledger, changes: &KeyChanges) {
-        let templates = self.templates.iter().map(|template| Pattern(template.literals()));
-        let patterns: BTreeSet<Pattern> = templates
-            .flat_map(|template| changes.patterns(template))
-            .collect();
-        if patterns.is_empty() {
-            return;
-        }
-        let recorded = ledger.record_matching(&Vec::from_iter(patterns)).await;
+    async fn record(&self, ledger: &Ledger, changes: impl Fn() -> Option<KeyChanges>) {
+        let recorded = loop {
+            let Some(known) = changes() else {
+                sleep(READY_TICK).await;
+                continue;
+            };
+            let templates = self.templates.iter().map(|template| Pattern(template.literals()));
+            let patterns: BTreeSet<Pattern> =
+                templates.flat_map(|template| known.patterns(template)).collect();
+            if patterns.is_empty() {
+                return;
+            }
+            let recorded = ledger.record_matching(&Vec::from_iter(patterns)).await;
+            if changes().is_some() {
+                break recorded;
+            }
+        };
         let (servers, are_saved) = (ledger.servers(), ledger.are_durable() && recorded.is_ok());
         let cleaned = async {
             for server in &servers {
