@@ -17,7 +17,7 @@ use tests::{
     scrape,
 };
 
-use crate::operator_mistakes::{PATIENCE, nodes, post, router, says, uses};
+use crate::operator_mistakes::{PATIENCE, change, nodes, post, router, says, uses};
 use crate::rejoining_servers::{KEYS, list, read, write};
 
 /// The number of keys that still have a value after [`write`].
@@ -261,6 +261,60 @@ fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
         eventually(PATIENCE, "it reads pool b", || {
             let reply = Client::connect(router.addr()).ask("mg place");
             if reply == "HD" { Ok(()) } else { Err(reply) }
+        });
+    }
+}
+
+#[test]
+fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
+    let (servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
+    let give = |router: usize, prefix: &str| {
+        let route = match prefix {
+            "" => json!("PoolRoute|a"),
+            _ => json!({"type": "ModifyKeyRoute", "target": "PoolRoute|a", "ensure_key_prefix": prefix}),
+        };
+        let config = json!({"pools": {"a": {"servers": [servers[0].addr().to_string()]}}, "route": route});
+        let file = folder.path().join(format!("{router}.json"));
+        files::replace(&file, config.to_string());
+        file.display().to_string()
+    };
+    let start = |router, coordinator: &str| {
+        let file = give(router, "");
+        let args = [
+            "-t",
+            "1",
+            "-c",
+            &file,
+            "--config-poll",
+            "50ms",
+            "--coordinator",
+            coordinator,
+        ];
+        Process::start(Program::Router, &args)
+    };
+    let early = start(0, "own");
+    let late = start(1, &format!("http://{}", early.admin()));
+    for (step, prefix) in ["v1:", "v2:", ""].into_iter().enumerate() {
+        give(0, prefix);
+        says(&early, "does not have it yet");
+        write(&mut Client::connect(late.addr()), "old");
+        write(&mut Client::connect(early.addr()), "new");
+        read(&mut Client::connect(late.addr()), "new", "while the files differ");
+        give(1, prefix);
+        Client::connect(servers[0].addr()).set(&format!("{prefix}step{step}"), "1");
+        for router in [&early, &late] {
+            eventually(PATIENCE, "it has switched", || {
+                let reply = Client::connect(router.addr()).ask(&format!("mg step{step}"));
+                if reply == "HD" { Ok(()) } else { Err(reply) }
+            });
+        }
+        eventually(PATIENCE, "nothing waits", || {
+            let change = change(&early).to_string();
+            if change.contains("does not have it yet") {
+                Err(change)
+            } else {
+                Ok(())
+            }
         });
     }
 }

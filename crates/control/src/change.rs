@@ -177,10 +177,11 @@ fn copy(
         };
         let rest = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_)).then_some(COPY_REST);
         // An old server that failed its probe counts as dead only if copying from it still fails after the
-        // retry delay.
+        // retry delay. It is probed again, because a copy also fails if a new server does not answer.
         let has_failed_again = |(_, ended): &(_, Instant)| *ended >= began + COPY_REST;
-        let is_dead =
-            record.silent.contains(&source) && round.seen.outcomes.get(&job).is_some_and(has_failed_again);
+        let is_dead = record.silent.contains(&source)
+            && vetting::is_silent(round, pool, &source)
+            && round.seen.outcomes.get(&job).is_some_and(has_failed_again);
         let outcome = round.need(job, rest);
         is_busy |= outcome.is_none();
         is_over &= match outcome {

@@ -74,17 +74,19 @@ pub(crate) fn await_outcome<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Op
 ///
 /// Then either this router has not seen the latest record, and its write will fail. Or the store has returned from
 /// a backup, and no server would take orders any more.
-pub(crate) fn after_rollback(round: &Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
+pub(crate) fn after_rollback(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
     let mut refused = round
         .seen
         .outcomes
         .iter()
         .filter(|(_, (outcome, _))| *outcome == Outcome::Outdated);
-    refused.find(|(job, _)| match job {
+    let (job, _) = refused.find(|(job, _)| match job {
         Job::Clean(order) => order.pool == pool && order.epoch == record.epoch && !round.is_alone(),
         Job::Copy { pool: of, epoch, .. } => of == pool && *epoch == record.epoch,
         _ => false,
     })?;
+    // Another write may come first. The refusal must outlast it.
+    round.decision.consulted.insert(job.clone());
     let mut ring = record.distrusted();
     ring.epoch = ring.epoch.max(round.seen.unix_ms / 1000);
     Some(record.with(ring))

@@ -53,7 +53,11 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
             return;
         }
     }
-    if found_missing_records(round) && (view.published() > seen.heard || seen.heard == 0) {
+    let has_news = |round: &mut Round<'_>| match seen.heard {
+        0 => routes::has_precedence(round),
+        heard => view.published() > heard,
+    };
+    if found_missing_records(round) && has_news(round) {
         round.act(Action::Follow);
     }
     if seen.heard == 0 {
@@ -219,6 +223,7 @@ fn lead(round: &mut Round<'_>) {
 }
 
 fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+    wishes::drop_late(round, pool, &seen.record);
     let has_copies = seen.record.has_copies() && round.seen.pools.contains_key(pool);
     let is_watched = has_copies && copies::are_all_current(round) && copies::watch(round, pool, seen);
     if seen.record.phase != Phase::Steady {

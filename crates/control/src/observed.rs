@@ -127,6 +127,8 @@ pub struct Observed {
     pub session: Option<(SessionId, Instant)>,
     /// The system's clock, in Unix milliseconds.
     pub unix_ms: u64,
+    /// When the store last did not answer, by the same clock.
+    pub unreached_unix_ms: u64,
     pub pools: BTreeMap<String, Pool>,
     /// The coordination store revision whose pool records the router uses for new requests. 0 until it has
     /// applied them in this session.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordination::records::{Delay, View};
+use coordination::records::{Delay, Router, View};
 use coordination::store::{Revision, Swap};
 use serde::Serialize;
 
@@ -147,8 +147,12 @@ impl<'r> Round<'r> {
 
     /// Whether all routers place keys by the same routes as this one.
     pub(crate) fn are_routes_the_same(&self) -> bool {
-        let mut routes = self.view.routers().map(|router| router.routes.as_ref());
-        routes.all(|routes| routes.is_some_and(|routes| routes.shape == self.seen.routes.shape))
+        self.view.routers().all(|router| self.has_same_routes(router))
+    }
+
+    pub(crate) fn has_same_routes(&self, router: &Router) -> bool {
+        let routes = router.routes.as_ref();
+        routes.is_some_and(|routes| routes.shape == self.seen.routes.shape)
     }
 
     /// Whether every router that may be serving clients has a live coordinator session, and so can take part

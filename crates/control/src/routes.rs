@@ -9,7 +9,8 @@
 use std::time::Duration;
 
 use cluster::transition::{FENCE_MAX, addresses};
-use coordination::records::{PoolRecord, Router, Routes, Switch};
+use coordination::records::{PoolRecord, REPLICATED, Router, Routes, Switch};
+use coordination::store::SESSION_TTL;
 
 use crate::decision::{Action, Cleaning, Items, Outcome};
 use crate::observed::Offer;
@@ -127,6 +128,35 @@ fn is_vetted(round: &mut Round<'_>, offer: &Offer) -> bool {
     are_fit
 }
 
+/// Whether this router may be the first that serves. Another one may start at the same time, and use a pool as
+/// another kind.
+///
+/// The kind in the pool's record wins. The winner waits too, because its rival may have just begun to serve.
+pub(crate) fn has_precedence(round: &mut Round<'_>) -> bool {
+    let view = round.view;
+    let alive = || view.routers().filter(|router| view.is_alive(router));
+    if alive().any(|router| router.heard > 0) {
+        return true;
+    }
+    for (pool, ring) in &view.rings {
+        let is_replicated = |routes: &Routes| Some(routes.shape.0.get(pool)?.kind == REPLICATED);
+        let Some(own) = is_replicated(&round.seen.routes) else {
+            continue;
+        };
+        let is_rival = |router: &&Router| router.routes.as_ref().and_then(is_replicated) == Some(!own);
+        if let Some(rival) = alive().find(is_rival)
+            && (own != ring.record.is_replicated() || !round.has_lasted(format!("rival/{pool}"), SESSION_TTL))
+        {
+            round.delay(format!(
+                "pool {pool} is replicated at only one of this router and {}: give all routers the same configuration",
+                rival.name
+            ));
+            return false;
+        }
+    }
+    true
+}
+
 /// Returns the pool's updated record once all routers' routes have changed the pool from sharded to
 /// replicated, or back. Otherwise returns `None`.
 pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
@@ -143,7 +173,11 @@ pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRec
     } else if !round.is_alone() {
         other.ring = other.ring.distrusted();
     }
-    round.are_routes_the_same().then_some(other)
+    // A router that waits to serve must not keep the record at a kind that nobody uses.
+    let mut serving = round.view.routers().filter(|router| router.heard > 0);
+    serving
+        .all(|router| round.has_same_routes(router))
+        .then_some(other)
 }
 
 /// Removes the records of switches that are over, or that not all routers have confirmed in time.

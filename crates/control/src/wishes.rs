@@ -43,8 +43,12 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let stored = round.view.wants.get(pool);
     let merged = round.view.rings.get(pool).and_then(|ring| {
         let stored = stored.map(|stored| &stored.record);
-        let is_outdated = !round.is_alone() && is_outdated(round, want, &ring.record, stored);
-        merge(want, stored).filter(|_| !is_outdated || host::without("last list wins"))
+        let is_outdated = !round.is_alone() && is_outdated(round, pool, want, &ring.record);
+        let want = Want {
+            unix_ms: want.unix_ms.max(latest(round, pool)),
+            ..want.clone()
+        };
+        merge(&want, stored).filter(|_| !is_outdated || host::without("last list wins"))
     });
     let revision = stored.map_or(0, |stored| stored.revision);
     let swap = merged.map(|want| round.swap(("want", pool), revision, &want));
@@ -52,12 +56,31 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     round.act(Action::Want { pool, swap });
 }
 
+/// The time of the newest request that the store knows. No new request is stored with an earlier time, although
+/// clocks differ.
+fn latest(round: &Round<'_>, pool: &str) -> u64 {
+    let stored = round.view.wants.get(pool).map(|want| want.record.unix_ms);
+    let granted = round.view.rings.get(pool).map(|ring| ring.record.wanted_unix_ms);
+    stored.max(granted).unwrap_or(0)
+}
+
+/// Removes a request whose write was held up in the network until a newer one was granted. Requests of earlier
+/// releases have no time.
+pub(crate) fn drop_late(round: &mut Round<'_>, pool: &str, record: &PoolRecord) {
+    let is_late = |want: &&Seen<Want>| (1..record.wanted_unix_ms).contains(&want.record.unix_ms);
+    if let Some(late) = round.view.wants.get(pool).filter(is_late) {
+        round.delete(("want", pool), late.revision);
+    }
+}
+
 /// Whether the server list request `want` is superseded by a newer one that reached the coordination store
 /// first.
-fn is_outdated(round: &Round<'_>, want: &Want, ring: &PoolRecord, stored: Option<&Want>) -> bool {
-    let now = round.seen.unix_ms;
-    let latest = stored.map_or(0, |stored| stored.unix_ms).max(ring.wanted_unix_ms);
-    if now.saturating_sub(want.unix_ms) > millis(PROMPT) && latest > want.unix_ms {
+fn is_outdated(round: &Round<'_>, pool: &str, want: &Want, ring: &PoolRecord) -> bool {
+    let (now, stored) = (round.seen.unix_ms, round.view.wants.get(pool));
+    let stored = stored.map(|stored| &stored.record);
+    let has_waited =
+        now.saturating_sub(want.unix_ms) > millis(PROMPT) || want.unix_ms <= round.seen.unreached_unix_ms;
+    if has_waited && latest(round, pool) > want.unix_ms {
         return true;
     }
     // Ignore a file version that another router has submitted recently, unless it was made by editing the
@@ -158,7 +181,7 @@ pub(crate) fn discover(round: &mut Round<'_>) {
                     zones: pool.spread.zones.clone(),
                 }),
                 found: Some(found),
-                unix_ms: round.seen.unix_ms,
+                unix_ms: round.seen.unix_ms.max(latest(round, name)),
                 ..Want::nothing_but(pool.servers.clone(), "discovery")
             };
             round.write(("want", name), stored.map_or(0, |want| want.revision), &want);
@@ -200,7 +223,7 @@ pub(crate) fn follow_configured_copies(round: &mut Round<'_>, pool: &str, seen: 
     let want = Want {
         spread: Some(spread),
         found: record.found.clone(),
-        unix_ms: round.seen.unix_ms,
+        unix_ms: round.seen.unix_ms.max(latest(round, pool)),
         ..Want::nothing_but(record.new.clone(), CONFIGURATION)
     };
     round.write(("want", pool), 0, &want);

@@ -190,7 +190,7 @@ pub fn fingerprint(value: &impl Serialize) -> String {
 pub struct Routes {
     /// How the routes in use map keys to servers.
     pub shape: Shape,
-    /// With several pools: a fingerprint of the route handles, which choose a key's pool.
+    /// A fingerprint of the route handles, if they choose between pools or change keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handles: Option<String>,
     /// The `handles` of the routes that the router proposes to switch to.
@@ -219,10 +219,10 @@ impl Routes {
 
     /// Whether `other` offers the same switch.
     pub fn offer_like(&self, other: &Self) -> bool {
-        self.offers == other.offers
-            && (self.handles.is_none()
-                || self.handles != other.handles
-                || self.offered_handles == other.offered_handles)
+        // Routers that add a second pool may choose between the pools in their own ways.
+        let may_differ =
+            self.handles != other.handles || self.handles.is_none() && !self.offers_only_handles();
+        self.offers == other.offers && (may_differ || self.offered_handles == other.offered_handles)
     }
 
     /// The name of the [`Switch`] record for the offer.
@@ -236,7 +236,7 @@ impl Routes {
     /// What that record names as its goal. `None` without an offer.
     pub fn goal(&self) -> Option<&String> {
         match self.offers_only_handles() {
-            true => self.offered_handles.as_ref(),
+            true => self.offered_handles.as_ref().or(self.offers.as_ref()),
             false => self.offers.as_ref(),
         }
     }
@@ -533,6 +533,6 @@ fn put<T: DeserializeOwned>(
 pub enum OnPartition {
     /// Keep serving with the last known servers. Clients may read old values after a change of servers.
     Serve,
-    /// Answer gets with misses and refuse writes. Clients never read old values.
+    /// Answer gets with misses and refuse writes after 4 s, so that clients read no old values then.
     Miss,
 }

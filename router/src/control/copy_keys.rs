@@ -293,6 +293,12 @@ impl Source {
                 let count = items.len();
                 all.new += count;
                 let target = (target, &self.targets[target].0);
+                if self.shared.invalidations.is_held(target.1) {
+                    // The cleaning would delete the copies too.
+                    self.copying.missed.fetch_add(count as u64, Relaxed);
+                    all.failure = Some(format!("{} has not deleted its old values yet", target.1.name));
+                    continue;
+                }
                 let stored = match to.entry(target.0) {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(new) => match NewOwner::open(self, target.1).await {

@@ -24,6 +24,8 @@ pub(crate) enum ChangeError {
     },
     #[error("the router {0} is about to switch to this configuration: this router serves when it has")]
     RoutesAreChanging(String),
+    #[error("the router {0} is switching to another configuration: give it to this router too")]
+    OthersSwitch(String),
     #[error(
         "a router that does not reach the coordinator uses pool {0} in another way: this one waits for it"
     )]
@@ -39,9 +41,11 @@ impl ChangeError {
     pub(crate) const fn is_temporary(&self) -> bool {
         match self {
             Self::Invalid(_) | Self::OtherHash { .. } | Self::OtherKind { .. } => false,
-            Self::RoutesAreChanging(_) | Self::OtherKindOnServers(_) | Self::ThreadsStuck | Self::Ending => {
-                true
-            }
+            Self::RoutesAreChanging(_)
+            | Self::OthersSwitch(_)
+            | Self::OtherKindOnServers(_)
+            | Self::ThreadsStuck
+            | Self::Ending => true,
         }
     }
 }

@@ -123,7 +123,7 @@ pub(super) struct Layout {
     /// Maps each pool that has the same hash ring as another pool to that pool, whose record it shares.
     pub twins: BTreeMap<String, String>,
     pub shape: Shape,
-    /// In a cluster with several pools: a fingerprint of the route handles, which choose a key's pool.
+    /// In a cluster: a fingerprint of the route handles, if they choose between pools or change keys.
     pub handles: Option<String>,
 }
 
@@ -177,7 +177,8 @@ impl Layout {
             };
             layout.shape.0.insert(name.clone(), PoolShape { kind, servers });
         }
-        let may_move_keys = mode == Mode::Cluster && config.pools.len() > 1;
+        let may_move_keys =
+            mode == Mode::Cluster && (config.pools.len() > 1 || config.key_changes.has_rewrite());
         layout.handles = may_move_keys.then(|| fingerprint(&without_pools(config.definition.written())));
         layout
     }

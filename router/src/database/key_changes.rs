@@ -37,6 +37,15 @@ pub(crate) struct Replacement {
 }
 
 impl KeyChanges {
+    /// Whether a route does more to a key than to remove its routing prefix.
+    pub(crate) const fn has_rewrite(&self) -> bool {
+        self.adds_prefix
+            || self.adds_suffix
+            || self.splits_keys
+            || self.splits_shards
+            || !self.replacements.is_empty()
+    }
+
     /// Returns patterns that cover every key into which the routes could rewrite a key that matches `template`.
     pub(crate) fn patterns(&self, template: Pattern) -> Vec<Pattern> {
         if host::without("a truncate follows changed keys") {

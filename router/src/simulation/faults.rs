@@ -26,6 +26,9 @@ const REJOINS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a fault that delays a certain request waits for a router to send that request.
 const SENT_WITHIN: Duration = Duration::from_secs(3);
 
+/// The default of `--replica-read-lease`.
+const READ_LEASE: Duration = Duration::from_millis(300);
+
 pub(super) struct Faults {
     world: Rc<World>,
     /// The processes that are paused or restarting.
@@ -285,14 +288,23 @@ impl Faults {
 
     fn reaches(&self, router: usize, peer: Process) -> bool {
         let (router, links) = (Process::Router(router), self.links.borrow());
-        let works = |link| {
-            !matches!(
-                links.get(&link).and_then(|faults| faults.last()),
-                Some(Link::Holds | Link::Refuses)
-            )
+        // Without a coordinator, a server counts as down if a poll of it outlasts the read lease.
+        let works = |link| match links.get(&link).and_then(|faults| faults.last()) {
+            Some(Link::Holds | Link::Refuses) => false,
+            Some(Link::Slow(delay)) => self.world.cluster.keeper().is_some() || *delay * 2 < READ_LEASE,
+            _ => true,
         };
         router == peer
             || works((router, peer)) && works((peer, router)) && !self.away.borrow().contains(&peer)
+    }
+
+    /// Whether the network holds this router's requests to some server.
+    fn is_held_up(&self, router: usize) -> bool {
+        self.links.borrow().iter().any(|((from, to), faults)| {
+            *from == Process::Router(router)
+                && matches!(to, Process::Server(_))
+                && faults.last() == Some(&Link::Holds)
+        })
     }
 
     /// Tracks the periods in which two routers can reach neither a common server nor both the coordinator.
@@ -310,9 +322,12 @@ impl Faults {
         let are_apart = |one, other| {
             !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel))
         };
+        // A router that reaches only the coordinator still sends gets, and the network may deliver them later.
         // Without a coordinator, a router that reaches no server cannot keep its warnings there.
-        let counts =
-            |router: &usize| has_server(*router) || cluster.keeper().is_none() && cluster.routers > 1;
+        let counts = |router: &usize| match cluster.keeper() {
+            Some(keeper) => has_server(*router) || self.reaches(*router, keeper) && self.is_held_up(*router),
+            None => has_server(*router) || cluster.routers > 1,
+        };
         let routers = || (0..cluster.routers).filter(counts);
         if routers().any(|one| routers().any(|other| are_apart(one, other))) {
             self.apart_since.set(self.apart_since.get().or(Some(elapsed())));

@@ -12,7 +12,7 @@ pub(super) enum Situation {
     /// A router that has no coordinator, is the coordinator, ejects servers or writes to a failover pool, lost its
     /// saved state or could not save it.
     StateLost,
-    /// Two routers reached neither the coordinator nor a common server.
+    /// Two routers reached no common server, and one of them did not reach the coordinator.
     NoCommonChannel,
     /// A server restarted from an older snapshot. A router with a coordinator restarted too, and may have
     /// missed that the server had newer contents.

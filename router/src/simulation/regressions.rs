@@ -44,7 +44,17 @@ fn cluster(weather: Weather, routers: usize) -> Cluster {
 /// duration in ms, action).
 #[track_caller]
 fn keeps_the_promises(cluster: Cluster, events: &[(u64, u64, What)]) {
-    for seed in 0..TRIES {
+    keeps_the_promises_with(0..TRIES, cluster, events);
+}
+
+/// The same with chosen seeds, for a plan that failed only with these.
+#[track_caller]
+fn keeps_the_promises_with(
+    seeds: impl IntoIterator<Item = u64>,
+    cluster: Cluster,
+    events: &[(u64, u64, What)],
+) {
+    for seed in seeds {
         let events = events.iter().map(|(at_ms, lasts_ms, what)| Event {
             at: Duration::from_millis(*at_ms),
             lasts: Duration::from_millis(*lasts_ms),
@@ -694,4 +704,107 @@ fn a_router_without_its_coordinator_learns_what_a_dead_router_has_announced_only
         ),
     ];
     keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_restored_coordinator_serves_only_after_its_own_switch_of_routes() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        router_dead_after: Duration::from_secs(60),
+        ..cluster(Weather::Storm, 2)
+    };
+    let cut = What::Links(1, Process::Router(0), Link::Refuses, Link::Refuses);
+    let events = [
+        (0, 200, What::Routes(Edit::OtherKindOfPool)),
+        (
+            1000,
+            500,
+            What::Restart(Process::Router(0), End::Kill, Folder::Older),
+        ),
+        (1200, 4500, cut),
+        (
+            5000,
+            6000,
+            What::Disk(0, DiskState::Slow(Duration::from_millis(400))),
+        ),
+    ];
+    keeps_the_promises_with([0], cluster, &events);
+}
+
+#[test]
+fn a_router_without_its_coordinator_replaces_a_stuck_connection_within_its_lease() {
+    let cluster = Cluster {
+        servers: 2,
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (
+            500,
+            4800,
+            What::Links(0, Process::Coordinator, Link::Refuses, Link::Refuses),
+        ),
+        (
+            700,
+            2800,
+            What::Stick(0, Process::Server(0), Direction::ToClient, 255),
+        ),
+        (
+            750,
+            3500,
+            What::Links(1, Process::Server(1), Link::Refuses, Link::Refuses),
+        ),
+    ];
+    keeps_the_promises_with([0], cluster, &events);
+}
+
+#[test]
+fn a_refused_epoch_is_not_tried_again_and_again() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (300, 0, list(Some(0))),
+        (
+            500,
+            2900,
+            What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
+        ),
+        (
+            2970,
+            1200,
+            What::Restart(Process::Server(1), End::Orderly, Folder::Same),
+        ),
+    ];
+    keeps_the_promises_with([0], cluster, &events);
+}
+
+/// These faults need the exact timing of their seeds, so no shorter plan shows them.
+#[test]
+fn seeds_that_once_failed_pass() {
+    for (seed, fault) in [
+        (
+            1_055_056,
+            "a router started during a switch of routes, and used the former ones",
+        ),
+        (
+            1_134_551,
+            "a router returned during a switch of routes, and used the former ones",
+        ),
+        (1_114_259, "a router took the routes of its dead predecessor"),
+        (
+            1_032_474,
+            "two routers with other routes started at the same time",
+        ),
+        (1_056_513, "a router truncated a table on servers that had left"),
+        (1_120_643, "a second snapshot had a higher generation"),
+        (1_026_293, "a late flush deleted copies"),
+        (1_149_269, "a broken connection hid a stale flag"),
+        (1_010_176, "all servers with a stale flag restarted"),
+    ] {
+        let verdict = Runner::default().run(&Plan::of(seed));
+        assert!(verdict.broken.is_empty(), "{fault}: {verdict:?}");
+    }
 }

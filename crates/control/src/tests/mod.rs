@@ -11,7 +11,7 @@ use cluster::{Spread, Weight};
 use coordination::contents::Run;
 use coordination::own::table::Table;
 use coordination::records::{OnPartition, PoolShape, Shape, View, Want};
-use coordination::store::{SESSION_TTL, SessionId, Swapped};
+use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 
 use crate::change::FENCES_MAX;
 use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Terms, Timers, next};
@@ -344,6 +344,39 @@ fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
 }
 
 #[test]
+fn a_list_loses_to_a_newer_one_if_its_router_did_not_reach_the_store() {
+    for (was_cut_off, in_the_end) in [(true, "steady: a b c"), (false, "steady: a b d")] {
+        let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+        cluster.want(1, "a b c", |_| {});
+        cluster.run(1);
+        // The earlier time shows either a wait, or a clock that is behind.
+        cluster.want(0, "a b d", |want| want.unix_ms -= 1500);
+        cluster.routers[0].seen.unreached_unix_ms = if was_cut_off { cluster.unix_ms } else { 0 };
+        cluster.run(5);
+        assert_eq!(cluster.ring(), in_the_end);
+    }
+}
+
+#[test]
+fn a_list_that_the_network_delivers_late_does_not_undo_a_newer_one() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    let mut late = Want::nothing_but(servers("a b d"), "test");
+    late.unix_ms = cluster.unix_ms;
+    cluster.run(1);
+    cluster.want(1, "a b c", |_| {});
+    cluster.run(5);
+    let swap = Swap {
+        key: format!("{PREFIX}want/main"),
+        expected: 0,
+        value: Some(serde_json::to_string(&late).unwrap()),
+        session: None,
+    };
+    assert!(matches!(cluster.store.swap(swap), Ok(Swapped::Done(_))));
+    cluster.run(5);
+    assert_eq!(cluster.ring(), "steady: a b c");
+}
+
+#[test]
 fn a_repeated_list_wins_over_one_that_was_requested_in_between() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.silent.insert("c".to_owned());
@@ -523,6 +556,24 @@ fn a_source_that_missed_its_probe_gets_a_second_try() {
 }
 
 #[test]
+fn a_source_that_has_returned_is_not_given_up_because_a_new_server_fails() {
+    let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
+    cluster.silent.insert("c".to_owned());
+    cluster.want(0, "a b", |_| {});
+    cluster.run(1);
+    cluster.silent.clear();
+    cluster.failing_target = Some("a");
+    cluster.routers[0]
+        .seen
+        .outcomes
+        .retain(|job, _| !matches!(job, Job::Probe { .. }));
+    cluster.run(3);
+    cluster.failing_target = None;
+    cluster.run(2);
+    assert_eq!((cluster.count("steady: a b"), cluster.count("copy c")), (1, 1));
+}
+
+#[test]
 fn the_servers_of_a_pool_that_no_router_has_are_left_alone() {
     let mut cluster = Cluster::of(0, Mode::Cluster, "");
     cluster.silent.insert("a".to_owned());
@@ -651,4 +702,26 @@ fn force_does_not_let_routers_disagree_about_copies() {
             changes_copies
         );
     }
+}
+
+#[test]
+fn of_routers_that_start_together_only_those_with_the_recorded_kind_serve() {
+    let mut cluster = Cluster::of(1, Mode::Cluster, "a b");
+    cluster.routers[0].is_running = false;
+    cluster.run(10);
+    for kind in ["replicated", "sharded"] {
+        cluster.add_router(Mode::Cluster, OnPartition::Serve, "a b");
+        cluster.routers.last_mut().unwrap().seen.routes.shape = shape(kind);
+    }
+    let serve = |cluster: &Cluster| [1, 2].map(|at| cluster.routers[at].seen.heard > 0);
+    cluster.run(4);
+    assert_eq!(serve(&cluster), [false, false]);
+    assert!(cluster.waits_for("give all routers the same configuration", false));
+    // From here on, the driver would refuse the other router.
+    while serve(&cluster) == [false, false] {
+        cluster.now += STEP;
+        cluster.step(1);
+        cluster.step(2);
+    }
+    assert_eq!(serve(&cluster), [false, true]);
 }

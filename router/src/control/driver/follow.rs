@@ -19,7 +19,7 @@ use crate::args::OwnZone;
 use crate::control::builder::{Records, expect_same_hashes};
 use crate::control::doubts::{Doubt, Share, Shares};
 use crate::control::error::ChangeError;
-use crate::control::layout::{Layout, Placement, REPLICATED, SHARDED};
+use crate::control::layout::{Layout, Placement, REPLICATED};
 use crate::control::saved::{Saved, SavedRecord};
 use crate::control::workers::SwitchMode;
 use crate::route::tree::{Config, NAMES_PATIENCE};
@@ -77,13 +77,7 @@ impl Driver {
     async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
         if !self.is_alone() {
             expect_same_hashes(&self.layout, &records)?;
-            let was_away = self.was_unlisted || self.seen.heard == 0;
-            if was_away && self.has_missed_a_switch() {
-                (self.layout, self.has_records) = (self.own.layout.clone(), false);
-            }
-            if !self.has_records {
-                self.join_routes()?;
-            }
+            self.join()?;
         }
         let before = self.seen.followed.clone();
         let (stored, records) = (records.clone(), self.layout.adapted(records));
@@ -127,87 +121,6 @@ impl Driver {
         }
         self.was_unlisted = false;
         Ok(())
-    }
-
-    /// Whether the cluster's other routers have switched to routes with a different key placement while this
-    /// router was absent.
-    fn has_missed_a_switch(&self) -> bool {
-        let (view, own) = (&self.view, &self.layout.shape);
-        let serving = view
-            .routers()
-            .filter(|router| router.heard > 0 && view.is_alive(router));
-        let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
-        let mut pools = shapes.iter().flat_map(|shape| &shape.0);
-        // After an outage of the coordinator, the others have no sessions yet. They show their routes on the servers.
-        let mut kinds = self.peers.in_force.iter().flat_map(|other| &other.kinds);
-        !shapes.contains(&own)
-            && (pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
-                || kinds.any(|(pool, kind)| own.0.get(pool).is_some_and(|ours| ours.kind != *kind)))
-    }
-
-    /// Makes a router that joins a cluster without saved state place keys like the routers that are already
-    /// serving.
-    fn join_routes(&mut self) -> Result<(), ChangeError> {
-        let (view, own) = (Arc::clone(&self.view), self.own.layout.shape.clone());
-        let serving = view
-            .routers()
-            .filter(|router| router.heard > 0 && view.is_alive(router));
-        let serving: Vec<_> = serving
-            .filter_map(|router| Some((router, router.routes.as_ref()?)))
-            .collect();
-        self.layout.shape.clone_from(&own);
-        let handles = &self.own.layout.handles;
-        let mut alike = serving.iter().filter(|(_, routes)| routes.shape == own);
-        if alike.clone().all(|(_, routes)| routes.handles != *handles)
-            && let Some((router, _)) =
-                alike.find(|(_, routes)| handles.is_some() && routes.offered_handles == *handles)
-        {
-            return Err(ChangeError::RoutesAreChanging(router.name.clone()));
-        }
-        if serving.iter().any(|(_, routes)| routes.shape == own) {
-            return Ok(());
-        }
-        for (router, routes) in &serving {
-            for (name, ours) in &mut self.layout.shape.0 {
-                let Some(theirs) = routes.shape.0.get(name) else {
-                    continue;
-                };
-                let kinds = [ours.kind.as_str(), theirs.kind.as_str()];
-                if kinds.contains(&SHARDED) && kinds.contains(&REPLICATED) {
-                    if routes.offers == Some(own.fingerprint()) {
-                        return Err(ChangeError::RoutesAreChanging(router.name.clone()));
-                    }
-                    return Err(ChangeError::OtherKind {
-                        pool: name.clone(),
-                        router: router.name.clone(),
-                        theirs: theirs.kind.clone(),
-                        ours: ours.kind.clone(),
-                    });
-                }
-                if ours.kind == theirs.kind
-                    && !addresses(&ours.servers).is_disjoint(&addresses(&theirs.servers))
-                {
-                    ours.servers.clone_from(&theirs.servers);
-                }
-            }
-        }
-        // A router that has lost its session still serves, and says so on the servers.
-        for (pool, theirs) in self.peers.in_force.iter().flat_map(|other| &other.kinds) {
-            if own
-                .0
-                .get(pool)
-                .is_some_and(|ours| (ours.kind == REPLICATED) != (theirs == REPLICATED))
-            {
-                return Err(ChangeError::OtherKindOnServers(pool.clone()));
-            }
-        }
-        let is_ahead = |(_, routes): &&(_, &coordination::records::Routes)| {
-            routes.offers == Some(own.fingerprint()) && routes.shape != self.layout.shape
-        };
-        match serving.iter().find(is_ahead) {
-            Some((router, _)) => Err(ChangeError::RoutesAreChanging(router.name.clone())),
-            None => Ok(()),
-        }
     }
 
     /// Carries a server's state over to its new address when a pool record writes the same address differently.

@@ -39,12 +39,37 @@ impl Driver {
     }
 
     pub(super) fn set_gate(&mut self) {
+        let may_be_overtaken = self.seen.offer.is_some() && self.in_touch_until().is_some();
+        self.is_overtaken &= self.seen.offer.is_some();
+        self.is_overtaken |= may_be_overtaken && self.pausing.is_none() && self.has_other_switched();
         let state = self.gate_state();
         self.open_until = match state {
             GateState::OpenUntil(until) => Some(until),
             GateState::Open | GateState::Paused | GateState::Closed => None,
         };
         self.shared.gate.set(state);
+    }
+
+    /// Whether another router already uses a pool as the kind that this one only offers.
+    fn has_other_switched(&self) -> bool {
+        let is_offered = |(pool, kind): (&String, &String)| {
+            let [used, own] = [&self.layout, &self.own.layout].map(|layout| layout.kind_of(pool));
+            used.is_some_and(|used| used != kind) && own == Some(kind)
+        };
+        let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
+        let routes = serving.filter_map(|router| router.routes.as_ref());
+        let pools = routes
+            .filter(|routes| routes.paused == 0)
+            .flat_map(|routes| &routes.shape.0);
+        let absent = self
+            .peers
+            .out_of_touch_in_force
+            .iter()
+            .flat_map(|other| &other.kinds);
+        pools
+            .map(|(pool, shape)| (pool, &shape.kind))
+            .chain(absent)
+            .any(is_offered)
     }
 
     fn gate_state(&mut self) -> GateState {
@@ -67,14 +92,9 @@ impl Driver {
                 .is_some_and(|record| *epoch > record.epoch + 1)
         };
         if let Some(until) = self.in_touch_until() {
-            let mut absent = self.peers.out_of_touch_in_force.iter();
-            let is_offered = |(pool, kind): (&String, &String)| {
-                let [used, own] = [&self.layout, &self.own.layout].map(|layout| layout.shape.0.get(pool));
-                used.is_some_and(|used| used.kind != *kind) && own.is_some_and(|own| own.kind == *kind)
-            };
             // The coordinator has returned with older records than another router still uses.
-            let is_outdated =
-                absent.any(|other| other.epochs.iter().any(is_behind) || other.kinds.iter().any(is_offered));
+            let mut absent = self.peers.out_of_touch_in_force.iter();
+            let is_outdated = self.is_overtaken || absent.any(|other| other.epochs.iter().any(is_behind));
             return match terms.on_partition {
                 _ if is_outdated => GateState::Closed,
                 _ if self.pausing.is_some() || lacks_record => GateState::Paused,

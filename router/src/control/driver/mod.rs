@@ -9,6 +9,7 @@ mod refill;
 mod gate;
 
 mod follow;
+mod join;
 mod progress;
 mod work;
 
@@ -218,6 +219,9 @@ impl Driver {
     fn observe(&mut self) {
         let seen = &mut self.seen;
         seen.unix_ms = u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX);
+        if !self.is_reachable {
+            seen.unreached_unix_ms = seen.unix_ms;
+        }
         seen.out_of_touch.clone_from(&self.peers.out_of_touch);
         seen.used_by_others = (self.peers.in_force.iter())
             .flat_map(|other| other.epochs.keys().cloned())

@@ -172,9 +172,9 @@ impl Driver {
         let obstacle = match is_waiting {
             true if !self.is_reachable => Some("this router does not reach its coordinator"),
             true if self.has_failed_to_save => Some("this router cannot write to its --state folder"),
-            true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => {
-                Some("the coordinator has lost its records: the other routers get a few seconds to notice")
-            }
+            true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => Some(
+                "the coordinator has forgotten this router, and maybe others: they get a few seconds to notice",
+            ),
             _ => None,
         };
         delays.extend(obstacle.map(|why| Delay {

@@ -95,6 +95,7 @@ impl Driver {
             is_stale: false,
             is_confirming: false,
             pausing: None,
+            is_overtaken: false,
             open_until: None,
             looks_until: Some(clock::now() + LOOK_AGAIN),
             served_blind: None,

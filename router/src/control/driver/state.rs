@@ -117,6 +117,8 @@ pub(crate) struct Driver {
     /// The store revision of the cluster-wide switch of routes for which this router is pausing client
     /// requests, if any.
     pub(super) pausing: Option<Revision>,
+    /// Whether another router has used the routes that this one still offers. It serves again after its own switch.
+    pub(super) is_overtaken: bool,
     /// Until when the router may send requests to servers, and the earliest time at which it may resume doing
     /// so without its coordinator.
     pub(super) open_until: Option<Instant>,

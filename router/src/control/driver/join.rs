@@ -1,0 +1,120 @@
+//! Makes sure that a router which starts or returns places keys like the routers that are serving.
+
+use std::sync::Arc;
+
+use cluster::transition::addresses;
+use coordination::records::Routes;
+
+use super::state::Driver;
+use crate::control::error::ChangeError;
+use crate::control::layout::{REPLICATED, SHARDED};
+
+impl Driver {
+    /// Fails while this router may not serve beside the others. It may change `layout` to fit theirs.
+    pub(super) fn join(&mut self) -> Result<(), ChangeError> {
+        if self.was_unlisted || self.seen.heard == 0 {
+            if self.has_missed_a_switch() {
+                (self.layout, self.has_records) = (self.own.layout.clone(), false);
+            }
+            self.expect_no_switch()?;
+        }
+        match self.has_records {
+            true => Ok(()),
+            false => self.join_routes(),
+        }
+    }
+
+    /// Fails while routers with the same routes have paused for a switch that this one does not offer. They may
+    /// have decided it before they saw this router.
+    fn expect_no_switch(&self) -> Result<(), ChangeError> {
+        let own = &self.seen.routes;
+        let is_switching =
+            |routes: &Routes| routes.paused != 0 && routes.switch_with(own) && !routes.offer_like(own);
+        let mut alive = self.view.routers().filter(|router| self.view.is_alive(router));
+        match alive.find(|router| router.routes.as_ref().is_some_and(is_switching)) {
+            Some(router) => Err(ChangeError::OthersSwitch(router.name.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the cluster's other routers have switched to routes with a different key placement while this
+    /// router was absent.
+    fn has_missed_a_switch(&self) -> bool {
+        let (view, own) = (&self.view, &self.layout.shape);
+        let serving = view
+            .routers()
+            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
+        let mut pools = shapes.iter().flat_map(|shape| &shape.0);
+        // After an outage of the coordinator, the others have no sessions yet. They show their routes on the servers.
+        let mut kinds = self.peers.in_force.iter().flat_map(|other| &other.kinds);
+        !shapes.contains(&own)
+            && (pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
+                || kinds.any(|(pool, kind)| own.0.get(pool).is_some_and(|ours| ours.kind != *kind)))
+    }
+
+    /// Makes a router that joins a cluster without saved state place keys like the routers that are already
+    /// serving.
+    fn join_routes(&mut self) -> Result<(), ChangeError> {
+        let (view, own) = (Arc::clone(&self.view), self.own.layout.shape.clone());
+        let serving = view
+            .routers()
+            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let serving: Vec<_> = serving
+            .filter_map(|router| Some((router, router.routes.as_ref()?)))
+            .collect();
+        self.layout.shape.clone_from(&own);
+        let handles = &self.own.layout.handles;
+        let mut alike = serving.iter().filter(|(_, routes)| routes.shape == own);
+        if alike.clone().all(|(_, routes)| routes.handles != *handles)
+            && let Some((router, _)) =
+                alike.find(|(_, routes)| routes.offers.is_some() && routes.offered_handles == *handles)
+        {
+            return Err(ChangeError::RoutesAreChanging(router.name.clone()));
+        }
+        if serving.iter().any(|(_, routes)| routes.shape == own) {
+            return Ok(());
+        }
+        for (router, routes) in &serving {
+            for (name, ours) in &mut self.layout.shape.0 {
+                let Some(theirs) = routes.shape.0.get(name) else {
+                    continue;
+                };
+                let kinds = [ours.kind.as_str(), theirs.kind.as_str()];
+                if kinds.contains(&SHARDED) && kinds.contains(&REPLICATED) {
+                    if routes.offers == Some(own.fingerprint()) {
+                        return Err(ChangeError::RoutesAreChanging(router.name.clone()));
+                    }
+                    return Err(ChangeError::OtherKind {
+                        pool: name.clone(),
+                        router: router.name.clone(),
+                        theirs: theirs.kind.clone(),
+                        ours: ours.kind.clone(),
+                    });
+                }
+                if ours.kind == theirs.kind
+                    && !addresses(&ours.servers).is_disjoint(&addresses(&theirs.servers))
+                {
+                    ours.servers.clone_from(&theirs.servers);
+                }
+            }
+        }
+        // A router that has lost its session still serves, and says so on the servers.
+        for (pool, theirs) in self.peers.in_force.iter().flat_map(|other| &other.kinds) {
+            if own
+                .0
+                .get(pool)
+                .is_some_and(|ours| (ours.kind == REPLICATED) != (theirs == REPLICATED))
+            {
+                return Err(ChangeError::OtherKindOnServers(pool.clone()));
+            }
+        }
+        let is_ahead = |(_, routes): &&(_, &Routes)| {
+            routes.offers == Some(own.fingerprint()) && routes.shape != self.layout.shape
+        };
+        match serving.iter().find(is_ahead) {
+            Some((router, _)) => Err(ChangeError::RoutesAreChanging(router.name.clone())),
+            None => Ok(()),
+        }
+    }
+}
