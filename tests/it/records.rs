@@ -341,7 +341,7 @@ fn stored_copies_and_zones_outlive_a_restart() {
     let servers = "a=127.0.0.1:26001@x,b=127.0.0.1:26002@y";
     let router = router(&["--sharded", servers, "--coordinator", "own", "--state", &state]);
     says(&router, r#""wanted":2"#);
-    let change = crate::operator_mistakes::change(&router);
+    let change = change(&router);
     assert_eq!(change["copies"]["main"]["wanted"], 2, "{change}");
 }
 
@@ -371,7 +371,7 @@ fn changes_that_earlier_processes_have_stored_continue() {
         let router = router(&[args, &["--state", &folder.path().display().to_string()]].concat());
         // The servers in the saved state are not running, so the router stays in the phase that copies keys.
         says(&router, r#""copied""#);
-        let change = crate::operator_mistakes::change(&router);
+        let change = change(&router);
         for pool in pools {
             let record = &change["pools"][pool];
             let sizes = ["old", "new"].map(|side| record[side].as_array().map(Vec::len));
