@@ -126,6 +126,8 @@ pub(crate) struct Standing {
     pub reads_until: Option<Instant>,
     /// Whether the read lease has expired. Every read must then check the ledger under its lock.
     pub is_blind: bool,
+    /// Whether this router has reached nobody for seconds. Its pending deletes may then be for the wrong servers.
+    pub is_cut_off: bool,
     pub has_old_routers: bool,
 }
 
@@ -149,8 +151,8 @@ pub(crate) struct Books {
     /// Counts the flushes and the deletes by pattern. The router's own caches drop their values when the count
     /// changes.
     pub flushes: Arc<AtomicU64>,
-    /// The number of requests that timed out while their pending deletes were being saved and announced to the
-    /// other routers.
+    /// The number of requests that failed because their pending deletes could not be saved and announced to the
+    /// other routers in time.
     pub overdue: u64,
     waiters: Vec<Waiter>,
     /// The outcome that a request gets once its pending delete is saved and announced to the other routers.
@@ -446,6 +448,19 @@ impl Books {
             self.wakers.supervisor.notify_one();
         }
         self.waiters.push(waiter);
+        self.refuse_if_cut_off();
+    }
+
+    /// Fails the waiting requests of a router that reaches nobody. They would otherwise succeed when the network
+    /// returns, before the router has learned whether their keys have moved. Their deletes stay pending.
+    pub(crate) fn refuse_if_cut_off(&mut self) {
+        if self.standing.as_ref().is_some_and(|standing| standing.is_cut_off) {
+            let may_fail = |waiter: &mut Waiter| waiter.on_disk_error == OnDiskError::Fail;
+            for waiter in self.waiters.extract_if(.., may_fail) {
+                self.overdue += 1;
+                waiter.ack.finish(AckOutcome::Refused);
+            }
+        }
     }
 
     /// The version of this router's announcement of pending deletes that all other routers have seen. `None`

@@ -89,6 +89,13 @@ impl Cluster {
         self.has_failed.get() || due <= now
     }
 
+    /// Whether neither the coordinator nor a server has answered for so long that the other routers may have
+    /// changed servers or routes without this one.
+    pub(crate) fn is_cut_off(&self, now: Instant) -> bool {
+        let is_long_ago = |at: Instant| at + crate::looks::BEAT_GAP_MAX <= now;
+        self.is_out_of_touch(now) && self.informed_at.get().is_none_or(is_long_ago)
+    }
+
     /// Whether a process is this one, or an earlier one with the same `--state` folder.
     pub(crate) fn is_own(&self, process: &str) -> bool {
         let router = &self.ledger.router_id;

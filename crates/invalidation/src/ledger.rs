@@ -105,6 +105,8 @@ pub struct Peers {
     /// Whether the check for other routers is complete: this router reaches the coordinator, or has announced
     /// on the servers that it does not, or no server answers.
     pub has_looked: bool,
+    /// Whether this router has reached neither a server nor the coordinator for seconds.
+    pub is_cut_off: bool,
 }
 
 /// A pending delete could not be saved, or the other routers could not be notified in time. This process

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 pub(crate) const LEASE: Duration = Duration::from_secs(1);
 /// If a router has not written its heartbeat to a cache server for this long, other routers may have taken it
 /// for dead.
-const BEAT_GAP_MAX: Duration = Duration::from_secs(3);
+pub(crate) const BEAT_GAP_MAX: Duration = Duration::from_secs(3);
 
 /// The result of one poll of the item on a cache server through which routers exchange their pending deletes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -172,9 +172,12 @@ impl Lookout {
             false => until.min(cluster.informed_at.get().map(|at| at + looks::LEASE)),
         };
         let has_servers = !posts.is_empty() || books.accounts.iter().all(|account| account.server.is_none());
+        let is_cut_off = cluster.is_cut_off(now);
         if let Some(standing) = books.standing.as_mut().filter(|_| has_servers) {
             standing.reads_until = standing.reads_until.max(until);
+            standing.is_cut_off = is_cut_off;
         }
+        books.refuse_if_cut_off();
         books.check_lease(now);
         exchange.known(&mut books, verdict.known);
         drop(books);
@@ -191,6 +194,7 @@ impl Lookout {
                 .chain(watchers.iter().map(|watcher| watcher.found.borrow().clone()))
                 .collect(),
             has_looked: is_in_touch || verdict.is_seen || !verdict.is_any_answering && !posts.is_empty(),
+            is_cut_off,
         };
         cluster
             .ledger

@@ -781,6 +781,25 @@ fn a_refused_epoch_is_not_tried_again_and_again() {
     keeps_the_promises_with([0], cluster, &events);
 }
 
+#[test]
+fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
+    let (router, cluster) = (Process::Router(1), cluster(Weather::Storm, 2));
+    let no_coordinator = What::Links(1, Process::Coordinator, Link::Refuses, Link::Refuses);
+    let switch = (100, 100, What::Routes(Edit::OtherKindOfPool));
+    for away in [
+        What::Isolate(router, Link::Holds),
+        What::Isolate(router, Link::Refuses),
+        What::Pause(router),
+    ] {
+        keeps_the_promises_with([2], cluster, &[(0, 13_000, away), switch]);
+        keeps_the_promises_with(
+            [2],
+            cluster,
+            &[(0, 13_000, away), (10, 19_000, no_coordinator), switch],
+        );
+    }
+}
+
 /// These faults need the exact timing of their seeds, so no shorter plan shows them.
 #[test]
 fn seeds_that_once_failed_pass() {
@@ -803,6 +822,11 @@ fn seeds_that_once_failed_pass() {
         (1_026_293, "a late flush deleted copies"),
         (1_149_269, "a broken connection hid a stale flag"),
         (1_010_176, "all servers with a stale flag restarted"),
+        (
+            2_012_211,
+            "a delete succeeded when the network returned, on servers that had moved",
+        ),
+        (2_026_956, "the same, after the others had switched routes"),
     ] {
         let verdict = Runner::default().run(&Plan::of(seed));
         assert!(verdict.broken.is_empty(), "{fault}: {verdict:?}");

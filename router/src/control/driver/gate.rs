@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use coordination::records::OnPartition;
 use coordination::store::{MARGIN, SESSION_TTL};
+use invalidation::Peers;
 use servers::clock;
 
 use super::state::Driver;
 use crate::route::state::gate::GateState;
 
-/// How long a router that has started or was suspended checks the cache servers for signs of a newer server
-/// list, before it serves without its coordinator.
+/// How long a router that has started, was suspended or has reached nobody checks the cache servers for signs
+/// of a newer server list, before it serves without its coordinator.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
 
 impl Driver {
@@ -36,6 +37,17 @@ impl Driver {
     /// router has paused. If its own switch has just failed, an operator must be able to repair the configuration.
     pub(super) fn is_bound_to_offer(&self) -> bool {
         self.pausing.is_some() && self.rests_until.is_none_or(|rest| rest <= clock::now())
+    }
+
+    /// Takes the ledger's news of the other routers. A router whose network returns is treated like one that was
+    /// suspended, because the others may have gone on without it.
+    pub(super) fn hear_peers(&mut self, peers: Peers) {
+        let has_returned = self.peers.is_cut_off && !peers.is_cut_off;
+        self.peers = peers;
+        if has_returned {
+            self.open_until = Some(clock::now());
+            self.set_gate();
+        }
     }
 
     pub(super) fn set_gate(&mut self) {
@@ -92,6 +104,7 @@ impl Driver {
                 .is_some_and(|record| *epoch > record.epoch + 1)
         };
         if let Some(until) = self.in_touch_until() {
+            self.looks_until = None;
             // The coordinator has returned with older records than another router still uses.
             let mut absent = self.peers.out_of_touch_in_force.iter();
             let is_outdated = self.is_overtaken || absent.any(|other| other.epochs.iter().any(is_behind));
@@ -105,10 +118,14 @@ impl Driver {
         if host::without("serve only by the record") {
             return GateState::Open;
         }
-        // The other routers switch routes without a router that is stopped.
+        if self.open_until.is_some_and(|until| until <= now) {
+            self.looks_until = Some(now + LOOK_AGAIN);
+        }
+        // The other routers switch routes without a router that is stopped, suspended or cut off.
+        let was_away = self.was_unlisted || self.looks_until.is_some();
         let has_switched = |(pool, kind): (&String, &String)| {
             let own = self.layout.shape.0.get(pool);
-            self.was_unlisted && own.is_some_and(|own| own.kind != *kind)
+            was_away && own.is_some_and(|own| own.kind != *kind)
         };
         let mut in_force = self.peers.in_force.iter();
         let is_outdated =
@@ -116,9 +133,6 @@ impl Driver {
         let may_serve = terms.on_partition == OnPartition::Serve && self.has_records && !lacks_record;
         if !may_serve || is_outdated || self.pausing.is_some() {
             return GateState::Closed;
-        }
-        if self.open_until.is_some_and(|until| until <= now) {
-            self.looks_until = Some(now + LOOK_AGAIN);
         }
         // If the coordinator is reachable, current pool records will arrive soon, so do not start serving by
         // the old ones.

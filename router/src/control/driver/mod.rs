@@ -65,7 +65,7 @@ impl Driver {
         let cluster = self.shared.cluster.clone().unwrap_or_default();
         self.names_changed();
         loop {
-            self.peers = peers.borrow_and_update().clone();
+            self.hear_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
             reads_all.send_replace(self.seen.offer.is_some());
             let is_free = !self.is_bound_to_offer();
