@@ -261,7 +261,12 @@ impl Worker {
                         return Poll::Ready(());
                     }
                 }
-                Token::Timer => self.timer_waker.taken(),
+                Token::Timer => {
+                    self.timer_waker.taken();
+                    // The timer may have fired after this turn read the clock. It fires only once, so an idle
+                    // worker would never see that the deadline has passed.
+                    self.core.set_time(self.time());
+                }
                 Token::Unfinished => {}
                 Token::Invalidations => self.core.invalidations_kept(),
                 Token::Client(index) if self.core.ring.is_some() => {
