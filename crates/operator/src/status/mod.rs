@@ -294,7 +294,7 @@ mod tests {
                 json!({"log": {"keys_are_misses": true}}),
                 "are misses",
             ),
-            ("database", json!({"log": {"behind_seconds": 61}}), "old values"),
+            ("database", json!({"log": {"behind_seconds": 11}}), "old values"),
             ("database", Value::Null, "no invalidation rules"),
             ("miss_limit", json!(4), "refuses gets"),
         ] {

@@ -8,8 +8,10 @@ use super::overview::{Overview, Report, Server};
 use crate::answers::Change;
 use crate::text::{count, percent, sentence, several, time};
 
-/// Pending deletes and the database's log may be behind for this many seconds. Longer is a problem.
+/// Pending deletes may wait for this many seconds. Longer is a problem.
 const BEHIND_MAX_SECONDS: u32 = 60;
+/// The same for the database's log. It is shorter, because clients read old values meanwhile.
+const LOG_BEHIND_MAX_SECONDS: f64 = 10.0;
 /// If a larger share of the requests has failed in the last minute, a note says so.
 const FAILED_SHARE_MAX: f64 = 0.01;
 /// A problem of more routers names only their number.
@@ -307,15 +309,15 @@ fn of_database(report: &Report) -> Vec<Problem> {
         ));
     }
     let delay = database.log.as_ref().filter(|log| log.error.is_none()).and_then(|log| {
-        let is_late = log.behind_seconds > Some(BEHIND_MAX_SECONDS.into());
+        let is_late = log.behind_seconds > Some(LOG_BEHIND_MAX_SECONDS);
         match log.keys_are_misses {
             true => Some("the router is more than max_delay behind the log of the database, so keys with a rule are misses"),
             false => is_late.then_some(
-                "the router is more than a minute behind the log of the database, so clients may read old values",
+                "the router is more than 10 s behind the log of the database, so clients may read old values",
             ),
         }
     });
-    let cure = "Look for a long transaction or a slow server. GET /changes has the details.";
+    let cure = "Look for a long transaction, a slow server, or a reading router that has lost its network. GET /changes has the details.";
     found.extend(delay.map(|what| problem(what, cure)));
     found
 }
