@@ -1,7 +1,7 @@
 //! Tests that a router follows its saved record of a server change, and continues from that record after a
 //! restart.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, thread, time::Duration};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -316,6 +316,79 @@ fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
                 Ok(())
             }
         });
+    }
+}
+
+#[test]
+fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
+    let Ok(etcd) = Etcd::start() else {
+        return crate::skipped("an etcd", "there is none");
+    };
+    let servers = nodes(2);
+    let pool = |server: usize| json!({"servers": [servers[server].addr().to_string()]});
+    let (one, two) = (json!({"a": pool(0)}), json!({"a": pool(0), "b": pool(1)}));
+    let prefix = json!({"type": "ModifyKeyRoute", "target": "PoolRoute|a", "ensure_key_prefix": "v2:"});
+    let split = |inside: &str, rest: &str| json!({"type": "PrefixSelectorRoute", "policies": {"x:": inside}, "wildcard": rest});
+    let (a, b) = ("PoolRoute|a", "PoolRoute|b");
+    for (name, before, after) in [
+        ("keys", (&one, json!(a)), (&one, prefix)),
+        ("pools", (&one, json!(a)), (&two, split(a, b))),
+        ("handles", (&two, split(b, a)), (&two, split(a, b))),
+    ] {
+        let folder = TempDir::new().expect("a scratch folder");
+        let file = |router: &str| state(&folder, &format!("{router}.json"));
+        let give = |router: &str, (pools, route): &(&Value, Value)| {
+            files::replace(
+                Path::new(&file(router)),
+                json!({"pools": pools, "route": route}).to_string(),
+            );
+        };
+        let start = |router: &str| {
+            let (file, state) = (file(router), state(&folder, router));
+            let own = ["-t", "1", "-c", &file, "--state", &state, "--config-poll", "50ms"];
+            let shared = ["--coordinator", &etcd.url(), "--cluster", name];
+            Process::start(Program::Router, &[&own[..], &shared].concat())
+        };
+        let stop = |mut router: Process| {
+            router.signal(Signal::TERM);
+            assert!(router.wait(PATIENCE).success());
+        };
+        let finds = |router: &Process, key: &str| {
+            eventually(PATIENCE, name, || {
+                match Client::connect(router.addr()).ask(&format!("mg {key}")) {
+                    reply if reply == "HD" => Ok(()),
+                    reply => Err(reply),
+                }
+            });
+        };
+        Client::connect(servers[0].addr()).set("before", "1");
+        Client::connect(servers[0].addr()).set("v2:after", "1");
+        Client::connect(servers[1].addr()).set("after", "1");
+        ["stays", "away"].iter().for_each(|router| give(router, &before));
+        let [stays, away] = ["stays", "away"].map(start);
+        finds(&stays, "before");
+        finds(&away, "before");
+        stop(away);
+        give("stays", &after);
+        finds(&stays, "after");
+        // The switch is remembered over a restart.
+        stop(stays);
+        let stays = start("stays");
+        finds(&stays, "after");
+        let away = start("away");
+        says(&away, "have switched from these routes");
+        assert_eq!(scrape::get(away.admin(), "/readyz").0, 503, "{name}");
+        if name != "handles" {
+            give("away", &after);
+            finds(&away, "after");
+            continue;
+        }
+        // Without the coordinator, the servers tell of the switch. A router that found nothing would serve after 3 s.
+        stop(away);
+        etcd.signal(Signal::STOP);
+        let away = start("away");
+        thread::sleep(Duration::from_secs(4));
+        assert_eq!(scrape::get(away.admin(), "/readyz").0, 503);
     }
 }
 

@@ -204,9 +204,36 @@ pub struct Routes {
     /// not paused.
     #[serde(default)]
     pub paused: Revision,
+    /// The [identities](Routes::identity) of the routes that the routers have left in their last switches, oldest
+    /// first. A router that was away must not go on with them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<String>,
 }
 
+/// The most switches of routes that a router remembers.
+const ABANDONED_MAX: usize = 16;
+
 impl Routes {
+    /// A fingerprint of everything that decides where routes put a key, apart from the pools' records.
+    pub fn identity(shape: &Shape, handles: Option<&str>) -> String {
+        fingerprint(&(shape, handles))
+    }
+
+    pub fn is(&self, identity: &str) -> bool {
+        Self::identity(&self.shape, self.handles.as_deref()) == identity
+    }
+
+    /// Notes that the routers have left the routes `left`, and now use `in_use`.
+    pub fn abandon(&mut self, left: impl IntoIterator<Item = String>, in_use: &str) {
+        for identity in left {
+            self.abandoned.retain(|known| *known != identity);
+            self.abandoned.push(identity);
+        }
+        self.abandoned.retain(|known| known != in_use);
+        self.abandoned
+            .drain(..self.abandoned.len().saturating_sub(ABANDONED_MAX));
+    }
+
     fn offers_only_handles(&self) -> bool {
         self.offers == Some(self.shape.fingerprint())
     }
@@ -228,7 +255,7 @@ impl Routes {
     /// The name of the [`Switch`] record for the offer.
     pub fn switch_name(&self) -> String {
         match self.offers_only_handles() {
-            true => fingerprint(&(&self.shape, &self.handles)),
+            true => Self::identity(&self.shape, self.handles.as_deref()),
             false => self.shape.fingerprint(),
         }
     }

@@ -20,6 +20,9 @@ pub struct InForce {
     pub epochs: BTreeMap<String, u64>,
     /// For each pool, how the routes use it, such as `sharded` or `replicated`.
     pub kinds: BTreeMap<String, String>,
+    /// The identities of the routes that the routers have left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<String>,
 }
 
 impl InForce {

@@ -30,6 +30,10 @@ pub(crate) enum ChangeError {
         "a router that does not reach the coordinator uses pool {0} in another way: this one waits for it"
     )]
     OtherKindOnServers(String),
+    #[error(
+        "the other routers have switched from these routes to new ones: give this router their configuration"
+    )]
+    RoutesAbandoned,
     #[error("some threads do not answer")]
     ThreadsStuck,
     #[error("the router is ending")]
@@ -40,7 +44,9 @@ impl ChangeError {
     /// Whether the same request may succeed later, or at another router.
     pub(crate) const fn is_temporary(&self) -> bool {
         match self {
-            Self::Invalid(_) | Self::OtherHash { .. } | Self::OtherKind { .. } => false,
+            Self::Invalid(_) | Self::OtherHash { .. } | Self::OtherKind { .. } | Self::RoutesAbandoned => {
+                false
+            }
             Self::RoutesAreChanging(_)
             | Self::OthersSwitch(_)
             | Self::OtherKindOnServers(_)

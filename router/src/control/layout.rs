@@ -7,7 +7,7 @@ use cluster::transition::Server;
 use cluster::{Spread, Weight};
 use control::{Mode, Pool};
 pub(super) use coordination::records::REPLICATED;
-use coordination::records::{PoolRecord, PoolShape, Shape, fingerprint};
+use coordination::records::{PoolRecord, PoolShape, Routes, Shape, fingerprint};
 use invalidation::ReplicatedPool;
 use serde_json::Value;
 
@@ -186,6 +186,10 @@ impl Layout {
     /// Whether a router may go from one of the layouts to the other without the other routers.
     pub(super) fn places_like(&self, other: &Self) -> bool {
         self.shape == other.shape && self.handles == other.handles
+    }
+
+    pub(super) fn identity(&self) -> String {
+        Routes::identity(&self.shape, self.handles.as_deref())
     }
 
     /// The name of the record that holds the server list of `pool`. `None` if the list is part of the routes.

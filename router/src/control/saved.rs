@@ -43,6 +43,9 @@ pub(super) struct SavedRecord {
     /// The router's own configuration, including the server lists set through the admin API.
     pub own: Value,
     pub shape: Shape,
+    /// The identities of the routes that the cluster's routers have left.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<String>,
     pub pools: Records,
     /// The outstanding requests for new server lists, by pool. A router with a coordinator saves only those that
     /// the coordinator has not got yet.

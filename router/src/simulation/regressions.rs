@@ -800,6 +800,23 @@ fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
     }
 }
 
+#[test]
+fn a_router_that_was_cut_off_during_a_change_empties_no_server() {
+    let cluster = Cluster {
+        servers: 4,
+        ..cluster(Weather::SickRouter(1), 2)
+    };
+    let (router, way) = (0, Way::Api);
+    let list = |without| What::List { router, without, way };
+    for link in [Link::Holds, Link::Refuses] {
+        let events = [
+            (0, 17_000, What::Isolate(Process::Router(1), link)),
+            (100, 0, list(Some(0))),
+        ];
+        keeps_the_promises_with([0], cluster, &events);
+    }
+}
+
 /// These faults need the exact timing of their seeds, so no shorter plan shows them.
 #[test]
 fn seeds_that_once_failed_pass() {

@@ -185,6 +185,9 @@ impl Driver {
     /// servers.
     pub(super) async fn switch_routes(&mut self) {
         let (layout, records) = (self.own.layout.clone(), self.seen.followed.clone());
+        // After a forced switch, other routers keep the former routes on purpose.
+        let left = (!self.offer.force && !self.is_alone()).then(|| self.layout.identity());
+        self.seen.routes.abandon(left, &layout.identity());
         match self.adopt(layout, records, SwitchMode::Barrier).await {
             Ok(()) => self.offer = Offer::default(),
             Err(error) => {
@@ -391,8 +394,13 @@ impl Driver {
         let epochs = rings.iter().map(|(pool, ring)| (pool.clone(), ring.epoch));
         let pools = self.layout.shape.0.iter().filter(|_| self.has_records);
         let kinds = pools.map(|(pool, shape)| (pool.clone(), shape.kind.clone()));
-        let (epochs, kinds) = (epochs.collect(), kinds.collect());
-        self.shared.invalidations.set_in_force(InForce { epochs, kinds });
+        let mut abandoned = self.seen.routes.abandoned.clone();
+        abandoned.retain(|left| self.has_records && *left != self.layout.identity());
+        self.shared.invalidations.set_in_force(InForce {
+            epochs: epochs.collect(),
+            kinds: kinds.collect(),
+            abandoned,
+        });
         *cluster.rings.lock() = rings;
     }
 
@@ -592,6 +600,7 @@ impl Driver {
             source: self.own.source.clone(),
             own: self.own.config.definition.to_json(),
             shape: self.layout.shape.clone(),
+            abandoned: self.seen.routes.abandoned.clone(),
             pools: self.seen.followed.clone(),
             wants: pools
                 .filter_map(|pool| Some((pool.clone(), self.open_want(pool)?.clone())))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordination::records::OnPartition;
 use coordination::store::{MARGIN, SESSION_TTL};
-use invalidation::Peers;
+use invalidation::{InForce, Peers};
 use servers::clock;
 
 use super::state::Driver;
@@ -39,12 +39,13 @@ impl Driver {
         self.pausing.is_some() && self.rests_until.is_none_or(|rest| rest <= clock::now())
     }
 
-    /// Takes the ledger's news of the other routers. A router whose network returns is treated like one that was
-    /// suspended, because the others may have gone on without it.
+    /// Takes the ledger's news of the other routers. A router that reaches nobody is treated like one that is
+    /// suspended, because the others may go on without it.
     pub(super) fn hear_peers(&mut self, peers: Peers) {
-        let has_returned = self.peers.is_cut_off && !peers.is_cut_off;
         self.peers = peers;
-        if has_returned {
+        if self.peers.is_cut_off {
+            self.cut_off_at.get_or_insert_with(clock::now);
+        } else if self.cut_off_at.take().is_some() {
             self.open_until = Some(clock::now());
             self.set_gate();
         }
@@ -68,9 +69,8 @@ impl Driver {
             let [used, own] = [&self.layout, &self.own.layout].map(|layout| layout.kind_of(pool));
             used.is_some_and(|used| used != kind) && own == Some(kind)
         };
-        let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
-        let routes = serving.filter_map(|router| router.routes.as_ref());
-        let pools = routes
+        let pools = self
+            .serving()
             .filter(|routes| routes.paused == 0)
             .flat_map(|routes| &routes.shape.0);
         let absent = self
@@ -96,7 +96,7 @@ impl Driver {
             .any(|pool| !self.seen.followed.contains_key(pool));
         // The other routers change servers without this one only after its session has expired and
         // `--router-dead-after` has passed.
-        let horizon = now + SESSION_TTL + terms.lost_router_after / 2;
+        let horizon = self.cut_off_at.unwrap_or(now + SESSION_TTL) + terms.lost_router_after / 2;
         let is_behind = |(pool, epoch): (&String, &u64)| {
             self.seen
                 .followed
@@ -123,21 +123,26 @@ impl Driver {
         }
         // The other routers switch routes without a router that is stopped, suspended or cut off.
         let was_away = self.was_unlisted || self.looks_until.is_some();
-        let has_switched = |(pool, kind): (&String, &String)| {
-            let own = self.layout.shape.0.get(pool);
-            was_away && own.is_some_and(|own| own.kind != *kind)
-        };
+        let is_other_kind =
+            |(pool, kind): (&String, &String)| self.layout.kind_of(pool).is_some_and(|own| own != kind);
+        let identity = self.layout.identity();
+        let has_switched =
+            |other: &InForce| other.kinds.iter().any(is_other_kind) || other.abandoned.contains(&identity);
         let mut in_force = self.peers.in_force.iter();
         let is_outdated =
-            in_force.any(|other| other.epochs.iter().any(is_behind) || other.kinds.iter().any(has_switched));
+            in_force.any(|other| other.epochs.iter().any(is_behind) || was_away && has_switched(other));
         let may_serve = terms.on_partition == OnPartition::Serve && self.has_records && !lacks_record;
         if !may_serve || is_outdated || self.pausing.is_some() {
             return GateState::Closed;
         }
         // If the coordinator is reachable, current pool records will arrive soon, so do not start serving by
         // the old ones.
-        if self.is_reachable || !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
-            let open = self.open_until.filter(|until| now < *until);
+        let is_looking = !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until);
+        if self.is_reachable || is_looking || self.peers.is_cut_off {
+            let open = self
+                .open_until
+                .map(|until| until.min(horizon))
+                .filter(|until| now < *until);
             return open.map_or(GateState::Closed, GateState::OpenUntil);
         }
         self.served_blind

@@ -13,15 +13,41 @@ impl Driver {
     /// Fails while this router may not serve beside the others. It may change `layout` to fit theirs.
     pub(super) fn join(&mut self) -> Result<(), ChangeError> {
         if self.was_unlisted || self.seen.heard == 0 {
-            if self.has_missed_a_switch() {
+            if self.has_missed_a_switch() || self.are_routes_abandoned() {
                 (self.layout, self.has_records) = (self.own.layout.clone(), false);
             }
             self.expect_no_switch()?;
+        } else if self.has_records {
+            return Ok(());
         }
-        match self.has_records {
-            true => Ok(()),
-            false => self.join_routes(),
+        if !self.has_records {
+            self.join_routes()?;
+            if self.are_routes_abandoned() {
+                return Err(ChangeError::RoutesAbandoned);
+            }
         }
+        // The list must outlast the routers that made the switches.
+        let identity = self.layout.identity();
+        let alike = self.serving().filter(|routes| routes.is(&identity));
+        let left = alike
+            .flat_map(|routes| routes.abandoned.clone())
+            .collect::<Vec<_>>();
+        self.seen.routes.abandon(left, &identity);
+        Ok(())
+    }
+
+    /// The routes of the routers that serve and have a session.
+    pub(super) fn serving(&self) -> impl Iterator<Item = &Routes> {
+        let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
+        serving.filter_map(|router| router.routes.as_ref())
+    }
+
+    /// Whether other routers have left the routes of `layout` in a switch, and none uses them any more.
+    fn are_routes_abandoned(&self) -> bool {
+        let identity = self.layout.identity();
+        let on_servers = self.peers.in_force.iter().map(|other| &other.abandoned);
+        let mut lists = self.serving().map(|routes| &routes.abandoned).chain(on_servers);
+        lists.any(|left| left.contains(&identity)) && !self.serving().any(|routes| routes.is(&identity))
     }
 
     /// Fails while routers with the same routes have paused for a switch that this one does not offer. They may
@@ -40,11 +66,8 @@ impl Driver {
     /// Whether the cluster's other routers have switched to routes with a different key placement while this
     /// router was absent.
     fn has_missed_a_switch(&self) -> bool {
-        let (view, own) = (&self.view, &self.layout.shape);
-        let serving = view
-            .routers()
-            .filter(|router| router.heard > 0 && view.is_alive(router));
-        let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
+        let own = &self.layout.shape;
+        let shapes = Vec::from_iter(self.serving().map(|routes| &routes.shape));
         let mut pools = shapes.iter().flat_map(|shape| &shape.0);
         // After an outage of the coordinator, the others have no sessions yet. They show their routes on the servers.
         let mut kinds = self.peers.in_force.iter().flat_map(|other| &other.kinds);

@@ -98,6 +98,7 @@ impl Driver {
             is_overtaken: false,
             open_until: None,
             looks_until: Some(clock::now() + LOOK_AGAIN),
+            cut_off_at: None,
             served_blind: None,
             was_unlisted: true,
             doubts: Doubts::default(),
@@ -164,6 +165,7 @@ impl Driver {
                 }
             }
             self.seen.followed = self.layout.adapted(std::mem::take(&mut self.seen.followed));
+            self.seen.routes.abandoned = record.abandoned;
             self.seen.wants = record.wants;
             self.seen
                 .wants

@@ -123,6 +123,8 @@ pub(crate) struct Driver {
     /// so without its coordinator.
     pub(super) open_until: Option<Instant>,
     pub(super) looks_until: Option<Instant>,
+    /// Since when the router has known that it reaches neither a server nor its coordinator.
+    pub(super) cut_off_at: Option<Instant>,
     /// The pool records that the router used while cut off from its coordinator, and whether the coordinator's
     /// list of routers has lacked this router.
     pub(super) served_blind: Option<Records>,

@@ -121,7 +121,9 @@ impl ClosedRoute {
 }
 
 fn refusal() -> Reply {
-    Reply::server_error("this router does not reach its coordinator")
+    Reply::server_error(
+        "this router does not reach its coordinator, or its routes differ from the other routers'",
+    )
 }
 
 impl Route for ClosedRoute {
