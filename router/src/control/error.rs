@@ -31,7 +31,7 @@ pub(crate) enum ChangeError {
     )]
     OtherKindOnServers(String),
     #[error(
-        "the other routers have switched from these routes to new ones: give this router their configuration"
+        "the other routers have switched from these routes to new ones: give all routers the same configuration"
     )]
     RoutesAbandoned,
     #[error("some threads do not answer")]
