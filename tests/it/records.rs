@@ -1,13 +1,14 @@
 //! Tests that a router follows its saved record of a server change, and continues from that record after a
 //! restart.
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::{
     client::Client,
+    clock::now,
     cluster::server_list,
     etcd::Etcd,
     eventually,
@@ -387,8 +388,15 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
         stop(away);
         etcd.signal(Signal::STOP);
         let away = start("away");
-        thread::sleep(Duration::from_secs(4));
-        assert_eq!(scrape::get(away.admin(), "/readyz").0, 503);
+        let until = now() + Duration::from_secs(4);
+        eventually(PATIENCE, "it has had time to look", || {
+            assert_eq!(scrape::get(away.admin(), "/readyz").0, 503);
+            if now() < until {
+                Err("not yet".to_owned())
+            } else {
+                Ok(())
+            }
+        });
     }
 }
 
