@@ -384,7 +384,8 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
             finds(&away, "after");
             continue;
         }
-        // Without the coordinator, the servers tell of the switch. A router that found nothing would serve after 3 s.
+        // Without its coordinator, the router must learn of the switch from an item on the cache servers. If it did
+        // not, it would be ready after 3 s.
         stop(away);
         etcd.signal(Signal::STOP);
         let away = start("away");

@@ -126,7 +126,8 @@ pub(crate) struct Standing {
     pub reads_until: Option<Instant>,
     /// Whether the read lease has expired. Every read must then check the ledger under its lock.
     pub is_blind: bool,
-    /// Whether this router has reached nobody for seconds. Its pending deletes may then be for the wrong servers.
+    /// Whether neither a server nor the coordinator has answered for 3 s. This router's list of servers may then
+    /// be outdated.
     pub is_cut_off: bool,
     pub has_old_routers: bool,
 }
@@ -451,8 +452,11 @@ impl Books {
         self.refuse_if_cut_off();
     }
 
-    /// Fails the waiting requests of a router that reaches nobody. They would otherwise succeed when the network
-    /// returns, before the router has learned whether their keys have moved. Their deletes stay pending.
+    /// Fails the waiting requests while this router reaches neither a server nor its coordinator. Their deletes
+    /// stay pending.
+    ///
+    /// The other routers may move keys during the outage. A request that waited for its end could then succeed with
+    /// a delete on the key's former server.
     pub(crate) fn refuse_if_cut_off(&mut self) {
         if self.standing.as_ref().is_some_and(|standing| standing.is_cut_off) {
             let may_fail = |waiter: &mut Waiter| waiter.on_disk_error == OnDiskError::Fail;

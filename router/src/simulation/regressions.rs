@@ -843,7 +843,10 @@ fn seeds_that_once_failed_pass() {
             2_012_211,
             "a delete succeeded when the network returned, on servers that had moved",
         ),
-        (2_026_956, "the same, after the others had switched routes"),
+        (
+            2_026_956,
+            "a delete succeeded when the network returned, by former routes",
+        ),
     ] {
         let verdict = Runner::default().run(&Plan::of(seed));
         assert!(verdict.broken.is_empty(), "{fault}: {verdict:?}");

@@ -10,8 +10,8 @@ use servers::clock;
 use super::state::Driver;
 use crate::route::state::gate::GateState;
 
-/// How long a router that has started, was suspended or has reached nobody checks the cache servers for signs
-/// of a newer server list, before it serves without its coordinator.
+/// How long a router checks the cache servers for signs of a newer server list, before it serves without its
+/// coordinator. It does so after its start, after a suspension, and when its network returns.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
 
 impl Driver {
@@ -39,8 +39,10 @@ impl Driver {
         self.pausing.is_some() && self.rests_until.is_none_or(|rest| rest <= clock::now())
     }
 
-    /// Takes the ledger's news of the other routers. A router that reaches nobody is treated like one that is
-    /// suspended, because the others may go on without it.
+    /// Stores what the ledger knows of the other routers, and notes when a complete network outage begins and ends.
+    ///
+    /// After an outage, this router must check its list of servers and its routes again, because the other routers
+    /// may have changed them.
     pub(super) fn hear_peers(&mut self, peers: Peers) {
         self.peers = peers;
         if self.peers.is_cut_off {
@@ -95,7 +97,7 @@ impl Driver {
             .keys()
             .any(|pool| !self.seen.followed.contains_key(pool));
         // The other routers change servers without this one only after its session has expired and
-        // `--router-dead-after` has passed.
+        // `--router-dead-after` has passed. During a complete network outage, the deadline no longer moves.
         let horizon = self.cut_off_at.unwrap_or(now + SESSION_TTL) + terms.lost_router_after / 2;
         let is_behind = |(pool, epoch): (&String, &u64)| {
             self.seen

@@ -26,7 +26,7 @@ impl Driver {
                 return Err(ChangeError::RoutesAbandoned);
             }
         }
-        // The list must outlast the routers that made the switches.
+        // Copy the list of abandoned routes, so that it survives the replacement of the routers that switched.
         let identity = self.layout.identity();
         let alike = self.serving().filter(|routes| routes.is(&identity));
         let left = alike
