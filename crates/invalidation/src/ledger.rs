@@ -19,18 +19,18 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::account::{Account, Flagged, Totals, Wide};
-use crate::ack::{Ack, AckOutcome};
-use crate::backlog::EVERYTHING;
-use crate::books::{Books, Need, OnDiskError, Standing, Wakers};
-use crate::gaps::Gaps;
-use crate::gate::ServerBacklog;
-use crate::gutter_keys::GutterKeys;
-use crate::in_force::InForce;
-use crate::scope::{OwnKeys, Rings, Scope};
-use crate::spool::{SpoolError, SyncPolicy};
-use crate::statement::Report;
-use crate::storage::{Storage, Unassigned};
+use crate::disk::spool::{SpoolError, SyncPolicy};
+use crate::disk::storage::{Storage, Unassigned};
+use crate::notices::in_force::InForce;
+use crate::notices::statement::Report;
+use crate::pending::account::{Account, Flagged, KeySet, Totals};
+use crate::pending::ack::{Ack, AckOutcome};
+use crate::pending::backlog::EVERYTHING;
+use crate::pending::gaps::Gaps;
+use crate::pending::gate::ServerBacklog;
+use crate::pending::gutter_keys::GutterKeys;
+use crate::pending::scope::{OwnKeys, Rings, Scope};
+use crate::pending::state::{LedgerState, Need, OnDiskError, Standing, Wakers};
 
 /// How long a request waits for its pending deletes to be saved and announced to other routers.
 /// `--replica-read-lease` is added to this.
@@ -142,9 +142,9 @@ pub struct Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let mut books = self.ledger.books.lock();
-        books.accounts[self.account].holds.remove(&self.id);
-        books.refresh(self.account);
+        let mut state = self.ledger.state.lock();
+        state.accounts[self.account].holds.remove(&self.id);
+        state.refresh(self.account);
     }
 }
 
@@ -177,7 +177,7 @@ pub struct PendingStatus {
 /// The ledger: the pending deletes of all servers. A router process has one.
 #[derive(Debug)]
 pub struct Ledger {
-    pub(crate) books: Mutex<Books>,
+    pub(crate) state: Mutex<LedgerState>,
     pub(crate) wakers: Arc<Wakers>,
     pub limits: BacklogConfig,
     /// The id in the `--state` folder. Empty without a folder.
@@ -208,7 +208,7 @@ impl Ledger {
         (ledger.own_keys, ledger.tls) = (config.own_keys, config.tls);
         if let Some(folder) = &config.folder {
             let (storage, unassigned) =
-                Storage::open(config.disk.files(), folder, config.sync, ledger.books.get_mut())?;
+                Storage::open(config.disk.files(), folder, config.sync, ledger.state.get_mut())?;
             ledger.router_id.clone_from(&storage.router_id);
             ledger.storage = Mutex::new(Some(storage));
             ledger.unassigned = Mutex::new(unassigned);
@@ -231,7 +231,7 @@ impl Ledger {
         // Disable stale flags without a state folder, because they need a router id that survives a restart.
         limits.lease = limits.lease.filter(|_| durable);
         let survives = durable || limits.marks == Some(Marks::Durable);
-        let mut books = Books::new(
+        let mut state = LedgerState::new(
             limits.limit_bytes,
             if survives {
                 AckOutcome::Durable
@@ -239,13 +239,13 @@ impl Ledger {
                 AckOutcome::InMemory
             },
         );
-        books.standing = limits.marks.map(|_| Standing {
+        state.standing = limits.marks.map(|_| Standing {
             is_blind: true,
             ..Standing::default()
         });
         Self {
-            wakers: Arc::clone(&books.wakers),
-            books: Mutex::new(books),
+            wakers: Arc::clone(&state.wakers),
+            state: Mutex::new(state),
             router_id: String::new(),
             run: format!("{:016x}", host::random::u64()),
             own_keys: OwnKeys::default(),
@@ -269,20 +269,20 @@ impl Ledger {
     /// Sets the servers for which pending deletes are tracked. During a server list change, they include the
     /// keys' old owners.
     pub fn configure(&self, recipients: Recipients) {
-        let mut books = self.books.lock();
+        let mut state = self.state.lock();
         let replicas = || recipients.replicated.iter().flat_map(|pool| &pool.servers);
         let all = recipients.servers.values().chain(replicas());
         let mut all: BTreeMap<String, &Arc<Server>> =
             all.map(|server| (server.address.to_string(), server)).collect();
-        let is_first = !all.is_empty() && books.accounts.iter().all(|account| account.server.is_none());
-        let numbers: Vec<usize> = all.values().map(|server| books.number(&server.address)).collect();
+        let is_first = !all.is_empty() && state.accounts.iter().all(|account| account.server.is_none());
+        let numbers: Vec<usize> = all.values().map(|server| state.number(&server.address)).collect();
         let has_joined = numbers
             .iter()
-            .any(|number| books.accounts[*number].server.is_none());
-        let placement = &mut books.placement;
+            .any(|number| state.accounts[*number].server.is_none());
+        let placement = &mut state.placement;
         placement.version += u64::from(has_joined || placement.is_changing != recipients.is_changing);
         placement.is_changing = recipients.is_changing;
-        for account in &mut books.accounts {
+        for account in &mut state.accounts {
             let was_read = account.server.is_some();
             account.server = all.remove(&account.name).cloned();
             account.is_dismissed &= account.server.is_none();
@@ -303,30 +303,30 @@ impl Ledger {
                 account.gate.readable_until.store(until, Ordering::Release);
             }
         }
-        if let Some(standing) = books.standing.as_mut().filter(|_| is_first) {
+        if let Some(standing) = state.standing.as_mut().filter(|_| is_first) {
             // End the read lease until these servers were polled, because other routers may have announced
             // pending deletes there.
             standing.reads_until = None;
-            books.check_lease(clock::now());
+            state.check_lease(clock::now());
         }
-        self.assign(&mut books, &recipients.replicated, &numbers);
-        numbers.into_iter().for_each(|number| books.refresh(number));
+        self.assign(&mut state, &recipients.replicated, &numbers);
+        numbers.into_iter().for_each(|number| state.refresh(number));
         if self.limits.lease.is_some() {
             *self.flagged_pools.lock() = recipients.replicated;
         }
         self.wakers.supervisor.notify_one();
-        self.wakers.lookout.notify_one();
+        self.wakers.server_poller.notify_one();
     }
 
     /// Assigns the pending deletes loaded from the state folder to these servers. Files of the old format 1
     /// stay until their entries are saved under the server's address.
-    fn assign(&self, books: &mut Books, pools: &[ReplicatedPool], in_use: &[usize]) {
+    fn assign(&self, state: &mut LedgerState, pools: &[ReplicatedPool], in_use: &[usize]) {
         let mut unassigned = self.unassigned.lock();
         if !in_use.is_empty() && std::mem::take(&mut unassigned.is_damaged) {
             in_use
                 .iter()
-                .for_each(|number| books.carry_over(*number, EVERYTHING));
-            books.save_doubts();
+                .for_each(|number| state.carry_over(*number, EVERYTHING));
+            state.save_doubts();
         }
         for recovered in std::mem::take(&mut unassigned.format_1) {
             let found = recovered.named_in_format_1().and_then(|(pool, name)| {
@@ -349,19 +349,19 @@ impl Ledger {
                 continue;
             };
             info!(server, address = %found.address, deletes, "pending deletes of an older version loaded and converted");
-            let number = books.number(&found.address);
+            let number = state.number(&found.address);
             let keys = recovered.enqueued.iter().map(|(_, _, key)| &**key);
             for key in recovered.damaged.then_some(EVERYTHING).into_iter().chain(keys) {
-                books.carry_over(number, key);
+                state.carry_over(number, key);
             }
-            books.converted(recovered.folder);
+            state.converted(recovered.folder);
         }
     }
 
     /// The servers in use, ordered by address.
     pub fn servers(&self) -> Vec<Arc<Server>> {
         let mut servers: Vec<_> = self
-            .books
+            .state
             .lock()
             .accounts
             .iter()
@@ -374,9 +374,9 @@ impl Ledger {
     /// Waits up to 500 ms until this router has read the other routers' pending deletes and stale flags.
     pub async fn first_look(&self) {
         let is_waiting = || {
-            let books = self.books.lock();
+            let state = self.state.lock();
             let is_unasked = |account: &Account| !account.gate.has_read_lease() && !account.has_entries();
-            books.is_blind(clock::now()) || books.accounts.iter().any(is_unasked)
+            state.is_blind(clock::now()) || state.accounts.iter().any(is_unasked)
         };
         let looked = async {
             loop {
@@ -393,8 +393,8 @@ impl Ledger {
     /// Whether this process has learned once which deletes the other routers have pending. Until then, no key is
     /// read from any server.
     pub fn is_informed(&self) -> bool {
-        let books = self.books.lock();
-        books
+        let state = self.state.lock();
+        state
             .standing
             .as_ref()
             .is_none_or(|standing| standing.reads_until.is_some())
@@ -402,9 +402,9 @@ impl Ledger {
 
     /// Returns the handle through which requests check a server's state without the ledger's lock.
     pub fn replica(&self, server: &Server) -> Arc<ServerBacklog> {
-        let mut books = self.books.lock();
-        let number = books.number(&server.address);
-        Arc::clone(&books.accounts[number].gate)
+        let mut state = self.state.lock();
+        let number = state.number(&server.address);
+        Arc::clone(&state.accounts[number].gate)
     }
 
     /// Records that the keys of `scope` must be deleted from a server. They are not read from it until then.
@@ -414,26 +414,26 @@ impl Ledger {
         let ack = Ack::new(move |outcome| {
             let _ = tell.lock().take().map(|tell| tell.send(outcome));
         });
-        let mut books = self.books.lock();
-        let account = books.number(&server.address);
+        let mut state = self.state.lock();
+        let account = state.number(&server.address);
         if matches!(scope, Scope::Matching(_) | Scope::All) {
-            books.flushes.fetch_add(1, Ordering::AcqRel);
+            state.flushes.fetch_add(1, Ordering::AcqRel);
         }
         let need = match scope {
             Scope::Key(key) => Need {
                 account,
-                sequence: books.add(account, &key),
+                sequence: state.add(account, &key),
                 id: 0,
             },
             Scope::All => Need {
                 account,
-                sequence: books.add(account, EVERYTHING),
+                sequence: state.add(account, EVERYTHING),
                 id: 0,
             },
-            Scope::Matching(patterns) => books.add_wide(account, Wide::Matching(patterns)),
-            Scope::NotOwned(rings) => books.add_wide(account, Wide::NotOwned(rings)),
+            Scope::Matching(patterns) => state.add_key_set(account, KeySet::Matching(patterns)),
+            Scope::NotOwned(rings) => state.add_key_set(account, KeySet::NotOwned(rings)),
         };
-        books.wait(ack, vec![need], self.patience(), OnDiskError::Fail);
+        state.wait(ack, vec![need], self.patience(), OnDiskError::Fail);
         Saved(told)
     }
 
@@ -444,16 +444,16 @@ impl Ledger {
 
     /// Records that a server missed a write of `key`, or a flush if the key is empty.
     pub fn miss(&self, server: &Server, key: &[u8]) {
-        let mut books = self.books.lock();
-        let account = books.number(&server.address);
-        books.add(account, key);
+        let mut state = self.state.lock();
+        let account = state.number(&server.address);
+        state.add(account, key);
     }
 
     /// Like [`Self::miss`], and finishes `ack` when the pending delete is saved and known to the other routers.
     pub fn enqueue(&self, server: &ServerBacklog, key: &[u8], ack: Ack) {
-        let (mut books, account) = (self.books.lock(), server.number);
-        let sequence = books.add(account, key);
-        books.wait(
+        let (mut state, account) = (self.state.lock(), server.number);
+        let sequence = state.add(account, key);
+        state.wait(
             ack,
             vec![Need {
                 account,
@@ -467,27 +467,27 @@ impl Ledger {
 
     /// Finishes `ack` when all current pending deletes are saved and known to the other routers.
     pub fn when_kept(&self, ack: Ack) {
-        let mut books = self.books.lock();
-        let open = books.accounts.iter().filter(|account| account.has_entries());
+        let mut state = self.state.lock();
+        let open = state.accounts.iter().filter(|account| account.has_entries());
         let needs = open.map(|account| Need {
             account: account.gate.number,
             sequence: account.backlog.last(),
-            id: books.last_id(),
+            id: state.last_id(),
         });
         let needs = needs.collect();
-        books.wait(ack, needs, self.patience(), OnDiskError::Fail);
+        state.wait(ack, needs, self.patience(), OnDiskError::Fail);
     }
 
     /// Finishes `ack` when a server's current pending deletes are known to the other routers, and saved if the disk
     /// allows it.
     pub fn when_kept_for(&self, server: &ServerBacklog, entries: Entries, ack: Ack) {
-        let (mut books, account) = (self.books.lock(), server.number);
+        let (mut state, account) = (self.state.lock(), server.number);
         let sequence = match entries {
             Entries::LateWrites => 0,
-            Entries::All => books.accounts[account].backlog.last(),
+            Entries::All => state.accounts[account].backlog.last(),
         };
-        let id = books.last_id();
-        books.wait(
+        let id = state.last_id();
+        state.wait(
             ack,
             vec![Need {
                 account,
@@ -502,11 +502,11 @@ impl Ledger {
     /// Whether `key` may be read from the server: no pending delete or timed-out write affects it, and the read
     /// lease is valid.
     pub fn may_read(&self, server: &Server, key: &[u8]) -> bool {
-        let books = self.books.lock();
-        let is_forbidden = books
+        let state = self.state.lock();
+        let is_forbidden = state
             .find(&server.address)
             .is_some_and(|account| account.forbids(key));
-        !is_forbidden && !books.is_blind(clock::now())
+        !is_forbidden && !state.is_blind(clock::now())
     }
 
     /// Like [`Self::may_read`], for a replica. It takes no lock while the server has nothing to forget.
@@ -517,21 +517,21 @@ impl Ledger {
 
     #[cold]
     fn allows(&self, server: &ServerBacklog, key: &[u8]) -> bool {
-        let books = self.books.lock();
-        !books.accounts[server.number].forbids(key) && !books.is_blind(clock::now())
+        let state = self.state.lock();
+        !state.accounts[server.number].forbids(key) && !state.is_blind(clock::now())
     }
 
     /// Blocks all reads if the poll for other routers' pending deletes is overdue, for example after a process
     /// pause. Returns how soon a worker must call this again.
     pub fn check_lease(&self) -> Duration {
-        let (mut books, now) = (self.books.lock(), clock::now());
-        books.check_lease(now);
+        let (mut state, now) = (self.state.lock(), clock::now());
+        state.check_lease(now);
         let left = |standing: &Standing| {
             standing
                 .reads_until
                 .map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
         };
-        books.standing.as_ref().map_or(Duration::MAX, left)
+        state.standing.as_ref().map_or(Duration::MAX, left)
     }
 
     /// Waits until this router has nothing left to delete on the server. Keys that only wait for a late write do
@@ -540,7 +540,7 @@ impl Ledger {
         let gate = self.replica(server);
         loop {
             let changed = pin!(gate.changed.notified());
-            if self.books.lock().accounts[gate.number].is_clean() {
+            if self.state.lock().accounts[gate.number].is_clean() {
                 return;
             }
             changed.await;
@@ -549,9 +549,9 @@ impl Ledger {
 
     /// Takes the keys that a server with copies has missed, once this router has nothing left to delete there.
     pub fn take_gaps(&self, server: &Server) -> Gaps {
-        let mut books = self.books.lock();
-        let number = books.number(&server.address);
-        let account = &mut books.accounts[number];
+        let mut state = self.state.lock();
+        let number = state.number(&server.address);
+        let account = &mut state.accounts[number];
         let is_clean = account.is_clean();
         let gaps = account.gaps.as_mut().filter(|_| is_clean);
         gaps.map(std::mem::take).unwrap_or_default()
@@ -560,27 +560,27 @@ impl Ledger {
     /// Blocks reads of the keys that the server no longer owns, until the result is dropped. The block is
     /// neither saved nor sent to other routers.
     pub fn hold(self: &Arc<Self>, server: &Address, rings: Arc<dyn Rings>) -> Hold {
-        let mut books = self.books.lock();
-        let (account, id) = (books.number(server), books.new_id());
-        books.accounts[account].holds.insert(id, rings);
-        books.refresh(account);
+        let mut state = self.state.lock();
+        let (account, id) = (state.number(server), state.new_id());
+        state.accounts[account].holds.insert(id, rings);
+        state.refresh(account);
         let ledger = Arc::clone(self);
         Hold { ledger, account, id }
     }
 
     /// Whether a [`Hold`] blocks reads from the server.
     pub fn is_held(&self, server: &Server) -> bool {
-        let books = self.books.lock();
-        let account = books.find(&server.address);
+        let state = self.state.lock();
+        let account = state.find(&server.address);
         account.is_some_and(|account| !account.holds.is_empty())
     }
 
     /// Drops the pending deletes of a server that has left its pool, because it is emptied before it rejoins.
     /// Its timed-out writes are still tracked.
     pub fn dismiss(&self, server: &Address) {
-        let mut books = self.books.lock();
-        let number = books.number(server);
-        let account = &mut books.accounts[number];
+        let mut state = self.state.lock();
+        let number = state.number(server);
+        let account = &mut state.accounts[number];
         if account.is_dismissed {
             return;
         }
@@ -590,17 +590,17 @@ impl Ledger {
             foreign.done.upto = foreign.notice.upto;
             foreign.done.ids.extend(foreign.notice.matching.keys());
         }
-        let (upto, ids) = (account.backlog.last(), account.wide.keys().copied().collect());
-        books.remove(number, &Report { upto, ids });
-        books.save_doubts();
-        books.refresh(number);
+        let (upto, ids) = (account.backlog.last(), account.key_sets.keys().copied().collect());
+        state.remove(number, &Report { upto, ids });
+        state.save_doubts();
+        state.refresh(number);
     }
 
     /// Drops everything that any router has for a server, on an operator's order. Returns the number of this
     /// router's pending deletes.
     pub fn discard(&self, server: &ServerBacklog) -> u64 {
-        let (mut books, number) = (self.books.lock(), server.number);
-        let account = &mut books.accounts[number];
+        let (mut state, number) = (self.state.lock(), server.number);
+        let account = &mut state.accounts[number];
         for foreign in account.foreign.values_mut() {
             foreign.notice.whole = false;
             let ids = foreign
@@ -621,13 +621,13 @@ impl Ledger {
         let ids = account
             .doubts
             .keys()
-            .chain(account.wide.keys())
+            .chain(account.key_sets.keys())
             .copied()
             .collect();
         let upto = account.backlog.last();
-        let count = books.remove(number, &Report { upto, ids });
-        books.accounts[number].totals.discarded += count;
-        books.refresh(number);
+        let count = state.remove(number, &Report { upto, ids });
+        state.accounts[number].totals.discarded += count;
+        state.refresh(number);
         self.wakers.statement_changed();
         self.wakers.flags.notify_waiters();
         count
@@ -639,7 +639,7 @@ impl Ledger {
         let (before, has_changed) = &mut *self.in_force.lock();
         if *before != in_force && *before != InForce::default() {
             *has_changed = true;
-            self.wakers.lookout.notify_one();
+            self.wakers.server_poller.notify_one();
         }
         *before = in_force;
     }
@@ -650,7 +650,7 @@ impl Ledger {
 
     /// A counter that grows with each flush (`All`) and each delete by pattern (`Matching`) of any router.
     pub fn flushes(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.books.lock().flushes)
+        Arc::clone(&self.state.lock().flushes)
     }
 
     /// The keys that were written to failover pools.
@@ -684,16 +684,16 @@ impl Ledger {
         &self,
         servers: impl Iterator<Item = (&'s str, &'s Arc<Server>)>,
     ) -> Vec<PendingStatus> {
-        let (books, now) = (self.books.lock(), clock::now());
-        let known = books.known(now);
+        let (state, now) = (self.state.lock(), clock::now());
+        let known = state.known(now);
         let status = |(pool, server): (&str, &Arc<Server>)| {
-            let account = books.find(&server.address)?;
+            let account = state.find(&server.address)?;
             let has_others = known.is_some() || account.flagged.is_some();
             Some(PendingStatus {
                 pool: pool.to_owned(),
                 server: server.name.clone(),
                 replica: Arc::clone(&account.gate),
-                depth: account.backlog.len() + account.wide.len() as u64,
+                depth: account.backlog.len() + account.key_sets.len() as u64,
                 bytes: account.backlog.bytes(),
                 in_doubt: account.late_keys() as u64,
                 everything: account.backlog.is_everything(),
@@ -703,7 +703,7 @@ impl Ledger {
                     && account.is_known(account.backlog.last(), u64::MAX, known),
                 is_stale: account.is_noticed()
                     || account.flagged.as_ref().is_some_and(|flagged| flagged.by_others),
-                is_closed: account.is_closed() || !account.gate.has_read_lease() || books.is_blind(now),
+                is_closed: account.is_closed() || !account.gate.has_read_lease() || state.is_blind(now),
                 started_unix: account.started_unix,
                 totals: account.totals,
             })
@@ -713,7 +713,7 @@ impl Ledger {
 
     /// Pending deletes that were added since the start.
     pub fn enqueued(&self) -> u64 {
-        self.books
+        self.state
             .lock()
             .accounts
             .iter()
@@ -723,20 +723,20 @@ impl Ledger {
 
     /// The size of the segment files, and why the last write failed, if it did.
     pub fn disk(&self) -> (u64, Option<String>) {
-        let journal = &self.books.lock().journal;
+        let journal = &self.state.lock().journal;
         (journal.disk_bytes, journal.error.clone())
     }
 
     /// The number of requests that wait for their pending deletes to be saved and announced to the other
     /// routers.
     pub fn waiting(&self) -> usize {
-        self.books.lock().waiting()
+        self.state.lock().waiting()
     }
 
     /// The number of requests that timed out while their pending deletes were being saved and announced to the
     /// other routers.
     pub fn overdue(&self) -> u64 {
-        self.books.lock().overdue
+        self.state.lock().overdue
     }
 
     /// A ledger for tests. It reports its pending deletes as saved, and no task applies them.

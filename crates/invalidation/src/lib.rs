@@ -15,73 +15,35 @@
 //! worker           answers SERVER_ERROR                once the entry is saved and known
 //! deleter          fences the connection, deletes      at any router that reaches a; the entry and the notice go
 //! ```
-//! The modules up to `exchange` decide, and do no I/O except `spool`, `shared_item`, `in_force` and `sweep`.
 
-mod ack;
-mod backlog;
-mod contents;
-mod gate;
-mod looks;
-pub mod own_items;
-mod read_lease;
-mod record;
-mod shared_item;
-mod stale_flags;
-mod task;
-
-mod scope;
-
-mod gaps;
-mod in_force;
-mod spool;
-mod sweep;
-
-mod statement;
-
-mod doubt;
-mod foreign;
-pub mod key_file;
-mod outgoing;
-mod records;
-
-mod account;
-pub mod gutter_keys;
-
-mod books;
-
-mod exchange;
-mod storage;
+mod disk;
+mod notices;
+mod pending;
 
 mod ledger;
 
-mod cluster;
-mod connections;
-mod flagger;
+mod tasks;
 
-mod at_coordinator;
-mod deleter;
-mod matching;
-mod on_servers;
-
-mod run;
-
-pub use account::Totals;
-pub use ack::{Ack, AckOutcome};
-pub use cluster::Membership;
-pub use connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection, Origin, is_outdated};
-pub use gaps::Gaps;
-pub use gate::ServerBacklog;
-pub use in_force::InForce;
+pub use disk::key_file;
+pub use disk::spool::{SpoolError, SyncPolicy};
 pub use ledger::{
     BacklogConfig, Entries, Hold, Ledger, LedgerConfig, Marks, NotSaved, Peers, PendingStatus, Recipients,
     ReplicatedPool, Saved,
 };
-pub use matching::MatchingError;
-pub use own_items::{MARKER_SUFFIX, is_routers_item};
-pub use scope::{OwnKeys, Pattern, Rings, Scope};
-pub use spool::{SpoolError, SyncPolicy};
-pub use stale_flags::is_reserved;
-pub use sweep::{Pace, SweepOrder, Swept};
+pub use notices::in_force::InForce;
+pub use notices::own_items;
+pub use notices::own_items::{MARKER_SUFFIX, is_routers_item};
+pub use notices::stale_flags::is_reserved;
+pub use pending::account::Totals;
+pub use pending::ack::{Ack, AckOutcome};
+pub use pending::gaps::Gaps;
+pub use pending::gate::ServerBacklog;
+pub use pending::gutter_keys;
+pub use pending::scope::{OwnKeys, Pattern, Rings, Scope};
+pub use tasks::cluster::Membership;
+pub use tasks::connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection, Origin, is_outdated};
+pub use tasks::matching::MatchingError;
+pub use tasks::sweep::{Pace, SweepOrder, Swept};
 
 #[cfg(test)]
 mod tests;

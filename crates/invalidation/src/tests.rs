@@ -15,7 +15,7 @@ use servers::tls::Tls;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, LocalOptions};
 
-use crate::record::Record;
+use crate::disk::record::Record;
 use crate::{
     BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys, Pattern, Recipients, ReplicatedPool,
     Scope, SpoolError, SyncPolicy,
@@ -68,8 +68,8 @@ fn close(ledger: Arc<Ledger>) {
 
 fn pending(ledger: &Ledger, server: &str) -> BTreeSet<String> {
     let number = ledger.replica(&Server::for_tests(server)).number;
-    let books = ledger.books.lock();
-    books.accounts[number]
+    let state = ledger.state.lock();
+    state.accounts[number]
         .backlog
         .iter()
         .map(|(_, key)| String::from_utf8_lossy(key).into_owned())
@@ -187,7 +187,7 @@ fn files_of_format_1_stay_while_the_new_ones_cannot_be_written() {
     let folder = TempDir::new().expect("a scratch folder");
     write_format_1(folder.path(), "main\0b", &["k1"]);
     // Make saving fail, by putting a file where the server's folder must be created.
-    fs::write(folder.path().join(crate::spool::folder_name("h:2")), "").expect("written");
+    fs::write(folder.path().join(crate::disk::spool::folder_name("h:2")), "").expect("written");
     close(open(folder.path(), &["a=h:1", "b=h:2"]));
     assert!(folder.path().join("main.b").exists());
 }
@@ -218,8 +218,8 @@ fn stored_doubts_open_whole() {
         let ledger = open(folder.path(), &[]);
         for server in ["127.0.0.1:26001", "127.0.0.1:26002"] {
             let number = ledger.replica(&Server::for_tests(server)).number;
-            let books = ledger.books.lock();
-            let account = &books.accounts[number];
+            let state = ledger.state.lock();
+            let account = &state.accounts[number];
             assert!(
                 account.contents.is_some() && account.late_keys() == 1,
                 "{server}, start {start}"

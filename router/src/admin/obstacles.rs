@@ -58,7 +58,7 @@ mod tests {
             include_str!("../../../crates/control/src/member.rs"),
             include_str!("../../../crates/control/src/routes.rs"),
             include_str!("../../../crates/control/src/vetting.rs"),
-            include_str!("../../../crates/invalidation/src/sweep.rs"),
+            include_str!("../../../crates/invalidation/src/tasks/sweep.rs"),
             include_str!("../control/driver/progress.rs"),
             include_str!("../control/jobs.rs"),
         ];

@@ -102,7 +102,7 @@ impl Shares {
 /// The possibly stale keys that must be deleted from one server: those that it once owned, except those that it
 /// has owned without interruption.
 #[derive(Debug, Clone)]
-pub(super) struct Doubt {
+pub(super) struct StaleKeys {
     address: Address,
     had: Vec<Share>,
     /// The key sets that the server owned after each change. A key is kept only if the server owned it after
@@ -112,7 +112,7 @@ pub(super) struct Doubt {
     pub version: u64,
 }
 
-impl Doubt {
+impl StaleKeys {
     pub(super) fn new(address: &str, had: Vec<Share>, keeps: Vec<Share>) -> Self {
         Self {
             address: Address::written(address),
@@ -155,7 +155,7 @@ impl Doubt {
     }
 }
 
-impl Rings for Doubt {
+impl Rings for StaleKeys {
     fn is_due(&self, key: &[u8]) -> bool {
         self.has(&self.had, key) && !self.keeps.iter().all(|keeps| self.has(keeps, key))
     }
@@ -174,7 +174,7 @@ impl Rings for Doubt {
 pub(super) struct Doubts {
     /// The key sets that each server owns in the current configuration.
     pub shares: Shares,
-    by_address: BTreeMap<String, Doubt>,
+    by_address: BTreeMap<String, StaleKeys>,
     version: u64,
 }
 
@@ -190,7 +190,7 @@ impl Doubts {
             let had = had.into_iter().filter(|(pool, _)| !are_recorded(pool));
             let had: Vec<Share> = had.map(|(_, share)| share).collect();
             if !are_within(&had, &keeps) {
-                self.add(Doubt::new(&address, had, keeps));
+                self.add(StaleKeys::new(&address, had, keeps));
             }
         }
         let mut gone: Vec<(u64, String)> = self
@@ -206,7 +206,7 @@ impl Doubts {
         left
     }
 
-    pub(super) fn add(&mut self, doubt: Doubt) {
+    pub(super) fn add(&mut self, doubt: StaleKeys) {
         self.version += 1;
         let known = self.by_address.entry(doubt.address.to_string());
         let known = known
@@ -222,7 +222,7 @@ impl Doubts {
         }
     }
 
-    pub(super) fn get(&self, address: &str) -> Option<&Doubt> {
+    pub(super) fn get(&self, address: &str) -> Option<&StaleKeys> {
         self.by_address.get(address)
     }
 
@@ -232,7 +232,7 @@ impl Doubts {
 
     /// Returns the configured servers that may hold stale keys, each with those keys and whether clients could
     /// request one of them.
-    pub(super) fn in_use(&self) -> impl Iterator<Item = (&String, &Doubt, bool)> {
+    pub(super) fn in_use(&self) -> impl Iterator<Item = (&String, &StaleKeys, bool)> {
         let used = self.by_address.iter();
         let used = used.filter(|(address, _)| self.shares.0.contains_key(*address));
         used.map(|(address, doubt)| (address, doubt, doubt.is_due_with(&self.shares.at(address))))
@@ -340,7 +340,7 @@ impl From<SavedDoubts> for Doubts {
         });
         let version = saved.doubts.values().map(|doubt| doubt.version).max();
         let doubts = saved.doubts.into_iter().map(|(address, doubt)| {
-            let doubt = Doubt {
+            let doubt = StaleKeys {
                 address: Address::written(&address),
                 had: all(doubt.had),
                 keeps: doubt.keeps.into_iter().map(all).collect(),

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::copy_keys::holds_claims;
-use super::doubts::Doubt;
+use super::doubts::StaleKeys;
 use super::hosts::{Candidate, Look};
 use crate::server_lists::other_routers;
 use crate::shared::Shared;
@@ -199,7 +199,7 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
 }
 
 /// Deletes the possibly stale keys that `doubt` describes from the server.
-pub(super) async fn clean(shared: &Shared, server: &Server, doubt: Doubt, order: SweepOrder) -> Outcome {
+pub(super) async fn clean(shared: &Shared, server: &Server, doubt: StaleKeys, order: SweepOrder) -> Outcome {
     let (name, emptied) = (&server.name, doubt.keeps_nothing());
     match shared.invalidations.sweep(server, Arc::new(doubt), order).await {
         Swept::Deleted(deleted) => {
@@ -239,7 +239,11 @@ pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> Swe
 
 /// Fails if most of a server's items have keys that it does not own. Such a server probably belongs to another
 /// cluster.
-pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(), String> {
+pub(super) async fn expect_its_own(
+    shared: &Shared,
+    server: &Server,
+    doubt: &StaleKeys,
+) -> Result<(), String> {
     let name = &server.name;
     match survey(shared, server, doubt).await {
         Ok((foreign, all)) if foreign * 2 > all => Err(format!(
@@ -254,7 +258,7 @@ pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Dou
 }
 
 /// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
-async fn survey(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(u64, u64), InspectError> {
+async fn survey(shared: &Shared, server: &Server, doubt: &StaleKeys) -> Result<(u64, u64), InspectError> {
     let tls = &shared.settings.tls;
     if shared.invalidations.is_proxy(server).await? {
         return Ok((0, 0));

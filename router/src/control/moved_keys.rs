@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use control::{Cleaning, Items};
 
-use super::doubts::{Doubt, Doubts, Shares};
+use super::doubts::{Doubts, Shares, StaleKeys};
 
 /// A server in use that has keys in doubt.
 struct Watched<Hold> {
@@ -51,12 +51,12 @@ impl<Hold> MovedKeys<Hold> {
         &self.doubts
     }
 
-    pub(super) fn doubt(&mut self, doubt: Doubt) {
+    pub(super) fn doubt(&mut self, doubt: StaleKeys) {
         self.doubts.add(doubt);
     }
 
     /// Like [`Self::doubt`], for keys that this router has stored by an outdated list.
-    pub(super) fn doubt_astray(&mut self, address: String, doubt: Doubt) {
+    pub(super) fn doubt_astray(&mut self, address: String, doubt: StaleKeys) {
         self.doubts.add(doubt);
         self.astray.insert(address);
     }
@@ -81,7 +81,7 @@ impl<Hold> MovedKeys<Hold> {
     }
 
     /// Makes the holds that should exist. Returns whether a cleaning waits for earlier requests to end.
-    pub(super) fn hold(&mut self, hold: impl Fn(&str, &Doubt) -> Hold) -> bool {
+    pub(super) fn hold(&mut self, hold: impl Fn(&str, &StaleKeys) -> Hold) -> bool {
         let mut earlier = std::mem::take(&mut self.watched);
         for (address, doubt, is_due) in self.doubts.in_use() {
             let known = earlier

@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use super::state::Driver;
 use crate::args::OwnZone;
 use crate::control::builder::{Records, expect_same_hashes};
-use crate::control::doubts::{Doubt, Share, Shares};
+use crate::control::doubts::{Share, Shares, StaleKeys};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement, REPLICATED};
 use crate::control::saved::{Saved, SavedRecord};
@@ -166,7 +166,7 @@ impl Driver {
         {
             if let Some(address) = renames.get(&status.replica.address.to_string()) {
                 self.moved
-                    .doubt(Doubt::new(address, vec![Share::Any], Vec::new()));
+                    .doubt(StaleKeys::new(address, vec![Share::Any], Vec::new()));
             }
         }
     }
@@ -197,7 +197,7 @@ impl Driver {
             for address in &addresses(&now.new) | &addresses(&now.old) {
                 let ring = ring.clone().filter(|_| addresses(&was.new).contains(&address));
                 let kept = Vec::from_iter(ring.map(Share::Of));
-                let doubt = Doubt::new(&address, vec![Share::Any], kept);
+                let doubt = StaleKeys::new(&address, vec![Share::Any], kept);
                 self.moved.doubt_astray(address, doubt);
             }
         }
@@ -353,7 +353,7 @@ impl Driver {
         for address in &record.unclean {
             let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
             let keeps = Vec::from_iter(owner.map(Share::Of));
-            self.moved.doubt(Doubt::new(address, vec![Share::Any], keeps));
+            self.moved.doubt(StaleKeys::new(address, vec![Share::Any], keeps));
         }
     }
 
@@ -529,8 +529,9 @@ impl Driver {
     /// Blocks reads of possibly stale keys on servers that own those keys again, until the keys are deleted.
     pub(super) fn watch_doubts(&mut self) {
         let ledger = &self.shared.invalidations;
-        let hold =
-            |address: &str, doubt: &Doubt| ledger.hold(&Address::written(address), Arc::new(doubt.clone()));
+        let hold = |address: &str, doubt: &StaleKeys| {
+            ledger.hold(&Address::written(address), Arc::new(doubt.clone()))
+        };
         self.is_confirming |= self.moved.hold(hold);
         self.seen.is_suspicious |= self.seen.is_astray && !self.moved.is_astray();
         self.seen.is_astray = self.moved.is_astray();

@@ -7,7 +7,7 @@ use invalidation::Gaps;
 use tracing::warn;
 
 use super::state::Driver;
-use crate::control::doubts::{Doubt, Share};
+use crate::control::doubts::{Share, StaleKeys};
 use crate::control::layout::Placement;
 use crate::route::config::definition::Definition;
 
@@ -55,7 +55,7 @@ impl Driver {
             let keeps = Vec::from_iter(share(&first));
             for address in addresses(&record.new) {
                 self.moved
-                    .doubt(Doubt::new(&address, vec![all.clone()], keeps.clone()));
+                    .doubt(StaleKeys::new(&address, vec![all.clone()], keeps.clone()));
                 self.jobs.to_refill.insert(address);
             }
         }

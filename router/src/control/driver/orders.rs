@@ -12,7 +12,7 @@ use servers::clock;
 
 use super::state::{Driver, Waiter, report_failure, report_success};
 use crate::control::builder::expect_same_hashes;
-use crate::control::doubts::{Doubt, Share};
+use crate::control::doubts::{Share, StaleKeys};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
 use crate::control::order::{Answer, KeyMigration, Latest, ListChange, Order};
@@ -193,7 +193,7 @@ impl Driver {
             let joined = record.map(|record| &addresses(&record.new) - &addresses(&record.old));
             for address in joined.unwrap_or_default() {
                 self.moved
-                    .doubt(Doubt::new(&address, vec![Share::Any], Vec::new()));
+                    .doubt(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
             }
             self.watch_doubts();
         }

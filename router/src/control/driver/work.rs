@@ -18,7 +18,7 @@ use tracing::error;
 
 use super::state::{Driver, Running};
 use crate::control::copy_keys::{Copying, Need, Source, mend};
-use crate::control::doubts::{Doubt, Share};
+use crate::control::doubts::{Share, StaleKeys};
 use crate::control::jobs;
 use crate::control::layout::Placement;
 use crate::route::pool::transition::Moving;
@@ -390,7 +390,7 @@ impl Driver {
     }
 
     /// Returns the set of keys that a cleanup job must delete from its server.
-    fn doubt_for(&mut self, cleaning: &Cleaning) -> Result<Doubt, String> {
+    fn doubt_for(&mut self, cleaning: &Cleaning) -> Result<StaleKeys, String> {
         let (pool, address) = (&cleaning.pool, &cleaning.address);
         let keeps = self.moved.doubts().shares.at(address);
         if cleaning.of == Items::Doubted {
@@ -420,7 +420,7 @@ impl Driver {
             });
             shares.collect()
         });
-        Ok(Doubt::new(
+        Ok(StaleKeys::new(
             address,
             had.unwrap_or_else(|| vec![Share::Any]),
             keeps,

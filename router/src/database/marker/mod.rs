@@ -145,13 +145,13 @@ struct Miss {
 
 /// A count of the stores that can still bring an old value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Doubt {
+struct SuspectStores {
     old: u32,
     /// How many more stores of the value that was offered last are in doubt.
     left: u32,
 }
 
-impl Doubt {
+impl SuspectStores {
     /// Counts a store, and returns whether its value is beyond doubt.
     fn clears(&mut self, offered: Option<u64>, value: u64) -> bool {
         let left = match offered == Some(value) {
@@ -169,8 +169,8 @@ pub(crate) struct Marker {
     /// Oldest first.
     misses: Vec<Miss>,
     /// Counts all misses, and all but the echoes. Both counts end at `old_until`.
-    certain: Doubt,
-    likely: Doubt,
+    certain: SuspectStores,
+    likely: SuspectStores,
     old_until: Millis,
     /// Like `old_until`, but without the deletes that may have released a lock.
     changed_until: Millis,

@@ -1,6 +1,6 @@
 //! The bytes of a marker at its server. `docs/reference/stored-formats.md` lists the formats.
 
-use super::{Connection, Content, Deleter, Doubt, LISTED_MAX, Marker, Miss, SPARE_STORES, State};
+use super::{Connection, Content, Deleter, LISTED_MAX, Marker, Miss, SPARE_STORES, State, SuspectStores};
 
 /// The first byte of a stored marker.
 const FORMAT: u8 = 2;
@@ -18,8 +18,8 @@ impl Numbers<'_> {
         Some(((number >> 32) as u32, u32::try_from(number & 0xFFFF_FFFF).ok()?))
     }
 
-    fn doubt(&mut self) -> Option<Doubt> {
-        self.pair().map(|(old, left)| Doubt { old, left })
+    fn doubt(&mut self) -> Option<SuspectStores> {
+        self.pair().map(|(old, left)| SuspectStores { old, left })
     }
 
     fn misses(&mut self) -> Vec<Miss> {
@@ -107,7 +107,7 @@ impl Marker {
         let ((strays, echoes_due), echoes_until) = (numbers.pair()?, numbers.whole()?);
         let mut marker = Self {
             misses: numbers.misses(),
-            likely: Doubt { old, left: 0 },
+            likely: SuspectStores { old, left: 0 },
             old_until,
             changed_until: old_until,
             deletes,

@@ -1,0 +1,6 @@
+//! The files of the `--state` folder.
+
+pub mod key_file;
+pub(crate) mod record;
+pub(crate) mod spool;
+pub(crate) mod storage;

@@ -1,0 +1,243 @@
+//! Tests in which routers exchange their announcements of pending deletes by direct calls, without I/O.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use servers::clock;
+use servers::server::Address;
+
+use super::Exchange;
+use crate::notices::statement::{ConnectionName, LateWrites, Statement, Text};
+use crate::pending::account::Job;
+use crate::pending::ack::AckOutcome;
+use crate::pending::state::{LedgerState, Standing};
+use crate::pending::unanswered::Unanswered;
+
+const DEAD_AFTER: Duration = Duration::from_secs(60);
+
+/// A test router with one server, which has index 0 in its ledger.
+struct Router {
+    state: LedgerState,
+    exchange: Exchange,
+    now: Instant,
+}
+
+impl Router {
+    fn new(process: &str) -> Self {
+        let mut state = LedgerState::new(1 << 20, AckOutcome::Durable);
+        state.standing = Some(Standing::default());
+        state.number(&Address::written("h:1"));
+        let router = process.split_once('-').map_or("", |(router, _)| router);
+        let exchange = Exchange::new(process.to_owned(), router.to_owned());
+        Self {
+            state,
+            exchange,
+            now: clock::now(),
+        }
+    }
+
+    fn says(&mut self) -> (String, Arc<Statement>) {
+        let statement = self.exchange.compose(&mut self.state, self.now);
+        self.exchange.known(&mut self.state, statement.version);
+        (self.exchange.process.clone(), statement)
+    }
+
+    fn hears(&mut self, (process, statement): &(String, Arc<Statement>)) {
+        self.exchange
+            .hear(&mut self.state, [(process, &**statement)].into_iter(), self.now);
+    }
+
+    /// Returns which of the keys `a`, `b` and `c` this router refuses to read from its server.
+    fn refuses(&self) -> String {
+        let refused = ["a", "b", "c"].into_iter();
+        refused
+            .filter(|key| self.state.accounts[0].forbids(key.as_bytes()))
+            .collect()
+    }
+
+    /// Marks all of the server's due delete and fence jobs as done.
+    fn deletes(&mut self) {
+        while let Some(Job::Delete(_, owner, report) | Job::Fence(_, _, owner, report)) =
+            self.state.accounts[0].next_job(None, self.now)
+        {
+            self.state.carried_out(0, &owner, &report);
+        }
+    }
+
+    /// Cuts this router off from the coordinator and lets it miss a write. Returns its announcement, which
+    /// then blocks the whole server.
+    fn closes_the_server(&mut self) -> (String, Arc<Statement>) {
+        self.exchange.is_out_of_touch = true;
+        self.stalls()
+    }
+
+    /// Simulates a missed write of `a` on a server that no router reaches. Returns the announcement a second
+    /// later.
+    fn stalls(&mut self) -> (String, Arc<Statement>) {
+        self.state.add(0, b"a");
+        self.says();
+        self.says();
+        self.now += Duration::from_secs(1);
+        self.says()
+    }
+
+    fn waits_alone(&mut self, time: Duration) {
+        let process = self.exchange.process.clone();
+        for passed in [Duration::ZERO, time] {
+            self.now += passed;
+            self.exchange
+                .bury(&mut self.state, &BTreeSet::from([&process]), DEAD_AFTER, self.now);
+        }
+    }
+
+    fn doubts(&mut self, key: &str, can_be_fenced: bool) {
+        let name = ConnectionName {
+            router: "r".to_owned(),
+            run: "1".to_owned(),
+            number: 1,
+        };
+        let keys = BTreeSet::from([Text(key.as_bytes().into())]);
+        let writes = LateWrites {
+            connection: can_be_fenced.then_some(name),
+            keys,
+        };
+        self.state
+            .add_doubt(0, Unanswered::inherited(writes, 1, self.now, 1));
+    }
+}
+
+#[test]
+fn the_report_of_one_router_settles_a_key_for_all() {
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(Router::new);
+    a.state.add(0, b"a");
+    let notice = a.says();
+    b.hears(&notice);
+    c.hears(&notice);
+    assert_eq!([&a, &b, &c].map(Router::refuses), ["a", "a", "a"]);
+    b.deletes();
+    let report = b.says();
+    a.hears(&report);
+    c.hears(&report);
+    assert_eq!([&a, &b, &c].map(Router::refuses), ["", "", ""]);
+}
+
+#[test]
+fn a_report_does_not_settle_a_write_that_was_missed_after_the_notice() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    a.state.add(0, b"a");
+    b.hears(&a.says());
+    b.deletes();
+    a.state.add(0, b"a");
+    a.hears(&b.says());
+    b.hears(&a.says());
+    assert_eq!([&a, &b].map(Router::refuses), ["a", "a"]);
+}
+
+#[test]
+fn only_a_fence_lets_another_router_end_a_doubt() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    a.doubts("a", true);
+    a.doubts("b", false);
+    b.hears(&a.says());
+    b.now += Duration::from_secs(1);
+    b.deletes();
+    a.hears(&b.says());
+    assert_eq!([&a, &b].map(Router::refuses), ["b", "b"]);
+}
+
+#[test]
+fn an_older_statement_changes_nothing() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    let whole = a.closes_the_server();
+    a.deletes();
+    b.hears(&a.says());
+    b.hears(&whole);
+    assert_eq!(b.refuses(), "");
+}
+
+#[test]
+fn a_router_that_dies_costs_its_keys_unless_its_notice_was_whole() {
+    for (is_whole, refused) in [(false, "ab"), (true, "abc")] {
+        let [mut a, mut b, mut c] = ["a", "b", "c"].map(Router::new);
+        a.doubts("b", false);
+        a.state.add(0, b"a");
+        let notice = if is_whole {
+            a.closes_the_server()
+        } else {
+            a.stalls()
+        };
+        b.hears(&notice);
+        c.hears(&notice);
+        b.waits_alone(DEAD_AFTER / 2);
+        assert!(!b.state.accounts[0].has_entries(), "it may come back");
+        b.waits_alone(DEAD_AFTER / 2);
+        c.hears(&b.says());
+        assert_eq!([&b, &c].map(Router::refuses), [refused; 2]);
+        b.deletes();
+        c.hears(&b.says());
+        assert_eq!(
+            [&b, &c].map(Router::refuses),
+            ["b"; 2],
+            "the late write may still arrive"
+        );
+    }
+}
+
+#[test]
+fn a_router_names_its_keys_again_when_it_has_the_coordinator_back_or_stops() {
+    for (is_out_of_touch, is_leaving) in [(false, false), (true, true)] {
+        let [mut a, mut b] = ["a", "b"].map(Router::new);
+        b.hears(&a.closes_the_server());
+        a.state.add(0, b"b");
+        (a.exchange.is_out_of_touch, a.exchange.is_leaving) = (is_out_of_touch, is_leaving);
+        b.hears(&a.says());
+        b.waits_alone(DEAD_AFTER);
+        assert_eq!(b.refuses(), "ab");
+    }
+}
+
+#[test]
+fn a_router_that_was_taken_for_dead_repeats_its_notice() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    b.hears(&a.closes_the_server());
+    b.waits_alone(DEAD_AFTER);
+    b.deletes();
+    b.hears(&a.says());
+    assert_eq!(b.refuses(), "");
+    a.hears(&b.says());
+    b.hears(&a.says());
+    assert_eq!(b.refuses(), "abc");
+}
+
+#[test]
+fn a_restarted_router_replaces_its_statement_and_empties_nothing() {
+    let [mut first, mut second, mut b] = ["a-1", "a-2", "b"].map(Router::new);
+    let whole = first.closes_the_server();
+    b.hears(&whole);
+    second.hears(&whole);
+    b.hears(&second.says());
+    assert_eq!([&second, &b].map(Router::refuses), ["a", "a"]);
+}
+
+#[test]
+fn a_late_statement_of_a_restarted_router_closes_the_server_only_until_its_session_ends() {
+    for hearer in [0, 1] {
+        let [mut first, second, b] = ["a-1", "a-2", "b"].map(Router::new);
+        let mut running = [second, b];
+        first.state.add(0, b"b");
+        running[0].hears(&first.says());
+        let successor = running[0].says();
+        running[1].hears(&successor);
+        let router = &mut running[hearer];
+        router.hears(&first.closes_the_server());
+        let processes = ["a-1", "a-2", "b"].map(String::from);
+        for (sessions, refused) in [(&processes[..], "abc"), (&processes[1..], "ab")] {
+            let sessions = sessions.iter().collect();
+            router
+                .exchange
+                .bury(&mut router.state, &sessions, DEAD_AFTER, router.now);
+            assert_eq!(router.refuses(), refused, "router {hearer}");
+        }
+    }
+}

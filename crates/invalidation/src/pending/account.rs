@@ -1,0 +1,419 @@
+//! One server's pending deletes and timed-out writes, and the choice of the next job that resolves them. This
+//! module does no I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use servers::server::Server;
+
+use crate::notices::foreign::Foreign;
+use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
+use crate::notices::statement::{ConnectionName, Notice, Report, Text};
+use crate::pending::backlog::Backlog;
+use crate::pending::contents::{Contents, Identity, Kind};
+use crate::pending::gaps::Gaps;
+use crate::pending::gate::ServerBacklog;
+use crate::pending::scope::{Pattern, Rings};
+use crate::pending::unanswered::{FENCE_AFTER, Unanswered};
+
+/// The most deletes that are pipelined to a server in one batch.
+const BATCH: usize = 500;
+/// How often a flush that waits for the other routers is considered again.
+const EARLY_TICK: Duration = Duration::from_millis(10);
+
+/// Counters of one server's pending deletes since the router started.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Totals {
+    pub enqueued: u64,
+    pub replayed: u64,
+    pub refused: u64,
+    pub discarded: u64,
+    /// How often this replica was flagged as stale although a majority of its pool's servers could not store
+    /// the flag.
+    pub unannounced: u64,
+    /// How often reads from this replica were allowed although a majority of its pool's servers could not be
+    /// asked for stale flags.
+    pub without_quorum: u64,
+    /// The number of keys whose timed-out writes were assumed lost after a time limit, without proof that they
+    /// can no longer arrive.
+    pub late_expired: u64,
+    /// How often the server was emptied because it came back with unexpected contents, for example from a
+    /// snapshot.
+    pub distrusted: u64,
+}
+
+/// A set of keys to delete that can be found only by listing all keys of the server.
+#[derive(Debug, Clone)]
+pub(crate) enum KeySet {
+    Matching(Vec<Pattern>),
+    NotOwned(Arc<dyn Rings>),
+}
+
+impl KeySet {
+    /// The room that it takes in a notice.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Matching(patterns) => (patterns.iter().flat_map(|pattern| &pattern.0))
+                .map(|part| Text::written_bytes(part))
+                .sum(),
+            Self::NotOwned(_) => 0,
+        }
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Matching(patterns) => patterns.iter().any(|pattern| pattern.matches(key)),
+            Self::NotOwned(rings) => rings.is_due(key),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct KeySetEntry {
+    pub keys: KeySet,
+    /// The first version of this router's announcement to other routers that includes this entry. 0 if they
+    /// need not know of it.
+    pub announced_in: Option<u64>,
+}
+
+/// The stale flags of a replica that several routers use without a coordinator.
+#[derive(Debug, Default)]
+pub(crate) struct Flagged {
+    /// Whether this router has flagged the replica as stale, and the other routers have stopped reading it.
+    pub is_announced: bool,
+    pub by_others: bool,
+    /// How often an operator has discarded all routers' pending deletes for this replica.
+    pub discards: u64,
+}
+
+/// The router process whose pending deletes a job applies. `None` means this router.
+pub(crate) type Owner = Option<String>;
+
+/// A job for the task that applies a server's pending deletes. Its `Report` names the entries that are done
+/// once the job succeeds.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Job {
+    /// Make the server stop executing requests from a connection (fence it), then delete the keys of that
+    /// connection's timed-out writes.
+    Fence(ConnectionName, Vec<Text>, Owner, Report),
+    Delete(Vec<Text>, Owner, Report),
+    /// Check that the server answers after a connection reset. That starts the time for which these timed-out
+    /// writes may still be executed.
+    Ping(Vec<u64>),
+    Wait(Instant),
+}
+
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub gate: Arc<ServerBacklog>,
+    /// The server's address, as written in state files and in announcements to other routers.
+    pub name: String,
+    /// The server's connection settings. `None` if the server is not in the configuration.
+    pub server: Option<Arc<Server>>,
+    pub backlog: Backlog,
+    pub doubts: BTreeMap<u64, Unanswered>,
+    pub key_sets: BTreeMap<u64, KeySetEntry>,
+    pub holds: BTreeMap<u64, Arc<dyn Rings>>,
+    /// The pending deletes that other routers have announced for this server, by router process.
+    pub foreign: BTreeMap<String, Foreign>,
+    /// Whether a router of an older release has pending deletes for this server.
+    pub is_marked: bool,
+    /// Whether a router of an older release has yet to see the coordinator record that stops its reads from
+    /// this server.
+    pub lacks_mark: bool,
+    pub outgoing: Outgoing,
+    pub flagged: Option<Flagged>,
+    /// The keys that the server has missed. `None` unless it is in a pool with copies.
+    pub gaps: Option<Gaps>,
+    /// Whether the last attempt to apply pending deletes reached the server.
+    pub reaches: bool,
+    /// Whether the last sweep failed because it needed `flush_all`, which `--own-keys` forbids.
+    pub is_stuck: bool,
+    /// The last few origins of items that this process has seen at the address, oldest first.
+    pub met: Vec<Identity>,
+    /// The machine that other routers use for the address. What this one has seen elsewhere does not count there.
+    pub agreed: Option<std::net::IpAddr>,
+    /// Which program the server runs. `None` before the first contact.
+    pub kind: Option<Kind>,
+    /// Set when a worker asks which program the server runs: memcached, `cache-node` or something else.
+    pub to_identify: Option<Arc<Server>>,
+    pub contents: Option<Contents>,
+    /// When the router last found a new server process at this address.
+    pub replaced_at: Option<Instant>,
+    /// When that process started, in Unix seconds by the router's clock.
+    pub started_unix: Option<u64>,
+    /// Whether the server has left its pool. It is emptied before it rejoins, so it needs no pending deletes.
+    pub is_dismissed: bool,
+    pub totals: Totals,
+    /// Whether the last job applied another router's pending deletes.
+    has_helped: bool,
+}
+
+impl Account {
+    pub(crate) fn new(gate: ServerBacklog) -> Self {
+        Self {
+            name: gate.address.to_string(),
+            gate: Arc::new(gate),
+            server: None,
+            backlog: Backlog::default(),
+            doubts: BTreeMap::new(),
+            key_sets: BTreeMap::new(),
+            holds: BTreeMap::new(),
+            foreign: BTreeMap::new(),
+            is_marked: false,
+            lacks_mark: false,
+            outgoing: Outgoing::default(),
+            flagged: None,
+            gaps: None,
+            reaches: true,
+            is_stuck: false,
+            met: Vec::new(),
+            agreed: None,
+            kind: None,
+            to_identify: None,
+            contents: None,
+            replaced_at: None,
+            started_unix: None,
+            is_dismissed: false,
+            totals: Totals::default(),
+            has_helped: false,
+        }
+    }
+
+    /// Whether the server may have an old value of `key`, now or later.
+    pub(crate) fn forbids(&self, key: &[u8]) -> bool {
+        self.is_marked
+            || host::without("narrow doubt") && self.forbids_any()
+            || self.backlog.has(key)
+            || self.doubts.values().any(|doubt| doubt.writes.have(key))
+            || self.key_sets.values().any(|entry| entry.keys.has(key))
+            || self.holds.values().any(|rings| rings.is_due(key))
+            || self.foreign.values().any(|foreign| foreign.forbids(key))
+    }
+
+    pub(crate) fn forbids_any(&self) -> bool {
+        self.has_entries() || !self.holds.is_empty() || self.is_noticed()
+    }
+
+    /// Whether another router has announced pending deletes that block reads of some keys from this server.
+    pub(crate) fn is_noticed(&self) -> bool {
+        self.is_marked || self.foreign.values().any(Foreign::forbids_any)
+    }
+
+    /// Whether all reads from this server are blocked.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_marked || self.backlog.is_everything() || self.foreign.values().any(Foreign::closes)
+    }
+
+    /// Whether this router itself has pending deletes or timed-out writes for the server.
+    pub(crate) fn has_entries(&self) -> bool {
+        !self.is_clean() || !self.doubts.is_empty()
+    }
+
+    /// Whether this router has no pending deletes for the server. Timed-out writes do not count.
+    pub(crate) fn is_clean(&self) -> bool {
+        self.backlog.is_empty() && self.key_sets.is_empty()
+    }
+
+    /// Whether routers of older releases must stop reading the server, which they can only do as a whole. They
+    /// never waited for the timed-out writes of a process that has ended, and that wait can take minutes.
+    pub(crate) fn concerns_old_routers(&self) -> bool {
+        !self.is_clean() || self.doubts.values().any(|doubt| doubt.place.is_some())
+    }
+
+    /// The room that the pending patterns take in a notice.
+    pub(crate) fn pattern_bytes(&self) -> usize {
+        self.key_sets.values().map(|entry| entry.keys.bytes()).sum()
+    }
+
+    pub(crate) fn late_keys(&self) -> usize {
+        self.doubts.values().map(|doubt| doubt.writes.keys.len()).sum()
+    }
+
+    /// Whether the pending deletes up to `sequence` are applied, and also the timed-out writes and key sets
+    /// with ids up to `id`.
+    pub(crate) fn is_settled(&self, sequence: u64, id: u64) -> bool {
+        self.backlog.is_settled(sequence) && self.announced_in(id).next().is_none()
+    }
+
+    fn announced_in(&self, id: u64) -> impl Iterator<Item = Option<u64>> {
+        let doubts = self.doubts.range(..=id).map(|(_, doubt)| doubt.announced_in);
+        doubts.chain(self.key_sets.range(..=id).map(|(_, entry)| entry.announced_in))
+    }
+
+    /// Whether the other routers have learned of these pending deletes. `known` is the version of this router's
+    /// announcement that they have seen, or `None` without a coordinator.
+    pub(crate) fn is_known(&self, sequence: u64, id: u64, known: Option<u64>) -> bool {
+        let Some(known) = known else {
+            return self.flagged.as_ref().is_none_or(|flagged| flagged.is_announced);
+        };
+        !(self.lacks_mark && self.concerns_old_routers())
+            && (self.backlog.is_settled(sequence) || self.outgoing.is_known(sequence, known))
+            && self
+                .announced_in(id)
+                .all(|told| told.is_some_and(|told| told <= known))
+    }
+
+    /// Whether a flush, or a delete by pattern with an id up to `id`, must wait until the other routers know it.
+    /// In a pool with copies, they could otherwise refill the cleaned server from one that is not clean yet.
+    fn is_early(&self, id: u64, known: Option<u64>) -> bool {
+        let flush = self.backlog.first().filter(|_| self.backlog.is_everything());
+        let last_pattern = self.key_sets.range(..=id).next_back().map(|(id, _)| *id);
+        self.gaps.is_some()
+            && flush.or(last_pattern).is_some()
+            && !self.is_known(flush.unwrap_or(0), last_pattern.unwrap_or(0), known)
+    }
+
+    /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
+    pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
+        let reaches = self.reaches && self.server.is_some();
+        // Every router reads every change of every announcement. To bound that work, divide the limit of
+        // listed keys among the routers that have pending deletes for this server.
+        let stalled_max = terms.stalled_max / (1 + self.foreign.len());
+        let terms = Terms {
+            reaches,
+            stalled_max,
+            ..terms
+        };
+        let listing = self.outgoing.list(&mut self.backlog, terms);
+        let mut notice = Notice {
+            whole: listing.whole,
+            keys: listing.keys,
+            upto: listing.upto,
+            ..Notice::default()
+        };
+        let (mut keys, mut bytes) = (0, 0);
+        for (id, doubt) in &mut self.doubts {
+            doubt.announced_in.get_or_insert(terms.version);
+            keys += doubt.writes.keys.len();
+            bytes += doubt
+                .writes
+                .keys
+                .iter()
+                .map(|key| Text::written_bytes(&key.0))
+                .sum::<usize>();
+            if keys > KEYS_MAX || bytes > terms.room_bytes {
+                notice.whole = true;
+            } else {
+                notice.late.insert(*id, doubt.writes.clone());
+            }
+        }
+        for (id, entry) in &mut self.key_sets {
+            if let KeySet::Matching(patterns) = &entry.keys {
+                entry.announced_in.get_or_insert(terms.version);
+                notice.matching.insert(*id, patterns.clone());
+            }
+        }
+        // Other routers take over a flush or a pattern when `reaches` is false. Keep it true until all know the entry.
+        let reaches = reaches || self.is_early(u64::MAX, Some(terms.known));
+        (notice != Notice::default()).then_some(Notice { reaches, ..notice })
+    }
+
+    /// Whether some pending delete is first announced to the other routers in `version` of this router's
+    /// announcement.
+    pub(crate) fn awaits(&self, version: u64) -> bool {
+        self.outgoing.awaits(version) || self.announced_in(u64::MAX).any(|told| told == Some(version))
+    }
+
+    /// The connections with timed-out writes that the server must be told to cut off (fence), each with the
+    /// time when that is due.
+    fn fences(&self) -> impl Iterator<Item = (Instant, Option<&String>, u64)> {
+        let own = self
+            .doubts
+            .iter()
+            .filter_map(|(id, doubt)| Some((doubt.fence_at()?, None, *id)));
+        own.chain(self.foreign.iter().flat_map(|(process, foreign)| {
+            let named = foreign
+                .late()
+                .filter(|(_, writes, _)| writes.connection.is_some());
+            named.map(move |(id, _, since)| (since + FENCE_AFTER, Some(process), id))
+        }))
+    }
+
+    /// Finds pending deletes that another router has announced for this server, and that this router should
+    /// apply for it.
+    fn to_help(&self) -> Option<(&String, &Foreign)> {
+        let needs_help =
+            |foreign: &Foreign| foreign.has_keys() && !(foreign.notice.is_of_all() && foreign.notice.reaches);
+        self.foreign.iter().find(|(_, foreign)| needs_help(foreign))
+    }
+
+    pub(crate) fn has_job(&self) -> bool {
+        !self.backlog.is_empty()
+            || self.to_help().is_some()
+            || self.fences().next().is_some()
+            || self.doubts.values().any(Unanswered::awaits_answer)
+    }
+
+    /// Returns the next job for the task that applies this server's pending deletes.
+    pub(crate) fn next_job(&mut self, known: Option<u64>, now: Instant) -> Option<Job> {
+        let fence = self
+            .fences()
+            .min()
+            .map(|(at, owner, id)| (at, owner.cloned(), id));
+        if let Some((_, owner, id)) = fence.clone().filter(|(at, ..)| *at <= now) {
+            let writes = match &owner {
+                None => &self.doubts.get(&id)?.writes,
+                Some(process) => self.foreign.get(process)?.notice.late.get(&id)?,
+            };
+            let keys = writes.keys.iter().cloned().collect();
+            return Some(Job::Fence(
+                writes.connection.clone()?,
+                keys,
+                owner,
+                Report::of_id(id),
+            ));
+        }
+        let reset = self.doubts.iter().filter(|(_, doubt)| doubt.awaits_answer());
+        let reset: Vec<u64> = reset.map(|(id, _)| *id).collect();
+        if !reset.is_empty() {
+            return Some(Job::Ping(reset));
+        }
+        // Jobs alternate between this router's pending deletes and those of other routers.
+        let may_help = !std::mem::take(&mut self.has_helped) || self.backlog.is_empty();
+        if let Some((process, foreign)) = self.to_help().filter(|_| may_help) {
+            let keys = foreign.notice.keys.iter().cloned().collect();
+            let job = Job::Delete(keys, Some(process.clone()), Report::of_keys(foreign.notice.upto));
+            self.has_helped = true;
+            return Some(job);
+        }
+        if self.is_early(0, known) {
+            return Some(Job::Wait(now + EARLY_TICK));
+        }
+        let count = if self.backlog.is_everything() { 1 } else { BATCH };
+        let (sequences, keys): (Vec<u64>, _) = self
+            .backlog
+            .iter()
+            .take(count)
+            .map(|(sequence, key)| (sequence, Text(Arc::clone(key))))
+            .unzip();
+        let Some(last) = sequences.last() else {
+            return fence.map(|(at, ..)| Job::Wait(at));
+        };
+        // A pending flush empties the server, so it also completes all pending deletes queued after it.
+        let upto = if count == 1 { self.backlog.last() } else { *last };
+        self.backlog.hand_out(upto);
+        Some(Job::Delete(keys, None, Report::of_keys(upto)))
+    }
+
+    /// The next pending delete of a set of keys, which requires listing all keys of the server.
+    pub(crate) fn next_sweep(&self, known: Option<u64>) -> Option<(KeySet, Owner, Report)> {
+        if let Some((id, entry)) = self
+            .key_sets
+            .first_key_value()
+            .filter(|(id, _)| !self.is_early(**id, known))
+        {
+            return Some((entry.keys.clone(), None, Report::of_id(*id)));
+        }
+        let mut unreached = self.foreign.iter().filter(|(_, foreign)| !foreign.notice.reaches);
+        unreached.find_map(|(process, foreign)| {
+            let (id, patterns) = foreign.matching().next()?;
+            Some((
+                KeySet::Matching(patterns.clone()),
+                Some(process.clone()),
+                Report::of_id(id),
+            ))
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Describes which keys must be deleted from a server, and which keys the router is allowed to delete.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use crate::notices::own_items::MARKER_SUFFIX;
+
+/// The keys that must be deleted from a server.
+#[derive(Debug, Clone)]
+pub enum Scope {
+    Key(Box<[u8]>),
+    /// The keys that match one of the patterns.
+    Matching(Vec<Pattern>),
+    /// The keys that the server no longer owns.
+    NotOwned(Arc<dyn Rings>),
+    All,
+}
+
+/// Literal parts of a key, with any bytes between them. The first part is a prefix and the last a suffix.
+/// Either may be empty. A single part must equal the key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pattern(pub Vec<Vec<u8>>);
+
+impl Pattern {
+    /// Whether the pattern covers the key. It never covers a marker, which must outlast the delete of its key.
+    pub fn matches(&self, key: &[u8]) -> bool {
+        let (prefix, middle, suffix) = match self.0.as_slice() {
+            [] => return false,
+            [whole] => return key == whole,
+            [prefix, middle @ .., suffix] => (prefix.as_slice(), middle, suffix.as_slice()),
+        };
+        let between = key
+            .strip_prefix(prefix)
+            .and_then(|rest| rest.strip_suffix(suffix));
+        let rest = middle.iter().fold(between, |rest, part| {
+            let rest = rest?;
+            Some(&rest[memchr::memmem::find(rest, part)? + part.len()..])
+        });
+        rest.is_some() && memchr::memmem::find(key, MARKER_SUFFIX).is_none()
+    }
+}
+
+/// Which keys a server owns now, and which it owned before.
+pub trait Rings: Debug + Send + Sync {
+    /// Whether the key must be deleted from the server.
+    fn is_due(&self, key: &[u8]) -> bool;
+    /// Whether no current or earlier server list maps the key to this server.
+    fn is_stray(&self, key: &[u8]) -> bool;
+    /// Whether all keys must be deleted from the server, so that `flush_all` can do the work.
+    fn keeps_nothing(&self) -> bool;
+}
+
+/// `--own-keys`: the prefixes of the keys that the router may delete on servers that other programs use too.
+/// Without a prefix, it may delete all keys.
+#[derive(Debug, Clone, Default)]
+pub struct OwnKeys(Arc<[Vec<u8>]>);
+
+impl OwnKeys {
+    pub fn beginning_with(prefixes: impl IntoIterator<Item = String>) -> Self {
+        let prefixes = prefixes.into_iter().filter(|prefix| !prefix.is_empty());
+        Self(prefixes.map(String::into_bytes).collect())
+    }
+
+    /// Whether the router may delete every key, and so send `flush_all`.
+    pub fn are_all(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// One pattern for each prefix.
+    pub fn patterns(&self) -> Vec<Pattern> {
+        let pattern = |prefix: &Vec<u8>| Pattern(vec![prefix.clone(), Vec::new()]);
+        self.0.iter().map(pattern).collect()
+    }
+
+    pub fn have(&self, key: &[u8]) -> bool {
+        self.are_all() || self.0.iter().any(|prefix| key.starts_with(prefix))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OwnKeys, Pattern};
+
+    #[test]
+    fn a_pattern_matches_its_parts_in_order_and_without_overlap() {
+        for (pattern, key, matches) in [
+            ("user:*", "user:1", true),
+            ("user:*", "user:", true),
+            ("user:*", "a:user:1", false),
+            ("*:name", "user:1:name", true),
+            ("a*b*c", "a-b-c", true),
+            ("a*b*c*d", "a-c-b-d", false),
+            ("ab*bc", "abc", false),
+            ("all", "all", true),
+            ("all", "all2", false),
+            ("*", "", true),
+        ] {
+            let parts = pattern.split('*').map(|part| part.as_bytes().to_vec());
+            let found = Pattern(parts.collect()).matches(key.as_bytes());
+            assert_eq!(found, matches, "{pattern} and {key}");
+        }
+    }
+
+    #[test]
+    fn own_keys_are_known_by_their_prefixes() {
+        let all = OwnKeys::default();
+        let some = OwnKeys::beginning_with(["shop:".to_owned(), "cart:".to_owned()]);
+        assert!(all.are_all() && all.have(b"other:1"));
+        assert!(some.have(b"shop:1") && some.have(b"cart:") && !some.have(b"other:1") && !some.have(b"shop"));
+    }
+}

@@ -1,0 +1,524 @@
+//! The ledger's state: each server's pending deletes, the changes not yet saved to disk, and the requests
+//! that wait for them. This module does no I/O.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use ahash::AHashMap;
+use servers::clock;
+use servers::server::Address;
+use tokio::sync::Notify;
+
+use crate::notices::statement::{Report, Text};
+use crate::pending::account::{Account, KeySet, KeySetEntry, Owner};
+use crate::pending::ack::{Ack, AckOutcome};
+use crate::pending::backlog::EVERYTHING;
+use crate::pending::gate::ServerBacklog;
+use crate::pending::unanswered::Unanswered;
+
+/// The most keys with timed-out writes that are tracked for one server. Above it, no key is read from the
+/// server until the additional writes are resolved.
+const LATE_KEYS_MAX: usize = 100_000;
+/// The size limit of one server's pending deletes by pattern, in bytes. Above it, the server is emptied.
+pub(crate) const PATTERNS_MAX_BYTES: usize = 16 * 1024;
+
+/// Wakes the ledger's tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Wakers {
+    /// Wakes the supervisor task when a server may need a background task, or when there is a new deadline.
+    pub supervisor: Notify,
+    pub writer: Notify,
+    /// Wakes the coordinator client when this router's announcement of pending deletes may have changed.
+    pub coordinator: Notify,
+    pub server_poller: Notify,
+    /// A stale flag must be set, or a read lease has changed. All waiters are woken.
+    pub flags: Notify,
+}
+
+impl Wakers {
+    pub(crate) fn statement_changed(&self) {
+        self.coordinator.notify_one();
+        self.server_poller.notify_one();
+    }
+}
+
+/// A change to the pending deletes that must be written to the state folder.
+#[derive(Debug)]
+pub(crate) enum Change {
+    Added {
+        account: usize,
+        sequence: u64,
+        since_unix: u64,
+        key: Arc<[u8]>,
+    },
+    Settled {
+        account: usize,
+        upto: u64,
+    },
+    /// The pending deletes of this folder in the old format 1 have all been queued in the new format, so the
+    /// folder can be removed.
+    Converted {
+        folder: PathBuf,
+    },
+}
+
+/// The changes to pending deletes that wait to be saved to disk. They are written in numbered batches.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    pub is_saved: bool,
+    pub changes: Vec<Change>,
+    /// Whether `doubts.json` must be rewritten, because timed-out writes, key patterns or a server's identity
+    /// have changed.
+    pub has_doubts: bool,
+    /// The number of the last batch of changes that the disk writer has begun. `written` is the last one that
+    /// it has finished.
+    pub taken: u64,
+    pub written: u64,
+    pub disk_bytes: u64,
+    /// Why the last batch could not be written.
+    pub error: Option<String>,
+}
+
+impl Journal {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.changes.is_empty() && !self.has_doubts
+    }
+}
+
+/// The ledger entries of one server that a request waits for: pending deletes up to `sequence`, and other
+/// entries up to `id`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Need {
+    pub account: usize,
+    pub sequence: u64,
+    pub id: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    ack: Ack,
+    needs: Vec<Need>,
+    batch: u64,
+    until: Instant,
+    on_disk_error: OnDiskError,
+}
+
+/// What a waiting request does if its entries cannot be saved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDiskError {
+    Fail,
+    /// Its reply is decided already. It still waits until the other routers know the entries.
+    Wait,
+}
+
+/// What a router with a coordinator knows of the other routers.
+#[derive(Debug, Default)]
+pub(crate) struct Standing {
+    /// The newest version of this router's announcement that all other routers have seen, and until when the
+    /// router may rely on that.
+    pub known: u64,
+    pub known_until: Option<Instant>,
+    /// The end of the read lease. Until then, this router is sure to know every pending delete of other routers
+    /// that it must respect.
+    pub reads_until: Option<Instant>,
+    /// Whether the read lease has expired. Every read must then check the ledger under its lock.
+    pub is_blind: bool,
+    /// Whether neither a server nor the coordinator has answered for 3 s. This router's list of servers may then
+    /// be outdated.
+    pub is_cut_off: bool,
+    pub has_old_routers: bool,
+}
+
+/// The state of the server lists. A delete by pattern compares it before and after its wait, and repeats if it differs.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Placement {
+    /// Grows when a change of servers begins or ends, and when a server is added.
+    pub version: u64,
+    pub is_changing: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct LedgerState {
+    pub accounts: Vec<Account>,
+    by_address: AHashMap<Address, usize>,
+    pub placement: Placement,
+    pub journal: Journal,
+    /// What this router knows of the other routers. `None` without a coordinator.
+    pub standing: Option<Standing>,
+    pub wakers: Arc<Wakers>,
+    /// Counts the flushes and the deletes by pattern. The router's own caches drop their values when the count
+    /// changes.
+    pub flushes: Arc<AtomicU64>,
+    /// The number of requests that failed because their pending deletes could not be saved and announced to the
+    /// other routers in time.
+    pub overdue: u64,
+    waiters: Vec<Waiter>,
+    /// The outcome that a request gets once its pending delete is saved and announced to the other routers.
+    success: AckOutcome,
+    limit_bytes: u64,
+    /// The total size of the pending deletes of all servers, in bytes.
+    bytes: u64,
+    last_id: u64,
+}
+
+impl LedgerState {
+    pub(crate) fn new(limit_bytes: u64, success: AckOutcome) -> Self {
+        Self {
+            accounts: Vec::new(),
+            by_address: AHashMap::new(),
+            placement: Placement::default(),
+            journal: Journal::default(),
+            standing: None,
+            wakers: Arc::default(),
+            flushes: Arc::default(),
+            overdue: 0,
+            waiters: Vec::new(),
+            success,
+            limit_bytes,
+            bytes: 0,
+            last_id: 0,
+        }
+    }
+
+    pub(crate) fn find(&self, address: &Address) -> Option<&Account> {
+        self.by_address.get(address).map(|number| &self.accounts[*number])
+    }
+
+    /// Returns the index of the ledger's state for a server. Creates that state if there is none.
+    pub(crate) fn number(&mut self, address: &Address) -> usize {
+        if let Some(number) = self.by_address.get(address) {
+            return *number;
+        }
+        let number = self.accounts.len();
+        let mut account = Account::new(ServerBacklog::new(address.clone(), number));
+        account.lacks_mark = self
+            .standing
+            .as_ref()
+            .is_some_and(|standing| standing.has_old_routers);
+        self.accounts.push(account);
+        self.by_address.insert(address.clone(), number);
+        self.refresh(number);
+        number
+    }
+
+    pub(crate) const fn new_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub(crate) const fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
+    /// Whether the read lease has expired, so that other routers may have pending deletes that this router has
+    /// not seen.
+    pub(crate) fn is_blind(&self, now: Instant) -> bool {
+        self.standing
+            .as_ref()
+            .is_some_and(|standing| standing.reads_until.is_none_or(|until| until <= now))
+    }
+
+    /// Allows or blocks reads from all servers when the read lease has begun or expired.
+    pub(crate) fn check_lease(&mut self, now: Instant) {
+        let is_blind = self.is_blind(now);
+        if let Some(standing) = &mut self.standing
+            && std::mem::replace(&mut standing.is_blind, is_blind) != is_blind
+        {
+            (0..self.accounts.len()).for_each(|number| self.refresh(number));
+            self.wakers.flags.notify_waiters();
+        }
+    }
+
+    /// Updates the lock-free flag that says whether a server has unreadable keys, and wakes the tasks that work
+    /// for this server.
+    pub(crate) fn refresh(&mut self, number: usize) {
+        let is_blind = self.standing.as_ref().is_some_and(|standing| standing.is_blind);
+        let account = &mut self.accounts[number];
+        let has_entries = account.has_entries();
+        if let Some(flagged) = &mut account.flagged {
+            flagged.is_announced &= has_entries;
+            if has_entries && !flagged.is_announced {
+                self.wakers.flags.notify_waiters();
+            }
+        }
+        account
+            .gate
+            .is_behind
+            .store(is_blind || account.forbids_any(), Ordering::Release);
+        account.gate.work.notify_one();
+        account.gate.changed.notify_waiters();
+        self.wakers.supervisor.notify_one();
+    }
+
+    fn save(&mut self, change: Change) {
+        if self.journal.is_saved {
+            self.journal.changes.push(change);
+            self.wakers.writer.notify_one();
+        }
+    }
+
+    pub(crate) fn save_doubts(&mut self) {
+        self.journal.has_doubts = self.journal.is_saved && !host::without("doubts are saved");
+        self.wakers.writer.notify_one();
+    }
+
+    /// Changes a server's pending deletes, and updates the total size of all pending deletes.
+    pub(crate) fn with_backlog<R>(&mut self, number: usize, change: impl FnOnce(&mut Account) -> R) -> R {
+        let account = &mut self.accounts[number];
+        let before = account.backlog.bytes();
+        let result = change(account);
+        self.bytes = self.bytes + account.backlog.bytes() - before;
+        result
+    }
+
+    /// Adds a pending delete, and returns the sequence number that covers it.
+    pub(crate) fn add(&mut self, account: usize, key: &[u8]) -> u64 {
+        if self.accounts[account].is_dismissed && self.accounts[account].server.is_none() {
+            return 0;
+        }
+        let since_unix = clock::unix().as_secs();
+        let room_bytes = self.limit_bytes.saturating_sub(self.bytes);
+        let was_empty = self.accounts[account].backlog.is_empty();
+        if let Some(gaps) = &mut self.accounts[account].gaps {
+            gaps.add(key);
+        }
+        let added = self.with_backlog(account, |account| {
+            account.backlog.add(key, since_unix, room_bytes)
+        });
+        let sequence = added.sequence;
+        if let Some(key) = added.to_save {
+            self.accounts[account].totals.enqueued += 1;
+            self.save(Change::Added {
+                account,
+                sequence,
+                since_unix,
+                key,
+            });
+            if was_empty {
+                self.refresh(account);
+            }
+            if was_empty || !self.accounts[account].outgoing.covers_all() {
+                self.wakers.statement_changed();
+            }
+        }
+        sequence
+    }
+
+    /// Adds a pending delete that replaces an earlier entry, such as a timed-out write. Other routers may
+    /// already block its key, so the next announcement must keep blocking it.
+    pub(crate) fn carry_over(&mut self, account: usize, key: &[u8]) {
+        let sequence = self.add(account, key);
+        self.accounts[account].outgoing.promise(sequence);
+    }
+
+    pub(crate) fn add_doubt(&mut self, account: usize, mut doubt: Unanswered) {
+        if self.accounts[account].late_keys() + doubt.writes.keys.len() > LATE_KEYS_MAX {
+            doubt.writes.keys = BTreeSet::from([Text(EVERYTHING.into())]);
+        }
+        let id = self.new_id();
+        self.accounts[account].doubts.insert(id, doubt);
+        self.entries_changed(account);
+    }
+
+    pub(crate) fn add_key_set(&mut self, account: usize, keys: KeySet) -> Need {
+        if self.accounts[account].pattern_bytes() + keys.bytes() > PATTERNS_MAX_BYTES {
+            return Need {
+                account,
+                sequence: self.add(account, EVERYTHING),
+                id: 0,
+            };
+        }
+        let (id, announced_in) = (self.new_id(), matches!(keys, KeySet::NotOwned(_)).then_some(0));
+        self.accounts[account]
+            .key_sets
+            .insert(id, KeySetEntry { keys, announced_in });
+        self.entries_changed(account);
+        Need {
+            account,
+            sequence: 0,
+            id,
+        }
+    }
+
+    fn entries_changed(&mut self, account: usize) {
+        self.save_doubts();
+        self.refresh(account);
+        self.wakers.statement_changed();
+    }
+
+    /// Stops tracking the timed-out writes that have arrived or never will. Their keys become pending deletes.
+    pub(crate) fn end_doubts(&mut self, account: usize, mut has_ended: impl FnMut(&Unanswered) -> bool) {
+        let ended: Vec<_> = self.accounts[account]
+            .doubts
+            .extract_if(.., |_, doubt| has_ended(doubt))
+            .collect();
+        for key in ended.iter().flat_map(|(_, doubt)| &doubt.writes.keys) {
+            self.carry_over(account, &key.0);
+        }
+        if let Some((first, _)) = ended.first() {
+            // Requests that waited for these timed-out writes now wait for the pending deletes of their keys.
+            let sequence = self.accounts[account].backlog.last();
+            let needs = self.waiters.iter_mut().flat_map(|waiter| &mut waiter.needs);
+            for need in needs.filter(|need| need.account == account && need.id >= *first) {
+                need.sequence = sequence;
+            }
+            self.entries_changed(account);
+        }
+    }
+
+    /// Removes this router's pending deletes and timed-out writes that `report` names. Returns how many were
+    /// removed.
+    pub(crate) fn remove(&mut self, number: usize, report: &Report) -> u64 {
+        let upto = report.upto.min(self.accounts[number].backlog.last());
+        let keys = self.with_backlog(number, |account| account.backlog.settle(upto));
+        if keys > 0 {
+            self.save(Change::Settled {
+                account: number,
+                upto,
+            });
+        }
+        let account = &mut self.accounts[number];
+        let mut remove =
+            |id: &&u64| account.doubts.remove(id).is_some() || account.key_sets.remove(id).is_some();
+        let others = report.ids.iter().filter(&mut remove).count() as u64;
+        if others > 0 {
+            self.save_doubts();
+        }
+        if keys + others > 0 {
+            self.refresh(number);
+            self.wakers.statement_changed();
+            self.release();
+        }
+        keys
+    }
+
+    /// Records that the pending deletes in `report` were applied on the server.
+    pub(crate) fn carried_out(&mut self, number: usize, owner: &Owner, report: &Report) {
+        let Some(process) = owner else {
+            self.accounts[number].totals.replayed += self.remove(number, report);
+            return;
+        };
+        if let Some(foreign) = self.accounts[number].foreign.get_mut(process) {
+            foreign.carried_out(report);
+            self.refresh(number);
+            self.wakers.statement_changed();
+        }
+    }
+
+    pub(crate) fn converted(&mut self, folder: PathBuf) {
+        self.save(Change::Converted { folder });
+    }
+
+    /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.
+    /// Reports a refusal after the timeout `patience`.
+    pub(crate) fn wait(
+        &mut self,
+        ack: Ack,
+        needs: Vec<Need>,
+        patience: Duration,
+        on_disk_error: OnDiskError,
+    ) {
+        let now = clock::now();
+        let batch = self.journal.taken + u64::from(!self.journal.is_empty());
+        let waiter = Waiter {
+            ack,
+            needs,
+            batch,
+            until: now + patience,
+            on_disk_error,
+        };
+        if self.is_served(&waiter, now) {
+            return waiter.ack.finish(self.success);
+        }
+        if self.waiters.is_empty() {
+            self.wakers.supervisor.notify_one();
+        }
+        self.waiters.push(waiter);
+        self.refuse_if_cut_off();
+    }
+
+    /// Fails the waiting requests while this router reaches neither a server nor its coordinator. Their deletes
+    /// stay pending.
+    ///
+    /// The other routers may move keys during the outage. A request that waited for its end could then succeed with
+    /// a delete on the key's former server.
+    pub(crate) fn refuse_if_cut_off(&mut self) {
+        if self.standing.as_ref().is_some_and(|standing| standing.is_cut_off) {
+            let may_fail = |waiter: &mut Waiter| waiter.on_disk_error == OnDiskError::Fail;
+            for waiter in self.waiters.extract_if(.., may_fail) {
+                self.overdue += 1;
+                waiter.ack.finish(AckOutcome::Refused);
+            }
+        }
+    }
+
+    /// The version of this router's announcement of pending deletes that all other routers have seen. `None`
+    /// without a coordinator.
+    pub(crate) fn known(&self, now: Instant) -> Option<u64> {
+        let standing = self.standing.as_ref()?;
+        let holds = standing.known_until.is_some_and(|until| now < until);
+        Some(if holds { standing.known } else { 0 })
+    }
+
+    fn is_served(&self, waiter: &Waiter, now: Instant) -> bool {
+        let (known, is_written) = (self.known(now), waiter.batch <= self.journal.written);
+        waiter.needs.iter().all(|need| {
+            let account = &self.accounts[need.account];
+            account.is_settled(need.sequence, need.id)
+                || is_written && (account.is_known(need.sequence, need.id, known) || host::without("known"))
+        })
+    }
+
+    /// Answers the waiting requests whose pending deletes are applied, or are saved and known to the other
+    /// routers.
+    pub(crate) fn release(&mut self) {
+        let now = clock::now();
+        let mut waiters = std::mem::take(&mut self.waiters);
+        for waiter in waiters.extract_if(.., |waiter| self.is_served(waiter, now)) {
+            waiter.ack.finish(self.success);
+        }
+        self.waiters = waiters;
+        // A delete by pattern may have waited for the other routers too.
+        if self.accounts.iter().any(|account| !account.key_sets.is_empty()) {
+            self.wakers.supervisor.notify_one();
+        }
+    }
+
+    /// Fails the requests that wait for a disk write, because the pending deletes of the server `account` could
+    /// not be saved.
+    pub(crate) fn refuse(&mut self, batch: u64, account: Option<usize>) {
+        let is_hit = |need: &Need| account.map_or(need.id > 0, |account| account == need.account);
+        let failed = self.waiters.extract_if(.., |waiter| {
+            waiter.on_disk_error == OnDiskError::Fail
+                && waiter.batch >= batch
+                && waiter.needs.iter().any(is_hit)
+        });
+        failed.for_each(|waiter| waiter.ack.finish(AckOutcome::Refused));
+    }
+
+    /// Ends the waiting requests and unanswered writes whose deadlines have passed. Returns whether any
+    /// deadline is left.
+    pub(crate) fn expire(&mut self, now: Instant) -> bool {
+        for waiter in self.waiters.extract_if(.., |waiter| waiter.until <= now) {
+            self.overdue += 1;
+            waiter.ack.finish(AckOutcome::Refused);
+        }
+        for number in 0..self.accounts.len() {
+            let lost = self.accounts[number]
+                .doubts
+                .values()
+                .filter(|doubt| doubt.until <= now);
+            self.accounts[number].totals.late_expired +=
+                lost.map(|doubt| doubt.writes.keys.len() as u64).sum::<u64>();
+            self.end_doubts(number, |doubt| doubt.is_over(now));
+        }
+        !self.waiters.is_empty() || self.accounts.iter().any(|account| !account.doubts.is_empty())
+    }
+
+    pub(crate) const fn waiting(&self) -> usize {
+        self.waiters.len()
+    }
+}

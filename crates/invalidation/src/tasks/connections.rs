@@ -1,0 +1,523 @@
+//! Does a handshake on each new connection to a server, and tracks which connection carried each timed-out
+//! write.
+//!
+//! The first contact finds the server's kind on a connection of its own, because twemproxy closes one that sends
+//! `stats`. After that, each new connection to a `cache-node` or memcached begins like this:
+//!
+//! ```text
+//! hearth hello ROUTER RUN NUMBER     names the connection, so that any router can fence it (cache-node only)
+//! stats                              shows whether the server still has the contents that the router saw
+//! ```
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use servers::clock;
+use servers::plain::{self, Connection};
+use servers::server::{Address, Server};
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::ledger::Ledger;
+use crate::notices::statement::{ConnectionName, LateWrites, Text};
+use crate::pending::backlog::EVERYTHING;
+use crate::pending::contents::{Contents, Identity, Kind, Sighting, Stats, has_restarted};
+use crate::pending::gate::ServerBacklog;
+use crate::pending::state::LedgerState;
+use crate::pending::unanswered::{LATE_MAX, Link, Unanswered};
+
+/// How long the first connection to a server waits to learn which program the server runs.
+pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
+/// The read timeout of connections that list or copy keys.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How many origins of items a router remembers for an address.
+const MET_MAX: usize = 8;
+/// The size limit of the reply to the handshake (`hearth hello` and `stats`) on a new connection.
+const GREETING_MAX_BYTES: usize = 64 * 1024;
+/// The error kind that means that the server knows a newer server list change than the epoch that the
+/// connection sent.
+const OUTDATED: io::ErrorKind = io::ErrorKind::PermissionDenied;
+
+/// Whether [`Ledger::connect`] has failed because the server knows a newer epoch.
+pub fn is_outdated(error: &io::Error) -> bool {
+    error.kind() == OUTDATED && error.raw_os_error().is_none()
+}
+
+/// The handshake of a new connection to a server: the requests that identify the server, and the replies so
+/// far.
+#[derive(Debug)]
+pub struct Greeting {
+    connection: NamedConnection,
+    request: String,
+    asked_at: Instant,
+    awaits_hello: bool,
+    run: Option<String>,
+    stats: Stats,
+    bytes: usize,
+}
+
+impl Greeting {
+    /// The bytes to send. If there are none, no reply must be awaited.
+    pub fn request(&self) -> &[u8] {
+        self.request.as_bytes()
+    }
+
+    /// Processes one line of the server's handshake reply, without its line ending. Returns whether the reply
+    /// is complete.
+    pub fn hear(&mut self, line: &[u8]) -> io::Result<bool> {
+        self.bytes += line.len() + 2;
+        let line = String::from_utf8_lossy(line);
+        match (std::mem::take(&mut self.awaits_hello), line.split_once(' ')) {
+            _ if self.bytes > GREETING_MAX_BYTES => {
+                return Err(self.failed("the reply to `stats` has no end"));
+            }
+            (true, Some(("HELLO", run))) => self.run = Some(run.to_owned()),
+            (true, None) if line == "ERROR" => {}
+            (false, Some(("STAT", stat))) => {
+                let (name, value) = stat.split_once(' ').unwrap_or((stat, ""));
+                self.stats.insert(name.to_owned(), value.to_owned());
+            }
+            (false, None) if line == "END" => return Ok(true),
+            _ => return Err(self.failed(&line)),
+        }
+        Ok(false)
+    }
+
+    /// Returns the error for a failed handshake. Also schedules a new check of which program the server runs,
+    /// because it may have been replaced.
+    pub fn failed(&self, why: &str) -> io::Error {
+        let NamedConnection {
+            ledger, gate, server, ..
+        } = &self.connection;
+        ledger.state.lock().accounts[gate.number].to_identify = Some(Arc::clone(server));
+        ledger.wakers.supervisor.notify_one();
+        io::Error::other(format!("no greeting: {why}"))
+    }
+
+    /// Ends the handshake and checks whether the server came back with unexpected contents. The connection may
+    /// then carry requests.
+    pub fn finish(self) -> io::Result<NamedConnection> {
+        let mut connection = self.connection;
+        if self.request.is_empty() {
+            return Ok(connection);
+        }
+        let (ledger, number) = (Arc::clone(&connection.ledger), connection.gate.number);
+        let mut state = ledger.state.lock();
+        let kind = Kind::of(&self.stats);
+        let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
+            // If a `cache-node` has newly taken this address, reconnect and send `hearth hello`. A node that
+            // refuses that command counts as an unknown program.
+            let lacks_hello = kind == Kind::Node && !self.request.starts_with("hearth");
+            learn_kind(&mut state, number, if lacks_hello { kind } else { Kind::Other });
+            return if lacks_hello {
+                Err(io::Error::other("the server was replaced"))
+            } else {
+                Ok(connection)
+            };
+        };
+        let account = &mut state.accounts[number];
+        let is_there = |ip: &mut IpAddr| connection.server.at.iter().any(|at| at.ip() == *ip);
+        if account.agreed.take_if(is_there).is_some() {
+            (account.contents, account.met) = (None, Vec::new());
+        }
+        sight(&mut state, number, &seen, self.asked_at)?;
+        learn_kind(&mut state, number, kind);
+        connection.must_empty = state.accounts[number].backlog.is_everything();
+        connection.identity = Some(seen.identity);
+        Ok(connection)
+    }
+}
+
+fn learn_kind(state: &mut LedgerState, number: usize, kind: Kind) {
+    let account = &mut state.accounts[number];
+    account.kind = Some(kind);
+    account
+        .gate
+        .is_greeted
+        .store(kind.is_greeted(), Ordering::Release);
+    account.gate.changed.notify_waiters();
+    if kind == Kind::Other && account.contents.take().is_some() {
+        state.save_doubts();
+    }
+}
+
+/// Whether this router has used items of this origin, at any address.
+fn has_met(state: &LedgerState, identity: &Identity) -> bool {
+    state.accounts.iter().any(|account| {
+        let saved = account.contents.iter().map(|contents| &contents.identity);
+        account
+            .met
+            .iter()
+            .chain(saved)
+            .any(|met| met.has_origin_of(identity))
+    })
+}
+
+/// Records the identity that a server reported. Schedules a flush if the server restarted with items that may
+/// be stale.
+fn sight(state: &mut LedgerState, number: usize, seen: &Sighting, asked_at: Instant) -> io::Result<()> {
+    let was_met = has_met(state, &seen.identity);
+    let (account, seen_unix) = (&mut state.accounts[number], clock::unix().as_secs());
+    let is_new = account
+        .contents
+        .as_ref()
+        .is_none_or(|before| has_restarted(&before.identity, &seen.identity));
+    if is_new && account.replaced_at.is_some_and(|at| asked_at < at) {
+        return Err(io::Error::other(
+            "the reply is from a process that has ended since",
+        ));
+    }
+    account.started_unix = Some(seen_unix.saturating_sub(seen.uptime_seconds));
+    let before = account.contents.take();
+    let is_trusted = |before: &Contents| {
+        before.are_continued_by(seen, seen_unix) || !was_met && before.are_older_than(seen, asked_at)
+    };
+    let is_strange = is_new && !before.as_ref().is_none_or(is_trusted);
+    if !account.met.iter().any(|met| met.has_origin_of(&seen.identity)) {
+        account.met.drain(..account.met.len().saturating_sub(MET_MAX - 1));
+        account.met.push(seen.identity.clone());
+    }
+    let had_forked = before.is_some_and(|before| before.has_forked && (!is_new || seen.saved_by.is_some()));
+    account.contents = Some(Contents {
+        identity: seen.identity.clone(),
+        seen_unix,
+        has_forked: had_forked || is_strange && seen.saved_by.is_some(),
+        was_left_to_others: false,
+        seen_at: Some(clock::now()),
+    });
+    if is_new {
+        account.replaced_at = Some(clock::now());
+        if is_strange && !host::without("contents") {
+            warn!(
+                server = account.name,
+                "the server has other contents than before, for example from a snapshot: it is emptied before it is read"
+            );
+            account.totals.distrusted += 1;
+            state.add(number, EVERYTHING);
+        }
+        // The server has lost this router's stale flags, and the others may have lost them too.
+        let others = state
+            .accounts
+            .iter_mut()
+            .filter(|other| other.gate.number != number);
+        for flagged in others.filter_map(|other| other.flagged.as_mut()) {
+            flagged.is_announced = false;
+        }
+        state.save_doubts();
+    }
+    let has_ended = |sent_to: &Identity| has_restarted(sent_to, &seen.identity);
+    state.end_doubts(number, |doubt| {
+        doubt.since <= asked_at && doubt.sent_to.as_ref().is_some_and(has_ended)
+    });
+    Ok(())
+}
+
+/// How a connection has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// The router has sent `quit`, and waits for the server to close it.
+    Abandoned,
+    /// The server has closed it after `quit`, so it has executed all requests.
+    Closed,
+    Reset,
+}
+
+/// The ledger's handle for one connection to a server, which tracks the writes that timed out on it.
+#[derive(Debug)]
+pub struct NamedConnection {
+    ledger: Arc<Ledger>,
+    gate: Arc<ServerBacklog>,
+    server: Arc<Server>,
+    number: u64,
+    /// The server process at the other end. `None` if the connection had no handshake.
+    identity: Option<Identity>,
+    must_empty: bool,
+    /// The number of writes that timed out on this connection, and how many of them were answered later.
+    late: u64,
+    answered: u64,
+}
+
+impl NamedConnection {
+    fn name(&self) -> ConnectionName {
+        let Ledger { router_id, run, .. } = &*self.ledger;
+        let router = if router_id.is_empty() { run } else { router_id };
+        ConnectionName {
+            router: router.clone(),
+            run: run.clone(),
+            number: self.number,
+        }
+    }
+
+    pub const fn can_be_fenced(&self) -> bool {
+        matches!(self.identity, Some(Identity::Node { .. }))
+    }
+
+    /// Whether the server had to be emptied when the connection opened.
+    pub const fn found_unclean(&self) -> bool {
+        self.must_empty
+    }
+
+    /// Whether the connection opened without a handshake because the server's program was still unknown. It
+    /// should then be replaced.
+    #[inline]
+    pub fn lacks_greeting(&self) -> bool {
+        self.identity.is_none() && self.gate.is_greeted.load(Ordering::Relaxed)
+    }
+
+    pub const fn has_late_writes(&self) -> bool {
+        self.late > self.answered
+    }
+
+    /// Records writes that were sent and got no reply in time, in the order in which they were sent.
+    pub fn timed_out(&mut self, keys: Vec<Arc<[u8]>>) {
+        self.late += keys.len() as u64;
+        if keys.is_empty() || host::without("late writes") {
+            return;
+        }
+        let now = clock::now();
+        let doubt = Unanswered {
+            writes: LateWrites {
+                connection: self.can_be_fenced().then(|| self.name()),
+                keys: keys.into_iter().map(Text).collect(),
+            },
+            sent_to: self.identity.clone(),
+            place: Some((self.number, self.late)),
+            link: Link::Open,
+            since: now,
+            since_unix: clock::unix().as_secs(),
+            until: now + LATE_MAX,
+            announced_in: None,
+        };
+        self.ledger.state.lock().add_doubt(self.gate.number, doubt);
+    }
+
+    /// Records a late reply to the oldest write that timed out on this connection.
+    pub fn answered_late(&mut self) {
+        self.answered += 1;
+        let is_answered = |(number, late): (u64, u64)| number == self.number && late <= self.answered;
+        let mut state = self.ledger.state.lock();
+        state.end_doubts(self.gate.number, |doubt| doubt.place.is_some_and(is_answered));
+    }
+
+    pub fn end(&self, ending: Ending) {
+        if !self.has_late_writes() {
+            return;
+        }
+        let is_its = |doubt: &Unanswered| doubt.place.is_some_and(|(number, _)| number == self.number);
+        let (mut state, account) = (self.ledger.state.lock(), self.gate.number);
+        let link = match ending {
+            Ending::Closed => return state.end_doubts(account, is_its),
+            Ending::Abandoned => Link::Abandoned,
+            Ending::Reset => Link::Reset,
+        };
+        let doubts = state.accounts[account].doubts.values_mut();
+        doubts
+            .filter(|doubt| is_its(doubt))
+            .for_each(|doubt| doubt.link = link);
+        state.refresh(account);
+    }
+}
+
+/// Where the items of a server come from, as far as this router knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// This router has used them, or an earlier or later state of them.
+    Met,
+    /// They began after this router last saw the server, or it has never seen the server.
+    New,
+    Unknown,
+}
+
+impl Ledger {
+    /// Notes that the other routers use the machine `ip` for `address`, and this one is going to. It may have asked
+    /// another machine while it started.
+    pub fn agree_on(&self, address: &Address, ip: IpAddr) {
+        let mut state = self.state.lock();
+        let number = state.number(address);
+        state.accounts[number].agreed = Some(ip);
+    }
+
+    /// Judges a machine with these `stats` that may take the place of the server at `address`. It records nothing.
+    pub fn origin(&self, address: &Address, stats: &BTreeMap<String, String>) -> Origin {
+        let state = self.state.lock();
+        let Some(seen) = Sighting::read(stats, Some("")) else {
+            return Origin::New;
+        };
+        let is_later = |before: &Contents| {
+            before.are_continued_by(&seen, clock::unix().as_secs())
+                || before.are_older_than(&seen, clock::now())
+        };
+        if has_met(&state, &seen.identity) {
+            Origin::Met
+        } else if state
+            .find(address)
+            .and_then(|account| account.contents.as_ref())
+            .is_none_or(is_later)
+        {
+            Origin::New
+        } else {
+            Origin::Unknown
+        }
+    }
+
+    /// Returns the handshake for a worker's new connection. The first contact waits up to [`FIRST_CONTACT_MAX`]
+    /// to learn which program the server runs. The caller's runtime needs no timer.
+    pub async fn greeting(self: Arc<Self>, server: Arc<Server>) -> Greeting {
+        let gate = self.replica(&server);
+        if !self.kind(&gate).is_some_and(Kind::is_greeted) {
+            self.state.lock().accounts[gate.number].to_identify = Some(Arc::clone(&server));
+            self.wakers.supervisor.notify_one();
+        }
+        loop {
+            let changed = pin!(gate.changed.notified());
+            if let Some(kind) = self.kind(&gate) {
+                return self.greeting_for(server, kind);
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn kind(&self, gate: &ServerBacklog) -> Option<Kind> {
+        self.state.lock().accounts[gate.number].kind
+    }
+
+    fn greeting_for(self: &Arc<Self>, server: Arc<Server>, kind: Kind) -> Greeting {
+        let number = self.state.lock().new_id();
+        let connection = NamedConnection {
+            ledger: Arc::clone(self),
+            gate: self.replica(&server),
+            server,
+            number,
+            identity: None,
+            must_empty: false,
+            late: 0,
+            answered: 0,
+        };
+        let request = match kind {
+            Kind::Node => connection.name().command("hello") + "stats\r\n",
+            Kind::Memcached => "stats\r\n".to_owned(),
+            Kind::Other | Kind::Silent => String::new(),
+        };
+        Greeting {
+            connection,
+            request,
+            asked_at: clock::now(),
+            awaits_hello: kind == Kind::Node,
+            run: None,
+            stats: Stats::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Finds out which program a server runs. If that takes long, connections open without a handshake in the
+    /// meantime.
+    pub(crate) async fn identify(&self, server: &Server) {
+        let number = self.replica(server).number;
+        let mut asking = pin!(self.ask_kind(server));
+        let mut found = timeout(FIRST_CONTACT_MAX.min(server.server_timeout / 2), &mut asking).await;
+        if !matches!(found, Ok(Ok(_))) {
+            let mut state = self.state.lock();
+            if state.accounts[number].kind.is_none() {
+                learn_kind(&mut state, number, Kind::Silent);
+            }
+        }
+        if found.is_err() {
+            found = Ok(asking.await);
+        }
+        if let Ok(Ok(kind)) = found {
+            learn_kind(&mut self.state.lock(), number, kind);
+        }
+    }
+
+    async fn ask_kind(&self, server: &Server) -> io::Result<Kind> {
+        let open = || plain::connection(server, &self.tls, SILENCE_MAX);
+        if let Some(kind) = kind_by_stats(&mut open().await?).await? {
+            return Ok(kind);
+        }
+        // The server closed the connection after `stats`. Try a `get` to tell a proxy that rejects `stats` from
+        // a TCP proxy whose server is down.
+        let mut connection = open().await?;
+        connection.ask_for_lines(b"get hearth.debts.lock\r\n").await?;
+        while !matches!(&connection.line().await?[..], b"END" | [b'S', b'E', ..]) {}
+        Ok(kind_by_stats(&mut connection).await?.unwrap_or(Kind::Other))
+    }
+
+    /// Opens a connection and does the handshake. If an epoch is given, a `cache-node` closes the connection
+    /// when it learns of a newer server list change.
+    pub async fn connect(
+        self: &Arc<Self>,
+        server: &Server,
+        epoch: Option<(&str, u64)>,
+    ) -> io::Result<Connection> {
+        let (mut connection, kind) = self.open_connection(server, SILENCE_MAX).await?;
+        if let Some((scope, epoch)) = epoch.filter(|_| kind == Kind::Node && !host::without("epochs")) {
+            let is_word =
+                scope.len() <= 200 && !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
+            let scope = if is_word {
+                scope.to_owned()
+            } else {
+                format!("{:08x}", crc32fast::hash(scope.as_bytes()))
+            };
+            connection
+                .ask_for_lines(format!("hearth epoch {scope} {epoch}\r\n").as_bytes())
+                .await?;
+            match &connection.line().await?[..] {
+                b"OK" => {}
+                b"OLD" => {
+                    return Err(io::Error::new(
+                        OUTDATED,
+                        "the server knows a newer change of servers",
+                    ));
+                }
+                other => return Err(io::Error::other(String::from_utf8_lossy(other))),
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Opens a connection with the read timeout `patience`, and does the handshake.
+    pub(crate) async fn open_connection(
+        self: &Arc<Self>,
+        server: &Server,
+        patience: Duration,
+    ) -> io::Result<(Connection, Kind)> {
+        let mut connection = plain::connection(server, &self.tls, patience).await?;
+        let greeting = Arc::clone(self).greeting(Arc::new(server.clone()));
+        let mut greeting = timeout(patience, greeting).await?;
+        if !greeting.request().is_empty() {
+            connection.ask_for_lines(greeting.request()).await?;
+            loop {
+                let line = connection
+                    .line()
+                    .await
+                    .map_err(|error| greeting.failed(&error.to_string()))?;
+                if greeting.hear(&line)? {
+                    break;
+                }
+            }
+        }
+        let identity = greeting.finish()?.identity;
+        Ok((connection, identity.as_ref().map_or(Kind::Other, Identity::kind)))
+    }
+}
+
+/// Returns `None` if the server closes the connection.
+async fn kind_by_stats(connection: &mut Connection) -> io::Result<Option<Kind>> {
+    match connection.stats().await {
+        Ok(stats) => Ok(Some(Kind::of(&stats.into_iter().collect()))),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut || error.to_string().contains("Too many") => {
+            Err(error)
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(Kind::Other)),
+        // The connection broke during the reply to `stats`. That is a real error, not a proxy that rejects
+        // the command.
+        Err(error) if connection.has_partial_reply() => Err(error),
+        Err(_) => Ok(None),
+    }
+}

@@ -1,0 +1,361 @@
+//! The tasks that apply one server's pending deletes: they delete single keys, flush the server, or list its
+//! keys and delete the matching ones.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::ReplyKind;
+use protocol::Request;
+use servers::clock;
+use servers::health::tko;
+use servers::key_list::InspectError;
+use servers::plain::Connection;
+use servers::proxy::{self, ServerKind};
+use servers::server::Server;
+use tokio::time::{sleep, sleep_until, timeout, timeout_at};
+use tracing::{debug, error, info};
+
+use crate::ledger::Ledger;
+use crate::notices::statement::{Report, Text};
+use crate::pending::account::{Job, KeySet, Owner};
+use crate::pending::backlog::EVERYTHING;
+use crate::pending::contents::Kind;
+use crate::pending::gate::ServerBacklog;
+use crate::pending::scope::Rings;
+use crate::pending::unanswered::Link;
+use crate::tasks::connections::is_outdated;
+use crate::tasks::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target, needs_flush};
+
+/// A server whose pending deletes would take longer than this is emptied instead, unless it is a proxy.
+const REPLAY_MAX_SECONDS: u64 = 30;
+/// The shortest timeout for a batch of deletes.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+/// How long a delete by pattern leaves the thread to its announcement, and how often it checks whether that is done.
+const HEAD_START: Duration = Duration::from_millis(100);
+const HEAD_START_TICK: Duration = Duration::from_millis(10);
+/// How long a deleter without work keeps its connection.
+const LINGER: Duration = Duration::from_secs(1);
+
+const AT_ONCE: SweepOrder = SweepOrder {
+    pace: Pace::Hurry,
+    epoch: None,
+    spares_shared: false,
+};
+
+impl Ledger {
+    /// Makes one attempt to delete the keys that a server no longer owns. Dropping the future cancels it.
+    pub async fn sweep(
+        self: &Arc<Self>,
+        server: &Server,
+        rings: Arc<dyn Rings>,
+        mut order: SweepOrder,
+    ) -> Swept {
+        let gate = self.replica(server);
+        let _turn = gate.turn.lock().await;
+        if order.epoch.is_none() && rings.keeps_nothing() {
+            // Number the attempts, so that a `cache-node` drops the `flush_all` of one that has timed out.
+            order.epoch = Some((self.run.clone(), self.state.lock().new_id()));
+        }
+        let before = {
+            let backlog = &mut self.state.lock().accounts[gate.number].backlog;
+            backlog.hand_out(backlog.last());
+            Report::of_keys(backlog.last())
+        };
+        match self.sweep_once(server, Target::NotOwned(&*rings), &order).await {
+            Ok(None) => Swept::Proxy,
+            Ok(Some(Done::Emptied)) => {
+                self.state.lock().carried_out(gate.number, &None, &before);
+                Swept::Deleted(0)
+            }
+            Ok(Some(Done::Deleted(keys))) => Swept::Deleted(keys),
+            Ok(Some(Done::Spared { strays })) => Swept::Shared(strays),
+            Err(InspectError::Refused(why)) => Swept::Refused(why),
+            Err(InspectError::Unreachable(error)) if is_outdated(&error) => Swept::Outdated,
+            Err(InspectError::Unreachable(error)) => Swept::Unreached(error.to_string()),
+        }
+    }
+
+    /// Returns `None` for a proxy, where `flush_all` would empty every server behind it.
+    async fn sweep_once(
+        self: &Arc<Self>,
+        server: &Server,
+        target: Target<'_>,
+        order: &SweepOrder,
+    ) -> Result<Option<Done>, InspectError> {
+        let epoch = order
+            .epoch
+            .as_ref()
+            .map(|(scope, epoch)| (scope.as_str(), *epoch));
+        drop(self.connect(server, epoch).await?);
+        if self.is_proxy(server).await? {
+            return Ok(None);
+        }
+        let sweep = Sweep {
+            server,
+            target,
+            order,
+            own_keys: &self.own_keys,
+            flushes_exactly: self.kind(&self.replica(server)) == Some(Kind::Node),
+            connect: || self.connect(server, epoch),
+        };
+        sweep.run().await.map(Some)
+    }
+
+    /// Whether the pending deletes of a server cannot be applied, because it does not list its keys and the router
+    /// may not empty it.
+    pub fn is_stuck(&self, server: &ServerBacklog) -> bool {
+        let account = &self.state.lock().accounts[server.number];
+        account.is_stuck && (account.backlog.is_everything() || !account.key_sets.is_empty())
+    }
+
+    /// Whether a server is a proxy. A server in use that is already known to be a cache is not contacted.
+    pub async fn is_proxy(&self, server: &Server) -> io::Result<bool> {
+        let is_cache = {
+            let state = self.state.lock();
+            let in_use = state
+                .find(&server.address)
+                .filter(|account| !account.is_dismissed);
+            in_use
+                .and_then(|account| account.kind)
+                .is_some_and(Kind::is_greeted)
+        };
+        Ok(!is_cache && proxy::kind(server, &self.tls).await? == ServerKind::Proxy)
+    }
+}
+
+/// The task that applies the pending deletes of one server.
+pub(crate) struct Deleter {
+    pub ledger: Arc<Ledger>,
+    pub gate: Arc<ServerBacklog>,
+}
+
+impl Deleter {
+    fn server(&self) -> Option<Arc<Server>> {
+        self.ledger.state.lock().accounts[self.gate.number].server.clone()
+    }
+
+    /// Deletes keys and fences connections, until there is no more such work.
+    pub(crate) async fn delete_keys(self) {
+        let mut failures = 0;
+        while self.ledger.state.lock().accounts[self.gate.number].has_job()
+            && let Some(server) = self.server()
+        {
+            if let Err(error) = self.serve(&server, &mut failures).await {
+                self.rest(&server, &error, &mut failures).await;
+            }
+        }
+    }
+
+    /// Applies the pending deletes that require listing the server's keys, such as patterns, until none is
+    /// left.
+    pub(crate) async fn sweep(self) {
+        self.await_announcement().await;
+        let mut failures = 0;
+        let next = || {
+            let state = self.ledger.state.lock();
+            state.accounts[self.gate.number].next_sweep(state.known(clock::now()))
+        };
+        while let (Some((keys, owner, report)), Some(server)) = (next(), self.server()) {
+            let target = match &keys {
+                KeySet::Matching(patterns) => Target::Matching(patterns),
+                KeySet::NotOwned(rings) => Target::NotOwned(&**rings),
+            };
+            let turn = self.gate.turn.lock().await;
+            let swept = self.forget(&server, target, &owner, &report).await;
+            drop(turn);
+            if let Err(error) = swept {
+                self.rest(&server, &error, &mut failures).await;
+            }
+        }
+    }
+
+    /// Waits briefly until the other routers know this router's patterns. The announcement makes the keys unreadable,
+    /// and each of its round trips would otherwise queue behind batches of deletes on this thread.
+    async fn await_announcement(&self) {
+        let is_unknown = || {
+            let state = self.ledger.state.lock();
+            let (account, known) = (&state.accounts[self.gate.number], state.known(clock::now()));
+            let last = account.key_sets.last_key_value();
+            known.is_some() && last.is_some_and(|(id, _)| !account.is_known(0, *id, known))
+        };
+        let until = clock::now() + HEAD_START;
+        while is_unknown() && clock::now() < until {
+            sleep(HEAD_START_TICK).await;
+        }
+    }
+
+    fn set_reaches(&self, reaches: bool) {
+        let mut state = self.ledger.state.lock();
+        if std::mem::replace(&mut state.accounts[self.gate.number].reaches, reaches) != reaches {
+            state.wakers.statement_changed();
+        }
+    }
+
+    async fn rest(&self, server: &Server, error: &io::Error, failures: &mut u32) {
+        debug!(server = %server.name, %error, "cannot send pending deletes");
+        self.set_reaches(false);
+        sleep(tko::pause_after(*failures, host::random::unit())).await;
+        *failures = failures.saturating_add(1);
+    }
+
+    /// Applies pending deletes over one connection, until it fails, the server's settings change, or none is
+    /// left.
+    async fn serve(&self, server: &Arc<Server>, failures: &mut u32) -> io::Result<()> {
+        // Lengthen the timeout after failures, so that a slow server gets its deletes instead of ever more
+        // new connections.
+        let patience = server
+            .server_timeout
+            .max(PATIENCE_MIN * (1 << (*failures).min(2)));
+        let (mut connection, _) = self.ledger.open_connection(server, patience).await?;
+        let mut is_proxy = None;
+        while self.server().as_ref() == Some(server) {
+            if self.is_backlog_long() && is_proxy != Some(true) {
+                is_proxy = Some(self.ledger.is_proxy(server).await?);
+                if is_proxy == Some(false) {
+                    self.ledger.state.lock().add(self.gate.number, EVERYTHING);
+                }
+            }
+            let job = {
+                let (mut state, now) = (self.ledger.state.lock(), clock::now());
+                let known = state.known(now);
+                state.accounts[self.gate.number].next_job(known, now)
+            };
+            match job {
+                None if timeout(LINGER, self.gate.work.notified()).await.is_err() => return Ok(()),
+                None => continue,
+                Some(Job::Wait(until)) => {
+                    let _ = timeout_at(until.into(), self.gate.work.notified()).await;
+                    continue;
+                }
+                Some(Job::Ping(doubts)) => self.begin_quiet_period(&mut connection, &doubts).await?,
+                Some(Job::Fence(name, keys, owner, report)) => {
+                    connection.ask_for_lines(name.command("fence").as_bytes()).await?;
+                    // A reply of `ERROR` means that another program now has the address, so the connection to
+                    // be cut off has ended too.
+                    let reply = connection.line().await?;
+                    if !matches!(&reply[..], b"OK" | b"ERROR") {
+                        return Err(io::Error::other(String::from_utf8_lossy(&reply)));
+                    }
+                    self.delete(server, &mut connection, &keys, (&owner, &report))
+                        .await?;
+                }
+                Some(Job::Delete(keys, owner, report)) => {
+                    self.delete(server, &mut connection, &keys, (&owner, &report))
+                        .await?
+                }
+            }
+            *failures = 0;
+        }
+        Ok(())
+    }
+
+    /// Whether deleting the keys one by one would take too long.
+    fn is_backlog_long(&self) -> bool {
+        let state = self.ledger.state.lock();
+        let backlog = &state.accounts[self.gate.number].backlog;
+        let keys_max = u64::from(self.ledger.limits.replay_rate) * REPLAY_MAX_SECONDS;
+        backlog.len() > keys_max && !backlog.is_everything() && self.ledger.own_keys.are_all()
+    }
+
+    async fn begin_quiet_period(&self, connection: &mut Connection, doubts: &[u64]) -> io::Result<()> {
+        connection.queue(&Request::Version);
+        connection.expect(&[ReplyKind::Version]).await?;
+        let until = clock::now() + self.ledger.limits.quiet_period;
+        let mut state = self.ledger.state.lock();
+        let all = state.accounts[self.gate.number].doubts.iter_mut();
+        all.filter(|(id, _)| doubts.contains(id))
+            .for_each(|(_, doubt)| doubt.link = Link::Quiet(until));
+        Ok(())
+    }
+
+    async fn delete(
+        &self,
+        server: &Server,
+        connection: &mut Connection,
+        keys: &[Text],
+        (owner, report): (&Owner, &Report),
+    ) -> io::Result<()> {
+        if keys.iter().any(|key| *key.0 == *EVERYTHING) {
+            return self.forget(server, Target::All, owner, report).await;
+        }
+        let began = clock::now();
+        let refused = send_deletes(connection, keys).await?;
+        // A proxy refuses deletes for its servers that are down. Queue those keys again, so that they do not
+        // hold up the other deletes.
+        let is_done = refused.is_empty() || owner.is_none() && refused.len() < keys.len();
+        if is_done {
+            self.set_reaches(true);
+            let mut state = self.ledger.state.lock();
+            refused
+                .iter()
+                .for_each(|key| state.carry_over(self.gate.number, &key.0));
+            state.carried_out(self.gate.number, owner, report);
+        }
+        if !refused.is_empty() {
+            return Err(io::Error::other("it refuses deletes"));
+        }
+        let count = u32::try_from(keys.len()).unwrap_or(u32::MAX);
+        sleep_until((began + Duration::from_secs(1) * count / self.ledger.limits.replay_rate.max(1)).into())
+            .await;
+        Ok(())
+    }
+
+    async fn forget(
+        &self,
+        server: &Server,
+        target: Target<'_>,
+        owner: &Owner,
+        report: &Report,
+    ) -> io::Result<()> {
+        let swept = self.ledger.sweep_once(server, target, &AT_ONCE).await;
+        let is_stuck = matches!(&swept, Err(InspectError::Unreachable(error)) if needs_flush(error));
+        let was_stuck = std::mem::replace(
+            &mut self.ledger.state.lock().accounts[self.gate.number].is_stuck,
+            is_stuck,
+        );
+        if is_stuck && !was_stuck {
+            error!(
+                server = %server.name,
+                "the server does not list its keys, and --own-keys forbids emptying it: the keys stay misses. `hearth status` has the cure"
+            );
+        }
+        let done = swept.map_err(io::Error::other)?;
+        self.set_reaches(true);
+        let (mut state, number) = (self.ledger.state.lock(), self.gate.number);
+        if done.is_some() {
+            info!(server = %server.name, "the server has deleted its old values");
+        } else {
+            error!(
+                server = %server.name,
+                "this server is a proxy, and which keys it missed deletes of is not known (it missed a flush_all, a table was truncated, \
+                 --spool-limit was reached, or the spool is damaged). It is not flushed, since that would empty every server behind it. Old \
+                 values may be read there until they expire: flush the servers behind it if that matters"
+            );
+            if owner.is_none() {
+                state.accounts[number].totals.discarded += state.remove(number, report).max(1);
+            }
+        }
+        state.carried_out(number, owner, report);
+        Ok(())
+    }
+}
+
+/// Returns the keys whose deletes the server answered with an error.
+async fn send_deletes<'k>(connection: &mut Connection, keys: &'k [Text]) -> io::Result<Vec<&'k Text>> {
+    // Skip keys that are not valid in a request, because no server can hold them.
+    let asked: Vec<&Text> = keys
+        .iter()
+        .filter(|key| connection.queue_delete(&key.0))
+        .collect();
+    let mut refused = Vec::new();
+    for key in asked {
+        let reply = connection.reply().await?;
+        match reply.kind {
+            ReplyKind::Deleted | ReplyKind::NotFound => {}
+            ReplyKind::ServerError => refused.push(key),
+            _ => return Err(reply.unexpected()),
+        }
+    }
+    Ok(refused)
+}

@@ -1,0 +1,12 @@
+//! The tasks that connect to servers and to the coordinator. The other folders decide what they do.
+
+pub(crate) mod at_coordinator;
+pub(crate) mod cluster;
+pub(crate) mod connections;
+pub(crate) mod deleter;
+pub(crate) mod flagger;
+pub(crate) mod matching;
+pub(crate) mod on_servers;
+pub(crate) mod run;
+pub(crate) mod sweep;
+pub(crate) mod task;

@@ -1,0 +1,376 @@
+//! Exchanges the routers' announcements of pending deletes through a shared item on a few cache servers, so
+//! that they work without the coordinator.
+//!
+//! The item exists only while some router has pending deletes or is cut off from the coordinator.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use protocol::Exptime;
+use servers::clock;
+use servers::plain::Connection;
+use servers::server::Server;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout, timeout_at};
+use tracing::debug;
+
+use crate::ledger::Peers;
+use crate::notices::in_force::InForce;
+use crate::notices::looks::{self, Outcome, Post};
+use crate::notices::own_items;
+use crate::notices::shared_item;
+use crate::notices::statement::{Line, Lines, Statement};
+use crate::tasks::cluster::Cluster;
+use crate::tasks::task::Task;
+
+/// The most cache servers that store the item through which routers exchange their pending deletes.
+const POSTS_MAX: usize = 5;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The shortest pause between two polls of the shared item, however often this router's pending deletes change.
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(40);
+const TICK: Duration = Duration::from_millis(100);
+/// A poll that has taken this many timer ticks counts as failed. Counting ticks leaves out the time in which
+/// the process was paused.
+const TICKS_UNTIL_OVERDUE: usize = 3;
+/// The read timeout of the connections that poll the routers' shared item.
+///
+/// It is long so that a slow server does not get ever more connections. The read lease does not depend on it,
+/// because a slow poll counts as failed much earlier.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// A connection to a server that has been prompt is replaced after this time. The second try then ends within the
+/// read lease.
+const STUCK_AFTER: Duration = Duration::from_millis(400);
+const ITEM_MAX_BYTES: usize = 512 * 1024;
+/// The TTL of the routers' shared item on the cache servers, in seconds.
+const ITEM_SECONDS: i64 = 60;
+
+/// The state shared by the tasks that poll the cache servers for other routers' pending deletes.
+struct Lookout {
+    cluster: Rc<Cluster>,
+    key: String,
+    watchers: RefCell<Vec<Rc<Watcher>>>,
+    /// An unfinished poll that began before this time counts as failed.
+    overdue: Cell<Option<Instant>>,
+}
+
+/// The state of the task that polls the routers' shared item on one server.
+struct Watcher {
+    server: Arc<Server>,
+    post: RefCell<Post>,
+    /// What the server says of the records in force, while this process has never reached its coordinator.
+    found: RefCell<InForce>,
+    wake: Notify,
+}
+
+/// A connection, and whether the server supports the meta command `me`, which checks for an item without
+/// counting a miss.
+struct Link {
+    connection: Connection,
+    has_me: bool,
+    /// The records that were last written on this connection.
+    told: InForce,
+}
+
+/// Polls the routers' shared item on the cache servers. This renews the read lease and publishes this router's
+/// pending deletes.
+pub(crate) async fn poll_servers(cluster: Rc<Cluster>) {
+    let key = format!(
+        "hearth.notices.{:08x}",
+        crc32fast::hash(cluster.membership.prefix.as_bytes())
+    );
+    let ledger = Arc::clone(&cluster.ledger);
+    let server_poller = Rc::new(Lookout {
+        cluster,
+        key,
+        watchers: RefCell::default(),
+        overdue: Cell::new(None),
+    });
+    let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
+    loop {
+        server_poller.choose_servers(&mut tasks);
+        server_poller.conclude();
+        let due = ticks.back().map_or_else(clock::now, |last| *last + TICK);
+        if timeout_at(due.into(), ledger.wakers.server_poller.notified())
+            .await
+            .is_ok()
+        {
+            server_poller
+                .watchers
+                .borrow()
+                .iter()
+                .for_each(|watcher| watcher.wake.notify_one());
+        }
+        if due <= clock::now() {
+            ticks.push_back(clock::now());
+        }
+        if ticks.len() > TICKS_UNTIL_OVERDUE {
+            server_poller.overdue.set(ticks.pop_front());
+        }
+    }
+}
+
+impl Lookout {
+    /// Starts a polling task for each server that stores the routers' shared item. All routers choose the
+    /// same servers, by a hash of the address.
+    fn choose_servers(self: &Rc<Self>, tasks: &mut Vec<(Rc<Watcher>, Task)>) {
+        let chosen: Vec<Arc<Server>> = {
+            let state = self.cluster.ledger.state.lock();
+            let in_use = state
+                .accounts
+                .iter()
+                .filter_map(|account| Some((&account.name, account.server.as_ref()?)));
+            let mut ranked: Vec<_> = in_use
+                .map(|(name, server)| ((crc32fast::hash(name.as_bytes()), name), server))
+                .collect();
+            ranked.sort_unstable_by_key(|(rank, _)| *rank);
+            ranked
+                .into_iter()
+                .take(POSTS_MAX)
+                .map(|(_, server)| Arc::clone(server))
+                .collect()
+        };
+        let is_over = |(watcher, task): &mut (Rc<Watcher>, Task)| {
+            !chosen.contains(&watcher.server) || !task.is_running()
+        };
+        let ended = Vec::from_iter(tasks.extract_if(.., is_over).map(|(watcher, _)| watcher));
+        for server in chosen {
+            if tasks.iter().all(|(watcher, _)| watcher.server != server) {
+                // This router's entry stays on a server whose settings have changed, so it need not be seen anew.
+                let former = ended
+                    .iter()
+                    .find(|former| former.server.address == server.address);
+                let watcher = Rc::new(Watcher {
+                    post: RefCell::new(former.map(|former| former.post.take()).unwrap_or_default()),
+                    server,
+                    found: RefCell::default(),
+                    wake: Notify::new(),
+                });
+                tasks.push((Rc::clone(&watcher), Task::spawn(Rc::clone(self).watch(watcher))));
+            }
+        }
+        *self.watchers.borrow_mut() = tasks.iter().map(|(watcher, _)| Rc::clone(watcher)).collect();
+    }
+
+    /// Renews the read lease from the latest polls, and works out which of this router's pending deletes the
+    /// other routers have seen.
+    fn conclude(&self) {
+        let (cluster, now, watchers) = (&self.cluster, clock::now(), self.watchers.borrow());
+        let posts: Vec<_> = watchers.iter().map(|watcher| watcher.post.borrow()).collect();
+        let verdict = looks::judge(posts.iter().map(|post| &**post), self.overdue.get(), now);
+        let (exchange, mut state) = (cluster.exchange.borrow(), cluster.ledger.state.lock());
+        let until = match verdict.is_seen {
+            true => verdict.lease_until,
+            false => verdict.lease_until.min(cluster.session_until()),
+        };
+        // Stop reading if neither a server nor the coordinator answers. The network could hold this router's gets,
+        // and deliver them after another router has confirmed a delete that the server has not applied yet.
+        let until = match host::without("a cut-off router does not read") {
+            true => until,
+            false => until.min(cluster.informed_at.get().map(|at| at + looks::LEASE)),
+        };
+        let has_servers = !posts.is_empty() || state.accounts.iter().all(|account| account.server.is_none());
+        let is_cut_off = cluster.is_cut_off(now);
+        if let Some(standing) = state.standing.as_mut().filter(|_| has_servers) {
+            standing.reads_until = standing.reads_until.max(until);
+            standing.is_cut_off = is_cut_off;
+        }
+        state.refuse_if_cut_off();
+        state.check_lease(now);
+        exchange.known(&mut state, verdict.known);
+        drop(state);
+        if cluster.reaches_servers.replace(verdict.is_any_answering) && !verdict.is_any_answering {
+            cluster.ledger.wakers.coordinator.notify_one();
+        }
+        let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
+        let peers = Peers {
+            out_of_touch: exchange.out_of_touch(now).cloned().collect(),
+            out_of_touch_in_force: (exchange.lines(now).filter(|line| line.is_out_of_touch))
+                .map(|line| line.in_force.clone())
+                .collect(),
+            in_force: (exchange.lines(now).map(|line| line.in_force.clone()))
+                .chain(watchers.iter().map(|watcher| watcher.found.borrow().clone()))
+                .collect(),
+            has_looked: is_in_touch || verdict.is_seen || !verdict.is_any_answering && !posts.is_empty(),
+            is_cut_off,
+        };
+        cluster
+            .ledger
+            .peers
+            .send_if_modified(|known| std::mem::replace(known, peers.clone()) != peers);
+    }
+
+    async fn watch(self: Rc<Self>, watcher: Rc<Watcher>) {
+        let (mut link, mut was_prompt) = (None, false);
+        loop {
+            let began = clock::now();
+            watcher.post.borrow_mut().begin(began);
+            let was_connected = link.is_some();
+            let look = self.look(&watcher, &mut link);
+            let mut looked = match was_connected && was_prompt {
+                true => timeout(STUCK_AFTER, look)
+                    .await
+                    .map_err(io::Error::from)
+                    .flatten(),
+                false => look.await,
+            };
+            if looked.is_err() && was_connected {
+                // Retry once on a new connection, because the server may be up while the old one is closed or
+                // stuck.
+                looked = self.look(&watcher, &mut link).await;
+            }
+            was_prompt = clock::now() < began + STUCK_AFTER / 2;
+            let outcome = looked.unwrap_or_else(|error| {
+                debug!(server = %watcher.server.name, %error, "cannot look for notices");
+                if error.kind() == io::ErrorKind::Unsupported {
+                    Outcome::Refused
+                } else {
+                    Outcome::Failed
+                }
+            });
+            if outcome != Outcome::Failed {
+                self.cluster.has_met_server.set(true);
+                self.cluster.was_informed(began);
+            }
+            watcher.post.borrow_mut().end(outcome, clock::now());
+            self.conclude();
+            match outcome {
+                Outcome::Answered { .. } => {
+                    if timeout(LOOK_EVERY, watcher.wake.notified()).await.is_ok() {
+                        sleep(LOOK_PAUSE_MIN).await;
+                    }
+                }
+                Outcome::Failed | Outcome::Refused => sleep(LOOK_EVERY).await,
+            }
+        }
+    }
+
+    /// Builds this router's entry for the shared item: its pending deletes and its heartbeat. `None` if the
+    /// other routers do not need it.
+    fn line(&self) -> Option<Line> {
+        let (cluster, now) = (&self.cluster, clock::now());
+        let (statement, is_out_of_touch) = (cluster.statement(), cluster.is_out_of_touch(now));
+        (is_out_of_touch || cluster.exchange.borrow().needs_line(now)).then(|| Line {
+            statement: Statement::clone(&statement),
+            beat: (now - cluster.started).as_secs(),
+            is_out_of_touch,
+            in_force: cluster.ledger.in_force.lock().0.clone(),
+        })
+    }
+
+    /// Polls the routers' shared item on one server, and updates it if needed. After an error, `kept` holds no
+    /// connection.
+    async fn look(&self, watcher: &Watcher, kept: &mut Option<Link>) -> io::Result<Outcome> {
+        let server = &watcher.server;
+        let mut link = match kept.take() {
+            Some(link) => link,
+            None => {
+                let (mut connection, kind) = self.cluster.ledger.open_connection(server, PATIENCE).await?;
+                if !kind.is_greeted() {
+                    own_items::say_hello(&mut connection).await?;
+                }
+                Link {
+                    connection,
+                    has_me: kind.is_greeted(),
+                    told: InForce::default(),
+                }
+            }
+        };
+        let outcome = match self.line().is_some() || self.may_have_item(&mut link).await? {
+            true => self.exchange_lines(&mut link.connection).await?,
+            false => Outcome::Answered {
+                had_line: false,
+                wrote: None,
+            },
+        };
+        self.share_records(watcher, &mut link).await?;
+        *kept = Some(link);
+        Ok(outcome)
+    }
+
+    /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
+    async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
+        let (cluster, key) = (&self.cluster, format!("{}.in-force", self.key));
+        if cluster.renewed.get().is_none() {
+            if cluster.is_out_of_touch(clock::now()) {
+                let found = InForce::read(&mut link.connection, &key).await?;
+                watcher.found.replace(found);
+            }
+            return Ok(());
+        }
+        watcher.found.take();
+        let news = match &*cluster.ledger.in_force.lock() {
+            (in_force, true) if *in_force != link.told => in_force.clone(),
+            _ => return Ok(()),
+        };
+        match news.write(&mut link.connection, &key).await {
+            Ok(false) => {}
+            Err(error) if error.kind() != io::ErrorKind::Unsupported => return Err(error),
+            // A server that refuses the item is not asked again.
+            Ok(true) | Err(_) => link.told = news,
+        }
+        Ok(())
+    }
+
+    async fn may_have_item(&self, link: &mut Link) -> io::Result<bool> {
+        if !link.has_me {
+            return Ok(true);
+        }
+        link.connection
+            .ask_for_lines(format!("me {}\r\n", self.key).as_bytes())
+            .await?;
+        let reply = link.connection.line().await?;
+        link.has_me = reply.starts_with(b"ME ") || reply[..] == *b"EN";
+        Ok(reply[..] != *b"EN")
+    }
+
+    async fn exchange_lines(&self, connection: &mut Connection) -> io::Result<Outcome> {
+        let (cluster, mut had_line) = (&self.cluster, true);
+        let process = &cluster.membership.process;
+        for _ in 0..shared_item::TRIES {
+            let began = clock::now();
+            let found = shared_item::read(connection, &self.key).await?;
+            let parsed = found
+                .as_ref()
+                .and_then(|item| serde_json::from_str(&item.value).ok());
+            let mut lines: Lines = parsed.unwrap_or_default();
+            cluster
+                .exchange
+                .borrow_mut()
+                .hear_lines(&mut cluster.ledger.state.lock(), &lines, clock::now());
+            let (before, line) = (lines.remove(process), self.line());
+            had_line &= before.is_some();
+            let has_relayed = cluster.exchange.borrow().relay(&mut lines, clock::now());
+            if before == line && !has_relayed {
+                break;
+            }
+            lines.retain(|process, _| cluster.exchange.borrow().keeps_line(process, began));
+            let wrote = line.as_ref().map(|line| line.statement.version);
+            lines.extend(line.map(|line| (process.clone(), line)));
+            let value = serde_json::to_string(&lines).expect("all keys of its maps are text or numbers");
+            if value.len() > ITEM_MAX_BYTES {
+                return Err(io::Error::new(
+                    io::ErrorKind::Unsupported,
+                    "the item of notices is full",
+                ));
+            }
+            // Remove an empty shared item by storing it already expired. Unlike a delete, that write can be
+            // conditional on the cas unique.
+            let exptime = Exptime(if lines.is_empty() { -1 } else { ITEM_SECONDS });
+            if shared_item::replace(connection, &self.key, found.as_ref(), &value, exptime).await? {
+                if wrote.is_some() {
+                    let mut exchange = cluster.exchange.borrow_mut();
+                    exchange.had_contact(&mut cluster.ledger.state.lock(), began);
+                }
+                return Ok(Outcome::Answered { had_line, wrote });
+            }
+        }
+        Ok(Outcome::Answered {
+            had_line,
+            wrote: None,
+        })
+    }
+}

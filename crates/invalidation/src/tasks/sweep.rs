@@ -1,0 +1,270 @@
+//! Deletes many keys of a server: with `flush_all`, or by listing its keys.
+
+use std::io;
+use std::time::Duration;
+
+use client::ReplyKind;
+use protocol::{FlushAll, Request};
+use servers::clock;
+use servers::key_list::{InspectError, KeyList, listed_key};
+use servers::limited::{Lack, learn};
+use servers::plain::Connection;
+use servers::server::Server;
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::notices::own_items::is_routers_item;
+use crate::pending::scope::{OwnKeys, Pattern, Rings};
+
+/// Deletes that are sent at once: enough to keep the server busy, and too few for its clients to notice.
+const BATCH: u64 = 500;
+/// The most times that one sweep (a deletion of many keys) lists the server's keys.
+const LISTS_MAX: usize = 10;
+/// The pause between two listings of a server's keys, in which memcached moves new items between LRU queues.
+const MOVED_WITHIN: Duration = Duration::from_millis(100);
+/// The wait before a `flush_all` on memcached, whose flush may spare items stored in the current second.
+const WHOLE_SECOND: Duration = Duration::from_millis(1100);
+/// The most keys that are examined to find out whether another program uses the server.
+const SAMPLE_MAX: u64 = 20_000;
+/// Fewer unexpected keys than this do not show that another program uses the server. A failover may have left
+/// them.
+const STRAYS_MIN: u64 = 16;
+/// A server counts as shared with another program if more than one in this many keys was never mapped to it.
+const STRAYS_SHARE: u64 = 4;
+
+const CANNOT_DELETE: &str = "it does not list its keys, and --own-keys forbids emptying it";
+
+/// Whether a sweep has failed because only `flush_all` could do its work.
+pub(crate) fn needs_flush(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::Unsupported && error.raw_os_error().is_none()
+}
+
+/// How much of a server's time a sweep may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    /// Full speed, because reads or a server list change wait for the sweep. A server that does not list its
+    /// keys is emptied, unless the router has `--own-keys`.
+    Hurry,
+    /// After each batch, the sweep pauses for as long as the batch took.
+    Leisure,
+}
+
+/// How to sweep a server.
+#[derive(Debug, Clone)]
+pub struct SweepOrder {
+    pub pace: Pace,
+    /// The scope and the epoch of the server list change that requested the sweep. A `cache-node` refuses an
+    /// outdated epoch.
+    pub epoch: Option<(String, u64)>,
+    /// Whether to skip the sweep if another program also stores items on the server.
+    pub spares_shared: bool,
+}
+
+/// The outcome of a sweep.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Swept {
+    /// The sweep succeeded. The value is the number of keys that were deleted one by one.
+    Deleted(u64),
+    /// The server is a proxy. Its items belong to the servers behind it, and nothing was deleted.
+    Proxy,
+    /// Nothing was deleted, because another program has at least this many items on the server.
+    Shared(u64),
+    /// The server refused to flush or to list its keys. The value is its reply.
+    Refused(String),
+    Unreached(String),
+    /// The server refused the sweep, because it knows a newer version (epoch) of the server list.
+    Outdated,
+}
+
+/// The keys that a sweep deletes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Target<'a> {
+    All,
+    Matching(&'a [Pattern]),
+    NotOwned(&'a dyn Rings),
+}
+
+/// What a successful sweep did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Done {
+    Emptied,
+    Deleted(u64),
+    Spared { strays: u64 },
+}
+
+/// One attempt to sweep a server that is no proxy.
+pub(crate) struct Sweep<'a, Connect> {
+    pub server: &'a Server,
+    pub target: Target<'a>,
+    pub order: &'a SweepOrder,
+    pub own_keys: &'a OwnKeys,
+    /// Whether `flush_all` also removes the items of the current second.
+    pub flushes_exactly: bool,
+    pub connect: Connect,
+}
+
+impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>> Sweep<'_, Connect> {
+    pub(crate) async fn run(&self) -> Result<Done, InspectError> {
+        let mut may_flush = self.own_keys.are_all();
+        if let (Target::NotOwned(rings), true) = (self.target, may_flush)
+            && let Some(strays) = self.items_of_others(rings).await?
+        {
+            if self.order.spares_shared {
+                return Ok(Done::Spared { strays });
+            }
+            warn!(
+                server = self.server.name,
+                "another program uses this server too: the router deletes only keys that its own hash placed there"
+            );
+            may_flush = false;
+        }
+        let keeps_nothing = match self.target {
+            Target::All => true,
+            Target::Matching(_) => false,
+            Target::NotOwned(rings) => rings.keeps_nothing(),
+        };
+        if may_flush && keeps_nothing {
+            match self.empty().await {
+                // `memcached -F` refuses `flush_all`.
+                Err(InspectError::Refused(_)) => {}
+                done => return done,
+            }
+        }
+        let done = self.delete_due().await;
+        let lacks_lists = matches!(done, Err(InspectError::Refused(_)));
+        if lacks_lists || done.is_ok() {
+            learn(self.server, Lack::KeyLists, lacks_lists);
+        }
+        if !lacks_lists || self.order.pace != Pace::Hurry {
+            return done.map(Done::Deleted);
+        }
+        if !self.own_keys.are_all() {
+            // This counts as a failed attempt and not as a refusal, so the keys stay misses.
+            return Err(io::Error::new(io::ErrorKind::Unsupported, CANNOT_DELETE).into());
+        }
+        // The server cannot list its keys, so flush it: misses are better than stale values.
+        self.empty().await
+    }
+
+    fn is_due(&self, key: &[u8]) -> bool {
+        let is_target = match self.target {
+            Target::All => true,
+            Target::Matching(patterns) => patterns.iter().any(|pattern| pattern.matches(key)),
+            Target::NotOwned(rings) => rings.is_due(key),
+        };
+        is_target && self.own_keys.have(key) && !is_routers_item(key)
+    }
+
+    /// Samples the server's keys. Returns how many were never mapped to it, if that number shows that another
+    /// program uses the server.
+    async fn items_of_others(&self, rings: &dyn Rings) -> Result<Option<u64>, InspectError> {
+        let mut list = match KeyList::begin((self.connect)().await?).await {
+            // A server that does not list its keys can still be emptied.
+            Err(InspectError::Refused(_)) => return Ok(None),
+            list => list?,
+        };
+        let (mut strays, mut keys) = (0, 0);
+        while keys < SAMPLE_MAX
+            && let Some(line) = list.next().await?
+        {
+            if let Some(key) = listed_key(&line).filter(|key| !is_routers_item(key)) {
+                keys += 1;
+                strays += u64::from(rings.is_stray(&key));
+            }
+        }
+        Ok(is_shared(strays, keys).then_some(strays))
+    }
+
+    async fn empty(&self) -> Result<Done, InspectError> {
+        if !self.flushes_exactly {
+            sleep(WHOLE_SECOND).await;
+        }
+        let (delay, noreply) = (None, false);
+        let mut connection = (self.connect)().await?;
+        let reply = connection
+            .ask(&Request::FlushAll(FlushAll { delay, noreply }))
+            .await?;
+        match reply.kind {
+            ReplyKind::Ok => Ok(Done::Emptied),
+            _ => Err(InspectError::Refused(
+                String::from_utf8_lossy(reply.bytes.trim_ascii_end()).into_owned(),
+            )),
+        }
+    }
+
+    /// Lists the keys until two lists in a row have nothing to delete. memcached's list can miss an item that
+    /// moves between its queues, as many do soon after they were stored.
+    async fn delete_due(&self) -> Result<u64, InspectError> {
+        let mut listing = (self.connect)().await?;
+        let mut deleting = (self.connect)().await?;
+        let (mut all, mut was_clean) = (0, false);
+        for _ in 0..LISTS_MAX {
+            let deleted = self.delete_listed(&mut listing, &mut deleting).await?;
+            all += deleted;
+            if host::without("keys are listed again") {
+                break;
+            }
+            if deleted == 0 {
+                if was_clean {
+                    break;
+                }
+                sleep(MOVED_WITHIN).await;
+            }
+            was_clean = deleted == 0;
+        }
+        Ok(all)
+    }
+
+    async fn delete_listed(
+        &self,
+        listing: &mut Connection,
+        deleting: &mut Connection,
+    ) -> Result<u64, InspectError> {
+        let mut list = KeyList::begin(listing).await?;
+        let (mut queued, mut deleted) = (0, 0);
+        loop {
+            let line = list.next().await?;
+            if let Some(key) = line.as_ref().and_then(|line| listed_key(line))
+                && self.is_due(&key)
+                && deleting.queue_delete(&key)
+            {
+                queued += 1;
+            }
+            if queued == BATCH || line.is_none() && queued > 0 {
+                let began = clock::now();
+                deleting
+                    .expect(&[ReplyKind::Deleted, ReplyKind::NotFound])
+                    .await?;
+                if self.order.pace == Pace::Leisure {
+                    sleep(clock::now() - began).await;
+                }
+                deleted += std::mem::take(&mut queued);
+            }
+            if line.is_none() {
+                return Ok(deleted);
+            }
+        }
+    }
+}
+
+const fn is_shared(strays: u64, keys: u64) -> bool {
+    strays >= STRAYS_MIN && strays * STRAYS_SHARE > keys
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_shared;
+
+    #[test]
+    fn a_few_stray_keys_do_not_make_a_server_shared() {
+        for (strays, keys, expected) in [
+            (0, 0, false),
+            (5, 10, false),
+            (200, 300, true),
+            (16, 63, true),
+            (5000, 20_000, false),
+        ] {
+            assert_eq!(is_shared(strays, keys), expected, "{strays} of {keys}");
+        }
+    }
+}
