@@ -201,7 +201,7 @@ fn copy(
                 false
             }
             Some(Outcome::Refused(_)) => round.has_lasted(timer("open"), STAYS_OPEN) || is_awaited,
-            Some(Outcome::Failed(_)) if is_dead || host::without("copy again") => true,
+            Some(Outcome::Failed(_)) if is_dead || host::without(host::Rule::CopyAgain) => true,
             Some(Outcome::Failed(why)) => {
                 let gives_up = round.has_lasted(timer(&source), FAILING_MAX);
                 if gives_up {

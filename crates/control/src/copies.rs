@@ -96,7 +96,7 @@ pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) 
         };
         let now = match round.need(job, |_| Some(Duration::ZERO)) {
             Some(Outcome::Runs(run)) => {
-                let same = known.filter(|known| known.run.is_same(run) || host::without("refill"));
+                let same = known.filter(|known| known.run.is_same(run) || host::without(host::Rule::Refill));
                 Some(Contents {
                     is_full: same.as_ref().is_some_and(|same| same.is_full),
                     run: same.map_or_else(|| run.clone(), |same| same.run),

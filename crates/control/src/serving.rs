@@ -183,16 +183,16 @@ impl Serving {
                     OnPartition::Miss => State::InTouch(Some(until - MARGIN)),
                 }
             }
-            None if host::without("serve only by the record") => State::InTouch(None),
+            None if host::without(host::Rule::ServeOnlyByTheRecord) => State::InTouch(None),
             None => self.without_session(terms, has_all_records, others, (now, horizon)),
         };
         if matches!(self.state, State::WithoutCoordinator(_)) {
             self.served_blind.get_or_insert_with(|| seen.followed.clone());
         }
-        debug_assert!(
-            self.pausing.is_none()
+        assert!(
+            !host::checks_invariants() || self.pausing.is_none()
                 || matches!(self.gate(), Gate::Paused | Gate::Closed)
-                || host::without("serve only by the record"),
+                || host::without(host::Rule::ServeOnlyByTheRecord),
             "a router that has paused for a switch serves: {self:?}"
         );
     }

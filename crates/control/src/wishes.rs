@@ -48,7 +48,7 @@ pub(crate) fn submit(round: &mut Round<'_>) {
             unix_ms: want.unix_ms.max(latest(round, pool)),
             ..want.clone()
         };
-        merge(&want, stored).filter(|_| !is_outdated || host::without("last list wins"))
+        merge(&want, stored).filter(|_| !is_outdated || host::without(host::Rule::LastListWins))
     });
     let revision = stored.map_or(0, |stored| stored.revision);
     let swap = merged.map(|want| round.swap(("want", pool), revision, &want));

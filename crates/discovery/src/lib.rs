@@ -31,6 +31,8 @@ pub mod membership_damping;
 
 mod key;
 mod kubernetes;
+#[cfg(feature = "simulation")]
+mod simulated;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -356,6 +358,12 @@ impl Resolver {
         if unknown.is_empty() {
             return;
         }
+        #[cfg(feature = "simulation")]
+        if host::simulation::is_running() {
+            self.0.add(unknown);
+            simulated::look_up_due(&self.0);
+            return self.send(Command::Wake);
+        }
         let (asking, asked) = channel::channel();
         self.send(Command::Ask(unknown, asking));
         // The resolver thread never sends on this channel. It closes the channel when the lookups are done.
@@ -364,6 +372,10 @@ impl Resolver {
 
     /// Waits until the unresolved `queries` have been looked up, without blocking the caller's thread.
     pub async fn resolve(&self, queries: BTreeSet<Query>, patience: Duration) {
+        #[cfg(feature = "simulation")]
+        if host::simulation::is_running() {
+            return self.ask(&queries, patience);
+        }
         let resolver = Self(Arc::clone(&self.0));
         // Ignore a panic of the lookup. It has been logged, and the names stay unresolved.
         let _ = tokio::task::spawn_blocking(move || resolver.ask(&queries, patience)).await;
@@ -371,6 +383,10 @@ impl Resolver {
 
     fn send(&self, command: Command) {
         let mut commands = self.0.commands.lock();
+        #[cfg(feature = "simulation")]
+        if commands.is_none() && host::simulation::is_running() {
+            *commands = Some(simulated::start(&self.0));
+        }
         if commands.is_none() {
             let (sender, receiver) = mpsc::unbounded_channel();
             let inner = Arc::downgrade(&self.0);

@@ -8,6 +8,7 @@
 //! ```
 
 mod files;
+mod rules;
 
 #[cfg(feature = "simulation")]
 pub mod simulation;
@@ -15,6 +16,8 @@ pub mod simulation;
 pub mod clock;
 pub mod disk;
 pub mod random;
+
+pub use rules::{Rule, checks_invariants, without};
 
 /// Spawns an async task on this thread. In a simulation, tasks run in a repeatable order: see [`ordered`].
 pub fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> tokio::task::JoinHandle<T> {
@@ -28,14 +31,3 @@ pub fn ordered<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
     let task = simulation::ordered(task);
     task
 }
-
-/// Whether the simulation has disabled the named safety rule, to prove that its checks detect the resulting
-/// bug. Always false in production.
-#[inline(always)]
-#[cfg(not(feature = "simulation"))]
-pub const fn without(_rule: &str) -> bool {
-    false
-}
-
-#[cfg(feature = "simulation")]
-pub use simulation::without;

@@ -87,7 +87,7 @@ impl<Hold> MovedKeys<Hold> {
             let known = earlier
                 .get_mut(address)
                 .filter(|known| known.version == doubt.version);
-            let is_held = is_due && !host::without("doubts hold keys");
+            let is_held = is_due && !host::without(host::Rule::MovedKeysAreHeld);
             let (quiet_since, known) = known.map_or((None, None), |known| {
                 (known.quiet_since, known.hold.take_if(|_| is_held))
             });

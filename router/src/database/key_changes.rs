@@ -48,7 +48,7 @@ impl KeyChanges {
 
     /// Returns patterns that cover every key into which the routes could rewrite a key that matches `template`.
     pub(crate) fn patterns(&self, template: Pattern) -> Vec<Pattern> {
-        if host::without("a truncate follows changed keys") {
+        if host::without(host::Rule::TruncateFollowsChangedKeys) {
             return vec![template];
         }
         let is_open = self.adds_prefix || !self.replacements.is_empty();

@@ -12,88 +12,88 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 type CanMatter = fn(&Plan) -> bool;
 
 pub(super) const RULES: [(&str, CanMatter); 30] = [
-    ("contents", |plan| {
+    (Rule::ContentsAreChecked, 0, |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
-    ("serve only by the record", |plan| {
+    (Rule::ServeOnlyByTheRecord, 0, |plan| {
         has(plan, lists) && overlap(plan, parts_from_coordinator, restarts_router)
     }),
-    ("routes switch together", |plan| {
+    (Rule::RoutesSwitchTogether, 0, |plan| {
         plan.cluster.routers > 1 && has(plan, moves_keys)
     }),
-    ("known", |plan| {
+    (Rule::DeletesWaitUntilKnown, 0, |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    ("notices on the servers", |plan| {
+    (Rule::NoticesOnTheServers, 0, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
-    ("a cut-off router does not read", |plan| {
+    (Rule::CutOffRouterDoesNotRead, 0, |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
-    ("epochs", |plan| {
+    (Rule::Epochs, 0, |plan| {
         plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))
     }),
-    ("late writes", |plan| has(plan, sticks)),
-    ("doubts are saved", |plan| {
+    (Rule::LateWrites, 0, |plan| has(plan, sticks)),
+    (Rule::LateWritesAreSaved, 0, |plan| {
         plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
     }),
-    ("narrow doubt", |plan| {
+    (Rule::OnlyAffectedKeysAreBlocked, 0, |plan| {
         matches!(plan.cluster.weather, Weather::SickRouter(_))
     }),
-    ("doubts hold keys", |plan| {
+    (Rule::MovedKeysAreHeld, 0, |plan| {
         plan.cluster.extra == Extra::Ejection || has(plan, moves_keys)
     }),
-    ("copy again", |plan| {
+    (Rule::CopyAgain, 0, |plan| {
         plan.cluster.weather == Weather::Bumpy && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
     }),
-    ("a restart continues", |plan| {
+    (Rule::RestartContinues, 0, |plan| {
         has(plan, restarts_router) && has(plan, lists)
     }),
-    ("last list wins", |plan| {
+    (Rule::LastListWins, 0, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, lists)
     }),
-    ("guard", |plan| {
+    (Rule::GuardSparesDeadServers, 0, |plan| {
         plan.events.len() <= 3 && has(plan, |what| *what == What::NewAddresses)
     }),
-    ("stale items are not copied", |plan| has(plan, lists)),
-    ("a reload remembers writes", |plan| {
+    (Rule::StaleItemsAreNotCopied, 0, |plan| has(plan, lists)),
+    (Rule::ReloadRemembersWrites, 0, |plan| {
         plan.cluster.extra == Extra::NearCache
             && has(plan, |what| matches!(what, What::Late(_, Request::Set)))
     }),
-    ("a failover deletes at the first child", |plan| {
+    (Rule::FailoverDeletesAtFirstChild, 0, |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    ("no route drops own deletes", |plan| {
+    (Rule::NoRouteDropsOwnDeletes, 0, |plan| {
         plan.cluster.extra == Extra::RowsAndRateLimit
     }),
-    ("a truncate follows changed keys", |plan| {
+    (Rule::TruncateFollowsChangedKeys, 0, |plan| {
         plan.cluster.extra == Extra::Rows
     }),
-    ("keys are listed again", |plan| {
+    (Rule::KeysAreListedAgain, 0, |plan| {
         plan.cluster.has_rows() && plan.cluster.server_kind == ServerKind::Memcached
     }),
-    ("a repeated list changes nothing", |plan| {
+    (Rule::RepeatedListChangesNothing, 0, |plan| {
         matches!(plan.cluster.weather, Weather::Calm | Weather::Bumpy)
     }),
-    ("a drain lasts", |plan| {
+    (Rule::DrainLasts, 0, |plan| {
         has(plan, |what| matches!(what, What::Drain { .. }))
     }),
-    ("a restart remembers ejections", |plan| {
+    (Rule::RestartRemembersEjections, 0, |plan| {
         plan.cluster.extra == Extra::Ejection && has(plan, restarts_router)
     }),
-    ("one thread writes files", |plan| {
+    (Rule::OneThreadWritesFiles, 0, |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    ("writes go on without the coordinator", |plan| {
+    (Rule::WritesGoOnWithoutCoordinator, 0, |plan| {
         plan.cluster.weather == Weather::ReplicaAway
     }),
-    ("a notice names keys", |plan| {
+    (Rule::NoticeNamesKeys, 0, |plan| {
         plan.cluster.weather == Weather::ServerAway
     }),
-    ("refill", |plan| plan.cluster.weather == Weather::Rolling),
-    ("deletes claim", |plan| plan.cluster.has_copies()),
-    ("changes clear other owners", |plan| {
+    (Rule::Refill, 0, |plan| plan.cluster.weather == Weather::Rolling),
+    (Rule::DeletesClaim, 0, |plan| plan.cluster.has_copies()),
+    (Rule::ChangesClearOtherOwners, 0, |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
 ];

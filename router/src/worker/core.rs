@@ -210,7 +210,7 @@ impl Core {
                         &settings.upstream,
                     );
                     let is_drained = shared.drained.lock().contains(&destination.name);
-                    upstream.drain(is_drained && !host::without("a drain lasts"));
+                    upstream.drain(is_drained && !host::without(host::Rule::DrainLasts));
                     upstream.ended = Rc::clone(&worker.connections_ended);
                     upstream
                 })

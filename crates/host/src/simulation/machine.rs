@@ -36,6 +36,7 @@ impl Machine {
                 has_power: true,
                 is_paused: false,
                 steps_left: None,
+                names: std::collections::BTreeMap::new(),
             });
             Self(world.machines.len() - 1)
         })
@@ -130,6 +131,11 @@ impl Machine {
     /// Sets how far the machine's wall clock is ahead of the simulation's time.
     pub fn set_clock_ahead(self, ahead: Duration) {
         self.state(|state| state.clock_ahead = ahead);
+    }
+
+    /// Makes this machine's DNS server answer `name` with the address of `target`, for `ttl` at a time.
+    pub fn set_name(self, name: &str, target: Self, ttl: Duration) {
+        self.state(|state| state.names.insert(name.to_owned(), (target.address(), ttl)));
     }
 
     pub fn set_disk_state(self, disk_state: DiskState) {

@@ -111,6 +111,15 @@ pub fn without(rule: &str) -> bool {
     is_running() && with(|world| world.setup.without.as_deref() == Some(rule))
 }
 
+pub(crate) fn lacks_a_rule() -> bool {
+    is_running() && with(|world| world.setup.without.is_some())
+}
+
+/// What DNS answers to the calling task's machine: the address of `name`, and for how long it may be used.
+pub fn look_up(name: &str) -> Option<(std::net::IpAddr, Duration)> {
+    with(|world| world.here().names.get(name).copied())
+}
+
 /// The virtual time since the simulation began.
 pub fn elapsed() -> Duration {
     with(|world| world.elapsed())

@@ -119,7 +119,7 @@ impl KeyFile {
             return saved(false);
         }
         inserted(key).write(&mut unwritten.records);
-        if host::without("one thread writes files") {
+        if host::without(host::Rule::OneThreadWritesFiles) {
             let (records, Place { path, survives, .. }) = (mem::take(&mut unwritten.records), &*self.place);
             return saved(self.disk.files().append(path, &records, *survives).is_ok());
         }

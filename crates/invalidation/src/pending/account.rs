@@ -184,7 +184,7 @@ impl Account {
     /// Whether the server may have an old value of `key`, now or later.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
         self.is_marked
-            || host::without("narrow doubt") && self.forbids_any()
+            || host::without(host::Rule::OnlyAffectedKeysAreBlocked) && self.forbids_any()
             || self.backlog.has(key)
             || self.doubts.values().any(|doubt| doubt.writes.have(key))
             || self.key_sets.values().any(|entry| entry.keys.has(key))

@@ -261,7 +261,7 @@ impl LedgerState {
     }
 
     pub(crate) fn save_doubts(&mut self) {
-        self.journal.has_doubts = self.journal.is_saved && !host::without("doubts are saved");
+        self.journal.has_doubts = self.journal.is_saved && !host::without(host::Rule::LateWritesAreSaved);
         self.wakers.writer.notify_one();
     }
 
@@ -468,7 +468,7 @@ impl LedgerState {
         waiter.needs.iter().all(|need| {
             let account = &self.accounts[need.account];
             account.is_settled(need.sequence, need.id)
-                || is_written && (account.is_known(need.sequence, need.id, known) || host::without("known"))
+                || is_written && (account.is_known(need.sequence, need.id, known) || host::without(host::Rule::DeletesWaitUntilKnown))
         })
     }
 

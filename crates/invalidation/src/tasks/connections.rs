@@ -192,7 +192,7 @@ fn sight(state: &mut LedgerState, number: usize, seen: &Sighting, asked_at: Inst
     });
     if is_new {
         account.replaced_at = Some(clock::now());
-        if is_strange && !host::without("contents") {
+        if is_strange && !host::without(host::Rule::ContentsAreChecked) {
             warn!(
                 server = account.name,
                 "the server has other contents than before, for example from a snapshot: it is emptied before it is read"
@@ -276,7 +276,7 @@ impl NamedConnection {
     /// Records writes that were sent and got no reply in time, in the order in which they were sent.
     pub fn timed_out(&mut self, keys: Vec<Arc<[u8]>>) {
         self.late += keys.len() as u64;
-        if keys.is_empty() || host::without("late writes") {
+        if keys.is_empty() || host::without(host::Rule::LateWrites) {
             return;
         }
         let now = clock::now();
@@ -456,7 +456,7 @@ impl Ledger {
         epoch: Option<(&str, u64)>,
     ) -> io::Result<Connection> {
         let (mut connection, kind) = self.open_connection(server, SILENCE_MAX).await?;
-        if let Some((scope, epoch)) = epoch.filter(|_| kind == Kind::Node && !host::without("epochs")) {
+        if let Some((scope, epoch)) = epoch.filter(|_| kind == Kind::Node && !host::without(host::Rule::Epochs)) {
             let is_word =
                 scope.len() <= 200 && !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
             let scope = if is_word {

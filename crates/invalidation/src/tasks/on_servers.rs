@@ -168,7 +168,7 @@ impl Lookout {
         };
         // Stop reading if neither a server nor the coordinator answers. The network could hold this router's gets,
         // and deliver them after another router has confirmed a delete that the server has not applied yet.
-        let until = match host::without("a cut-off router does not read") {
+        let until = match host::without(host::Rule::CutOffRouterDoesNotRead) {
             true => until,
             false => until.min(cluster.informed_at.get().map(|at| at + looks::LEASE)),
         };

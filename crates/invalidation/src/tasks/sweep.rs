@@ -201,7 +201,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         for _ in 0..LISTS_MAX {
             let deleted = self.delete_listed(&mut listing, &mut deleting).await?;
             all += deleted;
-            if host::without("keys are listed again") {
+            if host::without(host::Rule::KeysAreListedAgain) {
                 break;
             }
             if deleted == 0 {

@@ -626,7 +626,7 @@ impl Driver {
             .iter()
             .map(|earlier| earlier.to_json())
             .collect();
-        let record = Some(record).filter(|_| !host::without("a restart continues"));
+        let record = Some(record).filter(|_| !host::without(host::Rule::RestartContinues));
         let saved = Saved::new(configurations, published.clone(), record);
         let written = saved.write(&self.place.disk, folder).await;
         if let (Err(error), false) = (&written, self.file.error.is_some()) {

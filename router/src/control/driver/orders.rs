@@ -189,7 +189,7 @@ impl Driver {
         let is_in_force = record.is_some_and(|record| {
             !control::differs(&want, record) && want.spread_after(record) == record.spread
         });
-        if is_in_force && want.force && host::without("a repeated list changes nothing") {
+        if is_in_force && want.force && host::without(host::Rule::RepeatedListChangesNothing) {
             let joined = record.map(|record| &addresses(&record.new) - &addresses(&record.old));
             for address in joined.unwrap_or_default() {
                 self.moved

@@ -161,7 +161,7 @@ impl Driver {
         }
         (self.moved, self.seen.followed) = (MovedKeys::new(record.doubts), record.pools);
         self.set_has_records(true);
-        if host::without("a restart remembers ejections") {
+        if host::without(host::Rule::RestartRemembersEjections) {
             self.moved = MovedKeys::new(Doubts::default());
         }
         if !self.is_alone() {

@@ -168,7 +168,7 @@ impl Route for NearCacheRoute {
             }
             return Step::Accept;
         }
-        if self.worker.reloads.is_under_way() && !host::without("a reload remembers writes") {
+        if self.worker.reloads.is_under_way() && !host::without(host::Rule::ReloadRemembersWrites) {
             return Step::Forward(&self.target);
         }
         if let Some(bytes) = self.kept(key).filter(|_| !cx.request.needs_server()) {

@@ -28,7 +28,7 @@ impl CopiedItem {
     /// days use a Unix time, as the protocol requires.
     pub(crate) fn exptime(&self, now: UnixSeconds) -> Option<Exptime> {
         match self.ttl {
-            _ if self.is_stale && !host::without("stale items are not copied") => None,
+            _ if self.is_stale && !host::without(host::Rule::StaleItemsAreNotCopied) => None,
             None => Some(Exptime::NEVER),
             // The item expires in less than a second. That cannot be written as an exptime, because 0 means
             // "never".

@@ -58,7 +58,7 @@ impl<'a> RequestRef<'a> {
     pub(crate) fn is_own_delete(&self) -> bool {
         self.from == FROM_ROUTER
             && self.op == Op::Delete
-            && !host::without("no route drops own deletes")
+            && !host::without(host::Rule::NoRouteDropsOwnDeletes)
             && !self.owned().has_condition()
     }
 

@@ -128,9 +128,9 @@ impl Exchange {
         // spare each write that wait, block the whole server instead of listing keys.
         let is_slow = self.is_out_of_touch || self.out_of_touch(now).next().is_some();
         let covers_at_once =
-            is_slow && !self.is_leaving && !host::without("writes go on without the coordinator");
+            is_slow && !self.is_leaving && !host::without(host::Rule::WritesGoOnWithoutCoordinator);
         let terms = Terms {
-            stalled_max: if covers_at_once || host::without("a notice names keys") {
+            stalled_max: if covers_at_once || host::without(host::Rule::NoticeNamesKeys) {
                 0
             } else {
                 KEYS_MAX
@@ -300,7 +300,7 @@ impl Exchange {
 
     /// Applies the other routers' announcements and heartbeats from the shared item on a cache server.
     pub(crate) fn hear_lines(&mut self, state: &mut LedgerState, lines: &Lines, now: Instant) {
-        if host::without("notices on the servers") {
+        if host::without(host::Rule::NoticesOnTheServers) {
             return;
         }
         self.hear(

@@ -87,7 +87,7 @@ impl FailoverRoute {
         let except = (child > 0).then(|| self.gutter(child));
         let found = keys.find(&request.key, except);
         let must_delete = |other: &usize| {
-            let is_behind = behind.contains(other) && !host::without("a failover deletes at the first child");
+            let is_behind = behind.contains(other) && !host::without(host::Rule::FailoverDeletesAtFirstChild);
             *other != child && (is_behind || *other > 0 && found.is_some())
         };
         let deletes = self.delete_in((0..self.children.len()).filter(must_delete), request, cx);

@@ -47,7 +47,7 @@ pub(super) async fn delete(
         .describe()
         .map(|describe| ask_all(&readable, &Rc::new(describe), cx));
     holders.extend(cleared);
-    if host::without("deletes claim") {
+    if host::without(host::Rule::DeletesClaim) {
         for member in std::mem::take(&mut holders) {
             claims::delete(member, request, &mut missed, cx).await;
         }

@@ -111,7 +111,7 @@ impl Owners {
         if self.phase == Phase::Pull {
             holders.append(&mut cleared);
         }
-        if host::without("changes clear other owners") {
+        if host::without(host::Rule::ChangesClearOtherOwners) {
             cleared.clear();
         }
         Team { holders, cleared }
