@@ -107,6 +107,8 @@ pub struct Report {
     pub unused_servers: BTreeMap<String, Unused>,
     pub names: Vec<Name>,
     pub moved_names: Vec<MovedName>,
+    /// The servers that are not used, because they answer with items that the cluster does not know.
+    pub unknown_contents: Vec<String>,
     /// The routers whose release writes only the first copy of a key, if a pool has more.
     pub routers_without_copies: Vec<String>,
     pub invalidations: Invalidations,

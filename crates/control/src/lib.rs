@@ -34,6 +34,7 @@ mod routes;
 
 mod change;
 
+pub mod requests;
 mod wishes;
 
 mod begin;

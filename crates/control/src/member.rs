@@ -125,7 +125,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
 /// Returns the write that replaces a stored record by the newer one that this router knows. The store has then
 /// returned from a backup, and its record may name servers that have missed writes since.
 fn newer_record(round: &Round<'_>) -> Option<Swap> {
-    if round.is_alone() {
+    if round.is_alone() || host::without(host::Rule::RecordsNeverGoBack) {
         return None;
     }
     round.seen.followed.iter().find_map(|(pool, known)| {

@@ -190,7 +190,8 @@ impl Serving {
             self.served_blind.get_or_insert_with(|| seen.followed.clone());
         }
         assert!(
-            !host::checks_invariants() || self.pausing.is_none()
+            !host::checks_invariants()
+                || self.pausing.is_none()
                 || matches!(self.gate(), Gate::Paused | Gate::Closed)
                 || host::without(host::Rule::ServeOnlyByTheRecord),
             "a router that has paused for a switch serves: {self:?}"

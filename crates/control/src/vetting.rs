@@ -78,7 +78,8 @@ pub(crate) fn is_harmless(
     let old = addresses(&change.old);
     // The check against removing too many servers counts only those that answer and have not asked to leave.
     let mut spared = addresses(&change.new);
-    let is_dispensable = |address: &&String| probes.is_silent(address) && !host::without(host::Rule::GuardSparesDeadServers);
+    let is_dispensable =
+        |address: &&String| probes.is_silent(address) && !host::without(host::Rule::GuardSparesDeadServers);
     spared.extend(old.iter().filter(is_dispensable).chain(leaving).cloned());
     spared.extend(round.seen.leaving.iter().cloned());
     if let Some(loss) = AlarmingLoss::between(&old, &spared) {

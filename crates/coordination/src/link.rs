@@ -10,7 +10,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::reading::{News, Reading, SMALL_MAX};
 use super::records::{ROOT, Unreadable, View, servers_of_others};
-use super::store::{SESSION_TTL, SessionId, Store, StoreError, Swap, Swapped};
+use super::store::{Record, SESSION_TTL, SessionId, Store, StoreError, Swap, Swapped};
 
 /// How often the session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);
@@ -63,6 +63,7 @@ pub struct Link {
     /// The session, and when its last renewal was sent.
     session: Option<(SessionId, Instant)>,
     wrote: Option<bool>,
+    entries: watch::Sender<Option<Arc<Record>>>,
 }
 
 impl Link {
@@ -76,7 +77,13 @@ impl Link {
             id,
             session: None,
             wrote: None,
+            entries: watch::Sender::new(None),
         }
+    }
+
+    /// The record [`ENTRIES`](crate::records::ENTRIES). It is at least as new as the pools' records in each report.
+    pub fn entries(&self) -> watch::Receiver<Option<Arc<Record>>> {
+        self.entries.subscribe()
     }
 
     /// Runs until either channel closes. While `reads_all` is set, a router of a large cluster reads every record.
@@ -169,9 +176,14 @@ impl Link {
         while let Some((news, key)) = self.reading.next(clock::now()) {
             let found = self.store.read(&key).await?;
             if self.reading.learn(news, &found, clock::now())? {
+                if news == News::Rings {
+                    let found = self.store.read(&self.reading.entries_key()).await?;
+                    self.reading.learn_entries(&found);
+                }
                 break;
             }
         }
+        self.entries.send_replace(self.reading.entries());
         Ok(self.reading.view())
     }
 

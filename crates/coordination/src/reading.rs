@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::records::{Seen, Unreadable, View};
-use super::store::{Revision, Snapshot, Swap};
+use super::records::{ENTRIES, Seen, Unreadable, View};
+use super::store::{Record, Revision, Snapshot, Swap};
 
 /// In clusters of up to this many routers, every router reads all records.
 pub const SMALL_MAX: usize = 50;
@@ -33,6 +33,7 @@ pub struct Reading {
     small_max: usize,
     news: News,
     view: Arc<View>,
+    entries: Option<Arc<Record>>,
     read_everything: Option<Instant>,
 }
 
@@ -44,6 +45,7 @@ impl Reading {
             small_max,
             news: News::Anything,
             view: Arc::default(),
+            entries: None,
             read_everything: None,
         }
     }
@@ -99,6 +101,7 @@ impl Reading {
     pub fn learn(&mut self, news: News, found: &Snapshot, now: Instant) -> Result<bool, Unreadable> {
         if news == News::Anything {
             self.view = Arc::new(View::read(&self.prefix, found)?);
+            self.learn_entries(found);
             self.read_everything = Some(now);
             self.news = News::Nothing;
             return Ok(true);
@@ -118,6 +121,23 @@ impl Reading {
             view.is_partial = true;
         }
         Ok(true)
+    }
+
+    pub(crate) fn entries_key(&self) -> String {
+        format!("{}{ENTRIES}", self.prefix)
+    }
+
+    /// Takes the record of the servers' entries from a read that covers it.
+    pub(crate) fn learn_entries(&mut self, found: &Snapshot) {
+        let key = self.entries_key();
+        let record = found.records.iter().find(|record| record.key == key);
+        if record != self.entries.as_deref() {
+            self.entries = record.cloned().map(Arc::new);
+        }
+    }
+
+    pub(crate) fn entries(&self) -> Option<Arc<Record>> {
+        self.entries.clone()
     }
 
     /// Returns the cluster's records as they were last read. The view may be partial.

@@ -3,6 +3,7 @@
 //! ```text
 //! /hearth/CLUSTER/ring/POOL       the servers in use, and the progress of a change
 //! /hearth/CLUSTER/want/POOL       the servers requested next
+//! /hearth/CLUSTER/servers/all     the entry of each server: its settings, its machine and its contents
 //! /hearth/CLUSTER/routes/SHAPE    the routers with these routes switch to others together
 //! /hearth/CLUSTER/router/ID       a router that uses the rings, and which revision it knows
 //! /hearth/CLUSTER/alive/SESSION   deleted when that session ends
@@ -59,6 +60,10 @@ pub struct Want {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub renames: BTreeMap<String, String>,
 }
+
+/// The key of the record with the entry of each server, after the cluster's prefix. It is apart from the pools'
+/// records, because earlier releases drop the fields that they do not know when they write those.
+pub const ENTRIES: &str = "servers/all";
 
 /// The value that a pool record has instead of a hash scheme name if the pool is replicated.
 pub const REPLICATED: &str = "replicated";

@@ -23,6 +23,7 @@ use crate::disk::spool::{SpoolError, SyncPolicy};
 use crate::disk::storage::{Storage, Unassigned};
 use crate::notices::in_force::InForce;
 use crate::notices::statement::Report;
+use crate::pending::accepted::Acceptance;
 use crate::pending::account::{Account, Flagged, KeySet, Totals};
 use crate::pending::ack::{Ack, AckOutcome};
 use crate::pending::backlog::EVERYTHING;
@@ -309,6 +310,8 @@ impl Ledger {
             standing.reads_until = None;
             state.check_lease(clock::now());
         }
+        state.pair_twins();
+        state.learn_contents(clock::now());
         self.assign(&mut state, &recipients.replicated, &numbers);
         numbers.into_iter().for_each(|number| state.refresh(number));
         if self.limits.lease.is_some() {
@@ -365,6 +368,7 @@ impl Ledger {
             .lock()
             .accounts
             .iter()
+            .filter(|account| account.is_in_use())
             .filter_map(|account| account.server.clone())
             .collect();
         servers.sort_by_cached_key(|server| server.address.to_string());
@@ -505,7 +509,7 @@ impl Ledger {
         let state = self.state.lock();
         let is_forbidden = state
             .find(&server.address)
-            .is_some_and(|account| account.forbids(key));
+            .is_some_and(|account| state.forbids(account, key));
         !is_forbidden && !state.is_blind(clock::now())
     }
 
@@ -518,7 +522,7 @@ impl Ledger {
     #[cold]
     fn allows(&self, server: &ServerBacklog, key: &[u8]) -> bool {
         let state = self.state.lock();
-        !state.accounts[server.number].forbids(key) && !state.is_blind(clock::now())
+        !state.forbids(&state.accounts[server.number], key) && !state.is_blind(clock::now())
     }
 
     /// Blocks all reads if the poll for other routers' pending deletes is overdue, for example after a process
@@ -584,7 +588,7 @@ impl Ledger {
         if account.is_dismissed {
             return;
         }
-        (account.is_dismissed, account.contents) = (true, None);
+        (account.is_dismissed, account.contents, account.process) = (true, Acceptance::default(), None);
         for foreign in account.foreign.values_mut() {
             foreign.notice.whole = false;
             foreign.done.upto = foreign.notice.upto;

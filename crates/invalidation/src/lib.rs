@@ -34,6 +34,7 @@ pub use notices::in_force::InForce;
 pub use notices::own_items;
 pub use notices::own_items::{MARKER_SUFFIX, is_routers_item};
 pub use notices::stale_flags::is_reserved;
+pub use pending::accepted::Accepted;
 pub use pending::account::Totals;
 pub use pending::ack::{Ack, AckOutcome};
 pub use pending::gaps::Gaps;
@@ -41,7 +42,8 @@ pub use pending::gate::ServerBacklog;
 pub use pending::gutter_keys;
 pub use pending::scope::{OwnKeys, Pattern, Rings, Scope};
 pub use tasks::cluster::Membership;
-pub use tasks::connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection, Origin, is_outdated};
+pub use tasks::connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection, is_outdated};
+pub use tasks::contents::Origin;
 pub use tasks::matching::MatchingError;
 pub use tasks::sweep::{Pace, SweepOrder, Swept};
 

@@ -221,7 +221,7 @@ fn stored_doubts_open_whole() {
             let state = ledger.state.lock();
             let account = &state.accounts[number];
             assert!(
-                account.contents.is_some() && account.late_keys() == 1,
+                account.contents.own().is_some() && account.late_keys() == 1,
                 "{server}, start {start}"
             );
             assert!(

@@ -51,6 +51,8 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
             aborted: moved.is_aborted,
         })
     });
+    let addresses = shared.invalidations.strangers();
+    let strangers = (config.servers()).filter(|(_, server)| addresses.contains(&server.address.to_string()));
     build!(Report {
         zone: config.zone.clone(),
         uptime_seconds: own.uptime_seconds,
@@ -67,6 +69,11 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         unused_servers: unused.collect(),
         names: super::names_json(shared),
         moved_names: moved_names.collect(),
+        unknown_contents: strangers
+            .map(|(_, server)| server.name.clone())
+            .collect::<std::collections::BTreeSet<_>>()
+            .into_iter()
+            .collect(),
         routers_without_copies: progress.routers_without_copies,
         invalidations: super::pending(admin),
         database: typed(&changes::to_json(admin), &[]),

@@ -13,7 +13,7 @@ use super::error::ChangeError;
 use super::hosts::Machines;
 use super::layout::{Layout, Placement, REPLICATED};
 use crate::route::config::check::ConfigError;
-use crate::route::config::definition::Definition;
+use crate::route::config::definition::{Definition, KnownSettings};
 use crate::route::config::live_state::{LiveState, Pinned};
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::transition::{Moving, Transitions};
@@ -41,6 +41,8 @@ pub(super) struct Builder {
     pub earlier: Vec<Definition>,
     /// The machines that stay in use for host names.
     pub machines: Arc<Machines>,
+    /// The settings of servers that only the files of other routers have, or that came through an admin API.
+    pub settings: KnownSettings,
     placed: BTreeMap<String, VecDeque<Placed>>,
     /// The changes of servers in progress, by pool record name: the old placement, the new placement and the
     /// state of the key migration.
@@ -54,6 +56,7 @@ impl Builder {
             mode,
             earlier,
             machines: Arc::default(),
+            settings: KnownSettings::new(),
             placed: BTreeMap::new(),
             moving: BTreeMap::new(),
         }
@@ -75,7 +78,7 @@ impl Builder {
         view.pool.servers.iter().all(|server| match &server.address {
             Address::Tcp(address) => {
                 let at = live.resolve(address);
-                at.is_empty() || at == server.at
+                at == server.at || at.is_empty() && !self.machines.contains_key(address)
             }
             Address::Unix(_) => true,
         })
@@ -131,8 +134,12 @@ impl Builder {
         }
         let known = known.map(|placed| &placed.definition);
         let definitions = known.into_iter().chain([base]).chain(self.earlier.iter().rev());
-        let mut definitions =
-            definitions.flat_map(|written| [placement.put_into(written.clone(), pool), written.clone()]);
+        let mut definitions = definitions.flat_map(|written| {
+            [
+                placement.put_into(written.clone(), pool, &self.settings),
+                written.clone(),
+            ]
+        });
         let (view, definition) = definitions.find_map(|definition| {
             let view = self.check(&definition).ok()?.pool(pool)?.clone();
             self.fits(&view, placement).then_some((view, definition))
@@ -173,12 +180,12 @@ impl Builder {
             let (name, found) = (&view.pool.name, Placement::of(view, self.mode));
             let listed = layout.shape.0.get(name).map(|shape| &shape.servers);
             if let Some(placement) = recorded(name).filter(|placement| *placement != found) {
-                patched = placement.put_into(patched, name);
+                patched = placement.put_into(patched, name, &self.settings);
                 differing.push((name.clone(), Some(placement)));
             } else if let Some(listed) =
                 listed.filter(|listed| !listed.is_empty() && **listed != found.servers)
             {
-                patched = patched.with_agreed(name, listed, &found.spread);
+                patched = patched.with_agreed(name, listed, &found.spread, &self.settings);
                 differing.push((name.clone(), None));
             }
         }

@@ -13,7 +13,7 @@
 //! any                   does not answer                 stay
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -70,8 +70,10 @@ pub(super) enum Candidate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Stay,
-    Switch,
-    SwitchAndEmpty,
+    /// Change the machine in the entry. `empties` deletes the items that the new machine has.
+    Switch {
+        empties: bool,
+    },
     /// Copy the items in a change of servers. `empties` deletes those that the new machine has.
     Replace {
         empties: bool,
@@ -82,6 +84,7 @@ pub(super) enum Step {
 /// A name whose answer differs from the machine in use.
 #[derive(Debug)]
 pub(super) struct Question {
+    pub used: Vec<IpAddr>,
     pub answer: Vec<IpAddr>,
     since: Instant,
     pub look: Option<Look>,
@@ -90,8 +93,9 @@ pub(super) struct Question {
 }
 
 impl Question {
-    pub(super) const fn new(answer: Vec<IpAddr>, now: Instant) -> Self {
+    pub(super) const fn new(used: Vec<IpAddr>, answer: Vec<IpAddr>, now: Instant) -> Self {
         Self {
+            used,
             answer,
             since: now,
             look: None,
@@ -99,18 +103,18 @@ impl Question {
         }
     }
 
-    /// `of_others` has the IP addresses that other routers use for the name.
-    pub(super) fn step(&self, of_others: &BTreeSet<IpAddr>, now: Instant) -> Step {
+    pub(super) fn step(&self, now: Instant) -> Step {
         let Some(Look { old_runs, new }) = self.look else {
             return Step::Stay;
         };
         let is_settled = now >= self.since + SETTLE;
         match new {
             Candidate::Silent => Step::Stay,
-            Candidate::Alike => Step::Switch,
-            Candidate::Left if !old_runs => Step::SwitchAndEmpty,
-            _ if self.answer.iter().any(|ip| of_others.contains(ip)) => Step::Switch,
-            Candidate::Empty | Candidate::Own | Candidate::New if !old_runs => Step::Switch,
+            Candidate::Alike => Step::Switch { empties: false },
+            Candidate::Left if !old_runs => Step::Switch { empties: true },
+            Candidate::Empty | Candidate::Own | Candidate::New if !old_runs => {
+                Step::Switch { empties: false }
+            }
             Candidate::Foreign | Candidate::New => Step::Ask,
             _ if !is_settled => Step::Stay,
             Candidate::Empty | Candidate::Own | Candidate::Left if !self.is_requested => Step::Replace {
@@ -123,39 +127,34 @@ impl Question {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::Candidate::{Alike, Empty, Foreign, Left, New, Own, Silent};
-    use super::Step::{Ask, Replace, Stay, Switch, SwitchAndEmpty};
-    use super::{Look, Question, SETTLE};
+    use super::Step::{Ask, Replace, Stay};
+    use super::{Look, Question, SETTLE, Step};
+
+    const KEEP: Step = Step::Switch { empties: false };
+    const EMPTY: Step = Step::Switch { empties: true };
 
     #[test]
     fn a_running_machine_is_left_only_by_a_change_and_foreign_items_are_never_touched() {
         let (ip, now) = ([10, 0, 0, 2].into(), servers::clock::now());
         for (old_runs, new, at_once, later) in [
-            (false, Empty, Switch, Switch),
-            (false, Own, Switch, Switch),
-            (false, New, Switch, Switch),
+            (false, Empty, KEEP, KEEP),
+            (false, Own, KEEP, KEEP),
+            (false, New, KEEP, KEEP),
             (false, Foreign, Ask, Ask),
             (false, Silent, Stay, Stay),
-            (true, Alike, Switch, Switch),
+            (true, Alike, KEEP, KEEP),
             (true, Empty, Stay, Replace { empties: false }),
             (true, Own, Stay, Replace { empties: true }),
             (true, New, Ask, Ask),
             (true, Foreign, Ask, Ask),
             (true, Left, Stay, Replace { empties: true }),
-            (false, Left, SwitchAndEmpty, SwitchAndEmpty),
+            (false, Left, EMPTY, EMPTY),
         ] {
-            let mut question = Question::new(vec![ip], now);
+            let mut question = Question::new(Vec::new(), vec![ip], now);
             question.look = Some(Look { old_runs, new });
-            let steps = [now, now + SETTLE].map(|now| question.step(&BTreeSet::new(), now));
+            let steps = [now, now + SETTLE].map(|now| question.step(now));
             assert_eq!(steps, [at_once, later], "{old_runs} {new:?}");
-            let with_others = question.step(&BTreeSet::from([ip]), now);
-            assert_eq!(
-                matches!(with_others, Switch | SwitchAndEmpty),
-                new != Silent,
-                "{old_runs} {new:?}"
-            );
         }
     }
 }

@@ -47,6 +47,13 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
 
 async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
     let tls = &shared.settings.tls;
+    if shared
+        .invalidations
+        .strangers()
+        .contains(&server.address.to_string())
+    {
+        return Err(io::Error::other("it has items that this cluster does not know"));
+    }
     if shared.invalidations.is_proxy(server).await? {
         return Ok(Outcome::Proxy);
     }

@@ -11,7 +11,7 @@ use coordination::records::{PoolRecord, PoolShape, Routes, Shape, fingerprint};
 use invalidation::ReplicatedPool;
 use serde_json::Value;
 
-use crate::route::config::definition::Definition;
+use crate::route::config::definition::{Definition, KnownSettings};
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
@@ -92,8 +92,13 @@ impl Placement {
     }
 
     /// Writes the servers, copies and zones into the definition of `pool`.
-    pub(super) fn put_into(&self, definition: Definition, pool: &str) -> Definition {
-        definition.with_agreed(pool, &self.servers, &self.spread)
+    pub(super) fn put_into(
+        &self,
+        definition: Definition,
+        pool: &str,
+        recorded: &KnownSettings,
+    ) -> Definition {
+        definition.with_agreed(pool, &self.servers, &self.spread, recorded)
     }
 }
 

@@ -11,6 +11,7 @@
 //! ```
 
 mod copy_limit;
+mod entries;
 mod error;
 mod hosts;
 mod layout;

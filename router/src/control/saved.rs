@@ -16,6 +16,7 @@ use tracing::warn;
 
 use super::builder::Records;
 use super::doubts::Doubts;
+use super::entries::Table;
 use super::hosts::Machines;
 use crate::server_lists::PublishedList;
 
@@ -56,6 +57,8 @@ pub(super) struct SavedRecord {
     pub machines: Machines,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_machines: Machines,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub entries: Table,
     /// Whether a release that writes only the first copy of a key has served, and the other copies are still there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_copies: bool,

@@ -20,6 +20,7 @@ use super::plan::ServerKind;
 
 pub(super) const PORT: u16 = 11211;
 const FIRST_STARTS_WITHIN: Duration = Duration::from_millis(20);
+const FOREIGN_KEYS: usize = 24;
 const LIST: &[u8] = b"lru_crawler metadump";
 /// A pause of memcached's crawler. It is longer than the silence after which the router sends `version`.
 const CRAWLER_PAUSE: Duration = Duration::from_millis(350);
@@ -44,13 +45,44 @@ fn now() -> UnixSeconds {
     UnixSeconds(clock::unix().as_secs())
 }
 
+fn ask(process: &mut Process, request: &str) -> BytesMut {
+    let (mut connection, mut input, mut out) =
+        (Connection::default(), BytesMut::from(request), BytesMut::new());
+    while process.serve(&mut connection, now(), &mut input, &mut out) == Served::More && !input.is_empty() {}
+    out
+}
+
 impl CacheServer {
     pub(super) fn start(machine: Machine, kind: ServerKind, saved: Option<Saved>) -> Self {
+        Self::start_with(machine, kind, move || {
+            Process::start(random::u64(), now(), saved.as_ref())
+        })
+    }
+
+    /// Starts another application's server. It has run for an hour, and has its own values for the same keys.
+    pub(super) fn start_foreign(machine: Machine, kind: ServerKind) -> Self {
+        Self::start_with(machine, kind, || {
+            let mut process = Process::start(random::u64(), UnixSeconds(now().0 - 3600), None);
+            for key in 0..FOREIGN_KEYS {
+                ask(&mut process, &format!("set row:{key} 0 0 6\r\ntheirs\r\n"));
+            }
+            process
+        })
+    }
+
+    /// Whether the server has all the items of [`Self::start_foreign`], or has not started.
+    pub(super) fn has_foreign_items(&self) -> bool {
+        self.0.borrow_mut().as_mut().is_none_or(|process| {
+            (0..FOREIGN_KEYS)
+                .all(|key| ask(process, &format!("get row:{key}\r\n")).ends_with(b"theirs\r\nEND\r\n"))
+        })
+    }
+
+    fn start_with(machine: Machine, kind: ServerKind, start: impl FnOnce() -> Process + 'static) -> Self {
         let server = Self::default();
         let (own, is_restart) = (server.clone(), elapsed() > FIRST_STARTS_WITHIN);
         machine.start(async move {
-            own.0
-                .replace(Some(Process::start(random::u64(), now(), saved.as_ref())));
+            own.0.replace(Some(start()));
             let running = Rc::new(Running {
                 server: own,
                 kind,

@@ -26,19 +26,30 @@ const REJOINS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a fault that delays a certain request waits for a router to send that request.
 const SENT_WITHIN: Duration = Duration::from_secs(3);
 
+/// A router has saved its state within this time after its disk works again.
+const CATCHES_UP_WITHIN: Duration = Duration::from_millis(1500);
+
 /// The default of `--replica-read-lease`.
 const READ_LEASE: Duration = Duration::from_millis(300);
 
 pub(super) struct Faults {
-    world: Rc<World>,
+    pub world: Rc<World>,
+    /// The servers whose names are moving, or are wrong.
+    pub renamed: RefCell<BTreeSet<usize>>,
     /// The processes that are paused or restarting.
     away: RefCell<BTreeSet<Process>>,
     /// The active faults of each network link. Only the newest one takes effect.
     links: RefCell<BTreeMap<(Process, Process), Vec<Link>>>,
     /// A copy of each router's disk from before the first event, for restarts with an outdated state folder.
     older_folders: Vec<DiskImage>,
-    /// The routers whose disks have been slow or full.
-    pub bad_disks: RefCell<BTreeSet<usize>>,
+    /// Copies of the coordinator's disk, oldest first.
+    backups: RefCell<Vec<DiskImage>>,
+    /// When the coordinator last ended in order to return with older records, and when it returned.
+    restored: Cell<Option<(Duration, Duration)>>,
+    /// Until when each router's disk was slow or full.
+    bad_disks: RefCell<BTreeMap<usize, Duration>>,
+    /// Whether a fault may have kept the routers from recording a server's contents.
+    has_record_lagged: Cell<bool>,
     apart_since: Cell<Option<Duration>>,
     /// When a router last restarted, and when a server last stopped in order to restart from an older
     /// snapshot.
@@ -53,6 +64,7 @@ impl Faults {
     pub(super) fn new(world: &Rc<World>) -> Self {
         Self {
             world: Rc::clone(world),
+            renamed: RefCell::default(),
             away: RefCell::default(),
             links: RefCell::default(),
             older_folders: world
@@ -60,7 +72,10 @@ impl Faults {
                 .iter()
                 .map(|router| router.machine.disk_image())
                 .collect(),
+            backups: RefCell::default(),
+            restored: Cell::default(),
             bad_disks: RefCell::default(),
+            has_record_lagged: Cell::default(),
             apart_since: Cell::default(),
             router_started: Cell::default(),
             snapshot_ended: Cell::default(),
@@ -71,15 +86,46 @@ impl Faults {
 
     /// Runs `fault`, unless the process is already paused or restarting. With `Weather::Calm`, also skips it
     /// if any other process is.
-    async fn while_away(&self, process: Process, fault: impl Future<Output = ()>) {
+    pub(super) async fn while_away(&self, process: Process, fault: impl Future<Output = ()>) {
         let is_calm = self.world.cluster.weather == Weather::Calm;
         if is_calm && !self.away.borrow().is_empty() || !self.away.borrow_mut().insert(process) {
             return;
         }
+        self.note_lag(process);
         self.take_stock();
         fault.await;
         self.away.borrow_mut().remove(&process);
         self.take_stock();
+    }
+
+    /// Notes a fault of `process`, or of a link to it.
+    fn note_lag(&self, process: Process) {
+        self.has_record_lagged
+            .update(|has| has || self.world.cluster.keeper() == Some(process));
+    }
+
+    /// Whether a process is away, or a link to it has a fault.
+    pub(super) fn has_fault(&self, process: Process) -> bool {
+        let links = self.links.borrow();
+        self.away.borrow().contains(&process)
+            || links
+                .iter()
+                .any(|((from, to), faults)| !faults.is_empty() && [*from, *to].contains(&process))
+    }
+
+    /// Whether a router's disk is slow or full, or has been so recently that writes may still wait.
+    pub(super) fn has_bad_disk(&self, router: usize) -> bool {
+        self.bad_disks
+            .borrow()
+            .get(&router)
+            .is_some_and(|until| elapsed() < *until + CATCHES_UP_WITHIN)
+    }
+
+    /// Takes a backup of a separate coordinator.
+    pub(super) fn back_up(&self) {
+        self.backups
+            .borrow_mut()
+            .push(self.world.machine(Process::Coordinator).disk_image());
     }
 
     fn freeze(&self, process: Process, lasts: Duration) {
@@ -110,6 +156,7 @@ impl Faults {
             let (world, machine) = (&self.world, self.world.machine(process));
             let has_saved = self.end(process, end, lasts).await;
             let ended = elapsed();
+            let had_bad_disk = matches!(process, Process::Router(router) if self.has_bad_disk(router));
             if matches!((process, folder), (Process::Server(_), Folder::Older)) {
                 self.snapshot_ended.set(Some(ended));
                 self.note_unseen_snapshot();
@@ -136,8 +183,11 @@ impl Faults {
                     self.has_lost_router
                         .update(|has_lost| has_lost || folder == Folder::Empty);
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
-                    let is_lost =
-                        folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
+                    let is_lost = folder != Folder::Same || is_unsynced || had_bad_disk;
+                    world
+                        .has_lost_flags
+                        .update(|has| has || is_lost && world.cluster.keeper().is_none());
+                    self.note_early_router();
                     let is_only_keeper = world.cluster.keeper().is_none_or(|keeper| keeper == process);
                     if is_lost
                         && (is_only_keeper
@@ -156,6 +206,12 @@ impl Faults {
                             .note(Situation::StateLost, ended, until);
                     }
                 }
+                Process::Coordinator if folder == Folder::Older => {
+                    let backups = self.backups.borrow();
+                    machine.set_disk_image(backups[dice.below(backups.len())].clone());
+                    self.restored.set(Some((ended, elapsed())));
+                    self.note_early_router();
+                }
                 Process::Coordinator => {}
             }
             world.start(process, items);
@@ -163,14 +219,24 @@ impl Faults {
         self.while_away(process, restart).await;
     }
 
+    /// Excuses outdated reads if a router has started before the newer records were written back.
+    fn note_early_router(&self) {
+        if let (Some(started), Some((ended, returned))) = (self.router_started.get(), self.restored.get())
+            && (ended..returned + REJOINS_WITHIN).contains(&started)
+        {
+            let situations = &mut self.world.situations.borrow_mut();
+            situations.note(Situation::OlderRecords, returned, returned + REJOINS_WITHIN);
+        }
+    }
+
     /// Excuses outdated reads if a router restarted around or after a server's rollback to an older snapshot.
     ///
-    /// A router with a coordinator may have missed the contents that came between.
+    /// A router with a coordinator may have missed the contents that came between, if they were not recorded.
     fn note_unseen_snapshot(&self) {
         let cluster = &self.world.cluster;
         if let (Some(started), Some(ended)) = (self.router_started.get(), self.snapshot_ended.get())
             && started + GREETS_WITHIN > ended
-            && cluster.keeper().is_some()
+            && self.has_record_lagged.get()
             && cluster.server_kind == ServerKind::SavingNode
         {
             let situations = &mut self.world.situations.borrow_mut();
@@ -215,7 +281,10 @@ impl Faults {
 
     pub(super) async fn spoil_disk(&self, router: usize, state: DiskState, lasts: Duration) {
         let machine = self.world.routers[router].machine;
-        self.bad_disks.borrow_mut().insert(router);
+        let known = self.bad_disks.borrow().get(&router).copied().unwrap_or_default();
+        self.bad_disks
+            .borrow_mut()
+            .insert(router, known.max(elapsed() + lasts));
         machine.set_disk_state(state);
         sleep(lasts).await;
         machine.set_disk_state(DiskState::Fine);
@@ -224,6 +293,7 @@ impl Faults {
     pub(super) async fn spoil_links(&self, spoiled: &[(Process, Process, Link)], lasts: Duration) {
         let change = |change: &dyn Fn(&mut Vec<Link>, Link)| {
             for (from, to, link) in spoiled {
+                self.note_lag(*to);
                 let mut links = self.links.borrow_mut();
                 let faults = links.entry((*from, *to)).or_default();
                 change(faults, *link);
@@ -267,15 +337,20 @@ impl Faults {
     /// Restarts all servers empty on machines with new addresses. Does nothing and returns `false` if a
     /// server has another fault.
     pub(super) fn move_servers(&self) -> bool {
-        let is_server = |process: &Process| matches!(process, Process::Server(_));
-        let has_bad_link = |((from, to), faults): (&(Process, Process), &Vec<Link>)| {
-            !faults.is_empty() && (is_server(from) || is_server(to))
+        let servers = || {
+            self.world
+                .servers
+                .iter()
+                .enumerate()
+                .take(self.world.cluster.servers)
         };
-        if self.away.borrow().iter().any(is_server) || self.links.borrow().iter().any(has_bad_link) {
+        if servers().any(|(number, _)| self.has_fault(Process::Server(number)))
+            || !self.renamed.borrow().is_empty()
+        {
             return false;
         }
         self.has_moved_servers.set(true);
-        for (number, server) in self.world.servers.iter().enumerate() {
+        for (number, server) in servers() {
             server
                 .machine
                 .replace(Machine::new(&format!("s{number}'")))
@@ -283,6 +358,7 @@ impl Faults {
             server.saved.borrow_mut().clear();
             self.world.start(Process::Server(number), None);
         }
+        self.world.set_names();
         true
     }
 
@@ -314,9 +390,11 @@ impl Faults {
         let running = Vec::from_iter((0..cluster.routers).filter_map(|router| self.world.running(router)));
         let is_used = |server: &usize| {
             let is_it = |entry: &String| entry.starts_with(&format!("s{server}="));
-            running.is_empty() || running.iter().any(|router| router.servers().iter().any(is_it))
+            *server >= cluster.servers
+                || running.is_empty()
+                || running.iter().any(|router| router.servers().iter().any(is_it))
         };
-        let servers = Vec::from_iter((0..cluster.servers).filter(is_used).map(Process::Server));
+        let servers = Vec::from_iter((0..self.world.servers.len()).filter(is_used).map(Process::Server));
         let channels = || servers.iter().copied().chain(cluster.keeper());
         let has_server = |router| servers.iter().any(|server| self.reaches(router, *server));
         let are_apart = |one, other| {

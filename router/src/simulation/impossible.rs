@@ -14,8 +14,10 @@ pub(super) enum Situation {
     StateLost,
     /// Two routers reached no common server, and one of them did not reach the coordinator.
     NoCommonChannel,
-    /// A server restarted from an older snapshot. A router with a coordinator restarted too, and may have
-    /// missed that the server had newer contents.
+    /// The coordinator returned with older records, and a router started before the newer ones were written back.
+    OlderRecords,
+    /// A server restarted from an older snapshot. A fault of the coordinator may have kept its newer contents out of
+    /// the record, and a router that knew them restarted.
     SnapshotUnseen,
     /// The value came from the near cache of a router other than the one that took the newer write, within
     /// the near cache's TTL.
@@ -35,8 +37,8 @@ impl Situations {
         self.0.iter().any(|(noted, ..)| *noted == situation)
     }
 
-    /// Returns the situation that made this outdated read unavoidable, if any. The value must have been
-    /// written before the situation ended, and read after it began.
+    /// Returns the situation that made this outdated read unavoidable, if any. The newer write must have
+    /// been acknowledged before the situation ended, and the read must have begun after it began.
     pub(super) fn excuse(&self, cluster: &Cluster, old: &OldRead) -> Option<Situation> {
         let replaced = old
             .newer
@@ -48,9 +50,8 @@ impl Situations {
         {
             return Some(Situation::NearCacheOfAnotherRouter);
         }
-        let covers = |(_, from, until): &&(_, Duration, Duration)| {
-            old.value.began.time <= *until && old.began.time >= *from
-        };
+        let covers =
+            |(_, from, until): &&(_, Duration, Duration)| replaced <= *until && old.began.time >= *from;
         self.0.iter().find(covers).map(|(situation, ..)| *situation)
     }
 }

@@ -278,7 +278,7 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
 /// Starts a new client on each router that reads all `row:N` keys. The existing clients may all be blocked on
 /// a server.
 pub(super) fn visit(world: &Rc<World>) {
-    for router in 0..world.cluster.routers {
+    for router in (0..world.cluster.routers).filter(|router| Some(*router) != world.cluster.idle_router) {
         let mut client = Client::new(world, router);
         spawn_local(async move { client.get("get", &rows()).await });
     }

@@ -9,6 +9,7 @@ mod history;
 mod plan;
 
 mod copies;
+mod identity;
 
 mod cache_server;
 mod coordinator;
@@ -22,7 +23,9 @@ mod impossible;
 mod world;
 
 mod client;
+mod cures;
 mod faults;
+mod machines;
 mod operator;
 
 mod load;

@@ -10,8 +10,8 @@ use host::simulation::{Dice, elapsed};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::plan::{Edit, Event, Plan, Pool, Way, What};
-use super::router::{File, POOL};
+use super::plan::{Edit, Plan, Pool, Way};
+use super::router::{File, POOL, SECOND_POOL};
 use super::world::World;
 use crate::control::ListChange;
 use crate::route::config::definition::ServerList;
@@ -32,10 +32,7 @@ pub(super) struct Operator {
     file: Rc<RefCell<File>>,
     file_loaded: Cell<Option<Duration>>,
     last: RefCell<LastWish>,
-    /// Whether server lists must be changed through configuration files, because several routers switch
-    /// between a sharded and a replicated pool.
-    ///
-    /// An API request with `force` would make one router switch without the others.
+    /// See [`Plan::needs_files`].
     needs_files: bool,
 }
 
@@ -53,7 +50,6 @@ struct LastWish {
 
 impl Operator {
     pub(super) fn new(world: &Rc<World>, plan: &Plan) -> Self {
-        let replicates = |event: &Event| event.what == What::Routes(Edit::OtherKindOfPool);
         let file = world.routers[0].file.borrow().clone();
         let last = LastWish {
             servers: Some(file.servers.clone()),
@@ -64,7 +60,7 @@ impl Operator {
             file: Rc::new(RefCell::new(file)),
             file_loaded: Cell::default(),
             last: RefCell::new(last),
-            needs_files: plan.events.iter().any(replicates) && plan.cluster.routers > 1,
+            needs_files: plan.needs_files(),
         }
     }
 
@@ -167,8 +163,14 @@ impl Operator {
         let is_replicated = self.file.borrow().pool == Pool::Replicated;
         let has_switched = |router| {
             let running = world.running(router);
-            running
-                .is_some_and(|running| running.shared.config.load().pools[0].is_replicated() == is_replicated)
+            running.is_some_and(|running| {
+                running
+                    .shared
+                    .config
+                    .load()
+                    .pool(POOL)
+                    .is_some_and(|pool| pool.is_replicated() == is_replicated)
+            })
         };
         let may_force = !self.needs_files || (0..world.cluster.routers).all(has_switched);
         let request = async { may_force && self.post(0, servers.clone(), true).await };
@@ -203,8 +205,25 @@ impl Operator {
         self.send(router, change).await
     }
 
+    /// Gives the second pool its first `servers` servers.
+    pub(super) async fn second_list(&self, router: usize, servers: usize) {
+        let servers = self.file.borrow().second[..servers].to_vec();
+        let change = ListChange {
+            pool: SECOND_POOL.to_owned(),
+            list: ServerList {
+                servers,
+                weights: None,
+            },
+            force: true,
+            ..ListChange::default()
+        };
+        self.send(router, change).await;
+    }
+
     async fn send(&self, router: usize, mut change: ListChange) -> bool {
-        POOL.clone_into(&mut change.pool);
+        if change.pool.is_empty() {
+            POOL.clone_into(&mut change.pool);
+        }
         let answer = self.world.ask(router, async move |running| {
             running.control.change(change).await.is_ok()
         });

@@ -96,6 +96,14 @@ pub(super) struct Cluster {
     pub latency_max_ms: u64,
     /// Each machine's clock is ahead by up to this much.
     pub clocks_differ_ms: u64,
+    /// If the servers have host names: the time to live of an answer.
+    pub names_ttl: Option<Duration>,
+    /// Whether each server has a tag, which places its keys.
+    pub has_tags: bool,
+    /// Whether some keys go to a second pool, which has two servers of its own.
+    pub has_second_pool: bool,
+    /// A router that has no clients while the events happen.
+    pub idle_router: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -200,6 +208,32 @@ pub(super) enum What {
     Routes(Edit),
     /// All servers end, and return empty at new addresses.
     NewAddresses,
+    /// A server's name moves to a new machine. Each router's DNS server learns that at another time.
+    MoveName(usize, OldMachine),
+    /// A server's name leads to another application's server for a while.
+    WrongName(usize),
+    /// The names of a server and of the next one lead to each other's machines for a while.
+    SwapNames(usize),
+    /// A server and the next one restart empty, each at the other's IP address.
+    SwapMachines(usize),
+    /// A server stops, and another application's server has its address for a while.
+    Stranger(usize),
+    /// The operator gives the second pool its first server, or both, at a router.
+    SecondList {
+        router: usize,
+        servers: usize,
+    },
+}
+
+/// What happens to a machine whose name moves away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OldMachine {
+    Runs,
+    /// It runs, but this router no longer reaches it.
+    IsLostBy(usize),
+    Ends,
+    /// Its server stops, and takes its saved items to the new machine.
+    HandsOver,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -325,6 +359,10 @@ impl Cluster {
             sync: dice.pick(&[SyncPolicy::Off, SyncPolicy::Each]),
             latency_max_ms: dice.pick(&[0, 0, 1, 3, 10]),
             clocks_differ_ms: dice.pick(&[0, 0, 200, 5000]),
+            names_ttl: None,
+            has_tags: false,
+            has_second_pool: false,
+            idle_router: None,
         }
     }
 

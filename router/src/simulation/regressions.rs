@@ -36,7 +36,7 @@ fn cluster(weather: Weather, routers: usize) -> Cluster {
         router_dead_after: Duration::from_secs(5),
         latency_max_ms: 3,
         clocks_differ_ms: 0,
-        ..Plan::of(0).cluster
+        ..Plan::draw(0).cluster
     }
 }
 
@@ -71,7 +71,7 @@ fn keeps_the_promises_with(
         let is_unavoidable = |excuse: &Situation| match excuse {
             Situation::NearCacheOfAnotherRouter => true,
             Situation::StateLost => cluster.coordinator == Coordinator::FirstRouter,
-            Situation::NoCommonChannel | Situation::SnapshotUnseen => false,
+            Situation::NoCommonChannel | Situation::SnapshotUnseen | Situation::OlderRecords => false,
         };
         let is_excused = !verdict.excused.iter().all(is_unavoidable);
         assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");

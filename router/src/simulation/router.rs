@@ -29,6 +29,7 @@ use crate::worker::{self, Worker, WorkerHandle};
 
 pub(super) const PORT: u16 = 11211;
 pub(super) const POOL: &str = "main";
+pub(super) const SECOND_POOL: &str = "second";
 /// No real folder can have this path, so code that bypasses the simulated disk fails.
 pub(super) const STATE: &str = "/dev/null/state";
 pub(super) const NEAR_CACHE_TTL: Duration = Duration::from_secs(1);
@@ -37,6 +38,8 @@ pub(super) const NEAR_CACHE_TTL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub(super) struct File {
     pub servers: Vec<String>,
+    /// The servers of the second pool, if there is one.
+    pub second: Vec<String>,
     pub pool: Pool,
     /// A counter that is raised to change the configuration file without moving any keys.
     pub edits: u64,
@@ -51,6 +54,17 @@ impl File {
         let route = match self.pool {
             Pool::Sharded => json!({"type": "PoolRoute", "pool": POOL, "hash": "rendezvous"}),
             Pool::Replicated => json!({"type": "ReplicatedPoolRoute", "pool": POOL}),
+        };
+        if cluster.has_tags {
+            let tag = |server: &String| format!("tag of {}", &server[..2]);
+            pools[POOL]["tags"] = self.servers.iter().map(tag).collect();
+        }
+        let route = if cluster.has_second_pool {
+            pools[SECOND_POOL] = json!({"servers": self.second});
+            let second = json!({"type": "PoolRoute", "pool": SECOND_POOL, "hash": "rendezvous"});
+            json!({"type": "PrefixSelectorRoute", "policies": {"row:2": second}, "wildcard": route})
+        } else {
+            route
         };
         let route = match cluster.extra {
             Extra::Nothing => route,
@@ -101,6 +115,7 @@ impl Running {
         let config = self.shared.config.load();
         let mut servers: Vec<_> = config
             .servers()
+            .filter(|(pool, _)| *pool != SECOND_POOL)
             .map(|(_, server)| format!("{}={}", server.name, server.address))
             .collect();
         servers.sort();

@@ -1,17 +1,16 @@
-//! The safety rules that `host::without` can disable, each with a filter for the plans in which it can
-//! matter.
-//!
-//! The search for a failing plan skips the other plans, only to save time.
+//! The rules that `host::without` can take out. Each has a seed that then fails, and a filter for the plans in which
+//! it can matter. The search for a new seed skips the other plans, only to save time.
 
 use std::time::Duration;
 
+use host::Rule;
 use host::simulation::Link;
 
 use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind, Weather, What};
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(&str, CanMatter); 30] = [
+pub(super) const RULES: [(Rule, u64, CanMatter); 36] = [
     (Rule::ContentsAreChecked, 0, |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -96,12 +95,33 @@ pub(super) const RULES: [(&str, CanMatter); 30] = [
     (Rule::ChangesClearOtherOwners, 0, |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
+    (Rule::SettingsTravel, 0, |plan| {
+        plan.cluster.has_tags && plan.cluster.routers > 1 && has(plan, lists)
+    }),
+    (Rule::NamesAreAskedAgain, 0, |plan| {
+        plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
+    }),
+    (Rule::RoutersAgreeOnMachines, 0, |plan| {
+        plan.cluster.routers > 1 && has(plan, moves_name)
+    }),
+    (Rule::RoutersShareContents, 0, |plan| {
+        plan.cluster.keeper().is_some() && has(plan, restores_snapshot) && has(plan, restarts_router)
+    }),
+    (Rule::StrangersAreLeftAlone, 0, |plan| {
+        has(plan, |what| matches!(what, What::Stranger(_)))
+    }),
+    (Rule::RecordsNeverGoBack, 0, |plan| {
+        has(plan, lists)
+            && has(plan, |what| {
+                matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))
+            })
+    }),
 ];
 
 type Kind = fn(&What) -> bool;
 
 fn has(plan: &Plan, kind: Kind) -> bool {
-    plan.events.iter().any(|event| kind(&event.what))
+    plan.has(kind)
 }
 
 /// Whether an event of the kind `inner` begins during a long one of the kind `outer`.
@@ -118,6 +138,10 @@ fn restores_snapshot(what: &What) -> bool {
 
 fn restarts_router(what: &What) -> bool {
     matches!(what, What::Restart(Process::Router(_), ..))
+}
+
+fn moves_name(what: &What) -> bool {
+    matches!(what, What::MoveName(..))
 }
 
 fn lists(what: &What) -> bool {

@@ -37,6 +37,7 @@ impl Plan {
             });
         }
         plan.draw_prefix();
+        plan.draw_identity();
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
         plan

@@ -12,6 +12,7 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use super::client::{Client, Write};
+use super::cures;
 use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
@@ -68,11 +69,17 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             .map(|router| spawn_local(load::probe(Rc::clone(&world), router)))
             .collect();
         for client in 0..routers.max(2) + 1 {
-            spawn_local(load::work(Rc::clone(&world), client % routers, Dice(dice.roll())));
+            let busy_routers = routers - usize::from(plan.cluster.idle_router.is_some());
+            spawn_local(load::work(
+                Rc::clone(&world),
+                client % busy_routers,
+                Dice(dice.roll()),
+            ));
         }
         for router in (0..routers).filter(|_| plan.cluster.weather == Weather::Calm) {
             spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
         }
+        story.faults.back_up();
         let mut events = JoinSet::new();
         for event in &plan.events {
             events.spawn_local(Rc::clone(&story).happen(*event));
@@ -84,6 +91,9 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             longest_gap = longest_gap.max(probe.await.unwrap());
         }
         read_everything(&world).await;
+        if plan.has_only_trusted_contents() {
+            expect_no_distrust(&world);
+        }
     }
     let (history, mut broken, mut excused) = (world.history.borrow(), world.broken.take(), BTreeSet::new());
     for old in &history.old_reads {
@@ -219,6 +229,26 @@ fn unrest(world: &World, router: usize) -> Option<String> {
     Some(format!("router {router}: {unrest}"))
 }
 
+fn expect_no_distrust(world: &World) {
+    let routers = (0..world.cluster.routers).filter_map(|router| world.running(router));
+    let mut servers = routers.flat_map(|running| running.shared.pending());
+    if let Some(server) = servers.find(|server| server.totals.distrusted > 0) {
+        world.fail(Broken::NeedlessDistrust, format!("{} was emptied", server.server));
+    } else if world.needed_confirmation.get() {
+        world.fail(Broken::NeedlessDistrust, "a server needed `hearth confirm`");
+    }
+}
+
+/// A server in use whose name leads to another machine than the one that a router uses.
+fn outdated_machine(world: &World, router: usize) -> Option<String> {
+    let config = world.running(router)?.shared.config.load_full();
+    let (_, server) = config.servers().find(|(_, server)| {
+        let present = world.machine(Process::Server(server.name[1..].parse().unwrap()));
+        world.cluster.names_ttl.is_some() && server.at.iter().all(|at| at.ip() != present.address())
+    })?;
+    Some(format!("router {router} has {} at {:?}", server.name, server.at))
+}
+
 /// Reads all keys through all routers. The write-once keys must still be there, unless the scenario allows
 /// items to be lost.
 async fn read_everything(world: &Rc<World>) {
@@ -268,7 +298,9 @@ impl Story {
             What::Restart(process, end, folder) => {
                 // A pending server list request may be lost if its router crashes or loses its state folder.
                 let may_forget = matches!(process, Process::Router(router)
-                    if (end, folder) != (End::Orderly, Folder::Same) || faults.bad_disks.borrow().contains(&router));
+                    if (end, folder) != (End::Orderly, Folder::Same) || faults.has_bad_disk(router));
+                // So may one that only the coordinator had, if it returns from a backup.
+                let may_forget = may_forget || (process, folder) == (Process::Coordinator, Folder::Older);
                 may_forget.then(|| operator.doubt());
                 faults.restart(process, (end, folder), lasts, Dice(luck)).await;
                 may_forget.then(|| operator.doubt());
@@ -284,7 +316,7 @@ impl Story {
                     .await;
             }
             What::NoServers(router, link) => {
-                let servers = (0..world.cluster.servers).map(Process::Server);
+                let servers = (0..world.servers.len()).map(Process::Server);
                 let links = servers.flat_map(|server| both_ways(Process::Router(router), server, link));
                 faults.spoil_links(&links.collect::<Vec<_>>(), lasts).await;
             }
@@ -351,7 +383,14 @@ impl Story {
                     .await;
             }
             What::Late(..) | What::NewAddresses => {}
+            What::MoveName(server, old) => faults.move_name(server, old, lasts, Dice(luck)).await,
+            What::WrongName(server) => faults.wrong_name(server, lasts, Dice(luck)).await,
+            What::SwapNames(server) => faults.swap_names(server, lasts, Dice(luck)).await,
+            What::SwapMachines(server) => faults.swap_machines(server, lasts, Dice(luck)).await,
+            What::Stranger(server) => faults.stranger(server, lasts).await,
+            What::SecondList { router, servers } => operator.second_list(router, servers).await,
         }
+        faults.back_up();
         tracing::info!("ends: {what:?}");
         load::visit(world);
     }
@@ -361,12 +400,7 @@ impl Story {
     async fn recover(&self) {
         let world = &self.world;
         let routers = || 0..world.cluster.routers;
-        // Without a coordinator, servers that a router marked as stale stay marked if that router loses its
-        // state folder. Only the operator can fix that, here by restarting the servers empty.
-        let has_flags = world.cluster.keeper().is_none();
-        if has_flags && world.situations.borrow().include(Situation::StateLost) {
-            (0..world.cluster.servers).for_each(|server| world.start(Process::Server(server), None));
-        }
+        spawn_local(cures::apply(Rc::clone(world)));
         // A coordinator with older records takes servers at new addresses for strangers, which need `force`.
         if self.faults.has_moved_servers.get() && world.situations.borrow().include(Situation::StateLost) {
             self.operator.doubt();
@@ -405,8 +439,10 @@ impl Story {
                 .next()
                 .map(|(router, servers)| format!("router {router} uses {servers:?}, not {wanted:?}"))
         };
+        let has_present_machines = async || routers().find_map(|router| outdated_machine(world, router));
         let _ = eventually(world, Broken::NoRest, patience, rests).await
             && eventually(world, Broken::WrongServers, patience, has_wanted_servers).await
+            && eventually(world, Broken::WrongServers, patience, has_present_machines).await
             && eventually(world, Broken::NoRest, patience, rests).await;
     }
 }

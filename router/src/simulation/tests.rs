@@ -6,10 +6,13 @@ use std::env;
 use std::ops::Range;
 use std::time::Duration;
 
+use host::Rule;
+
 use super::plan::{Plan, Weather};
 use super::rules::RULES;
 use super::runner::Runner;
 use super::story::Verdict;
+use super::world::Broken;
 
 /// The simulation seeds that every ordinary test run uses.
 const USUAL_SEEDS: Range<u64> = 0..100;
@@ -92,23 +95,36 @@ fn a_seed_repeats_exactly() {
     }
 }
 
-/// Disables each safety rule in turn, and looks for a seed that then breaks a guarantee. The same seed must
-/// keep that guarantee with the rule enabled.
+/// A promise that a plan breaks without `rule`, and keeps with it.
+fn broken_only_without(rule: Rule, plan: &Plan) -> Option<Broken> {
+    let without = Some(format!("{rule:?}"));
+    let promise = *Runner { without }.run(plan).broken.keys().next()?;
+    (!Runner::default().run(plan).broken.contains_key(&promise)).then_some(promise)
+}
+
+#[test]
+fn the_saved_seed_of_each_rule_fails_without_it() {
+    let passing = RULES
+        .iter()
+        .filter(|(rule, seed, _)| broken_only_without(*rule, &Plan::of(*seed)).is_none());
+    let passing = Vec::from_iter(passing.map(|(rule, ..)| rule));
+    assert!(
+        passing.is_empty(),
+        "{passing:?} need new seeds in rules.rs: `WITHOUT=RULE just simulate-without 0..10000` finds one"
+    );
+}
+
+/// Takes each rule out in turn, and looks for a seed that notices it.
 #[test]
 #[ignore = "it takes minutes in a release build"]
 fn the_simulation_notices_each_missing_rule() {
     let (only, mut unnoticed) = (env::var("WITHOUT").ok(), Vec::new());
-    for (rule, can_matter) in RULES {
-        if only.as_ref().is_some_and(|only| only != rule) {
+    for (rule, _, can_matter) in RULES {
+        if only.as_ref().is_some_and(|only| *only != format!("{rule:?}")) {
             continue;
         }
-        let runner = Runner {
-            without: Some(rule.to_owned()),
-        };
-        let first = seeds().map(Plan::of).filter(can_matter).find_map(|plan| {
-            let promise = *runner.run(&plan).broken.keys().next()?;
-            (!Runner::default().run(&plan).broken.contains_key(&promise)).then_some((plan.seed, promise))
-        });
+        let mut plans = seeds().map(Plan::of).filter(can_matter);
+        let first = plans.find_map(|plan| Some((plan.seed, broken_only_without(rule, &plan)?)));
         println!("without {rule:?}: {first:?}");
         unnoticed.extend(first.is_none().then_some(rule));
     }

@@ -37,6 +37,9 @@ pub(super) enum Broken {
     NoRecovery,
     NoRest,
     WrongServers,
+    StrangerHarmed,
+    /// A server was emptied or needed an operator, although its items were current.
+    NeedlessDistrust,
 }
 
 pub(super) struct Router {
@@ -66,6 +69,11 @@ pub(super) struct World {
     pub broken: RefCell<BTreeMap<Broken, String>>,
     /// Set once all events and the recovery have ended, which stops the simulated clients.
     pub is_over: Cell<bool>,
+    /// The machines that still run after the name of their server has moved away.
+    pub left_machines: RefCell<Vec<(usize, Machine)>>,
+    /// Whether a router without a coordinator has lost the folder that its stale flags belong to.
+    pub has_lost_flags: Cell<bool>,
+    pub needed_confirmation: Cell<bool>,
 }
 
 impl World {
@@ -75,14 +83,16 @@ impl World {
             machine.set_clock_ahead(dice.millis_up_to(cluster.clocks_differ_ms));
             machine
         };
-        let servers = (0..cluster.servers).map(|number| Server {
+        let count = cluster.servers + if cluster.has_second_pool { 2 } else { 0 };
+        let servers = (0..count).map(|number| Server {
             machine: Cell::new(machine(format!("s{number}"))),
             process: RefCell::default(),
             saved: RefCell::default(),
         });
         let servers: Vec<Server> = servers.collect();
         let file = File {
-            servers: list(&servers, None),
+            servers: list(&cluster, &servers, 0..cluster.servers),
+            second: list(&cluster, &servers, cluster.servers..count),
             pool: cluster.pool,
             edits: 0,
         };
@@ -92,7 +102,7 @@ impl World {
             process: RefCell::default(),
             frozen_until: Cell::default(),
         });
-        Rc::new(Self {
+        let world = Rc::new(Self {
             cluster,
             routers: routers.collect(),
             servers,
@@ -102,12 +112,32 @@ impl World {
             situations: RefCell::default(),
             broken: RefCell::default(),
             is_over: Cell::new(false),
-        })
+            left_machines: RefCell::default(),
+            has_lost_flags: Cell::new(false),
+            needed_confirmation: Cell::new(false),
+        });
+        world.set_names();
+        world
+    }
+
+    /// Makes each server's name lead to its present machine, at all routers.
+    pub(super) fn set_names(&self) {
+        for (router, ttl) in self
+            .routers
+            .iter()
+            .filter_map(|router| Some((router, self.cluster.names_ttl?)))
+        {
+            for (number, server) in self.servers.iter().enumerate() {
+                router
+                    .machine
+                    .set_name(&host_name(number), server.machine.get(), ttl);
+            }
+        }
     }
 
     pub(super) fn processes(&self) -> Vec<Process> {
         let coordinator = (self.cluster.coordinator == Coordinator::Separate).then_some(Process::Coordinator);
-        let servers = (0..self.cluster.servers).map(Process::Server);
+        let servers = (0..self.servers.len()).map(Process::Server);
         servers
             .chain(coordinator)
             .chain((0..self.cluster.routers).map(Process::Router))
@@ -169,7 +199,8 @@ impl World {
 
     /// Returns the configuration entries of all servers except `without`.
     pub(super) fn list(&self, without: Option<usize>) -> Vec<String> {
-        list(&self.servers, without)
+        let numbers = (0..self.cluster.servers).filter(|number| Some(*number) != without);
+        list(&self.cluster, &self.servers, numbers)
     }
 
     pub(super) fn fail(&self, promise: Broken, how: impl AsRef<str>) {
@@ -178,17 +209,17 @@ impl World {
     }
 }
 
-fn list(servers: &[Server], without: Option<usize>) -> Vec<String> {
-    let servers = servers
-        .iter()
-        .enumerate()
-        .filter(|(number, _)| Some(*number) != without);
-    let named = |(number, server): (usize, &Server)| {
-        format!(
-            "s{number}={}:{}",
-            server.machine.get().address(),
-            cache_server::PORT
-        )
+pub(super) fn host_name(server: usize) -> String {
+    format!("s{server}.cache.test")
+}
+
+fn list(cluster: &Cluster, servers: &[Server], numbers: impl Iterator<Item = usize>) -> Vec<String> {
+    let named = |number: usize| {
+        let host = match cluster.names_ttl {
+            Some(_) => host_name(number),
+            None => servers[number].machine.get().address().to_string(),
+        };
+        format!("s{number}={host}:{}", cache_server::PORT)
     };
-    servers.map(named).collect()
+    numbers.map(named).collect()
 }

@@ -31,6 +31,8 @@ pub(super) struct MachineState {
     pub(super) is_paused: bool,
     /// The number of network or disk writes that are left until the simulated process crashes.
     pub(super) steps_left: Option<usize>,
+    /// The answers of its DNS server, each with its time to live.
+    pub(super) names: std::collections::BTreeMap<String, (std::net::IpAddr, Duration)>,
 }
 
 impl MachineState {

@@ -17,9 +17,10 @@ use tracing::{error, info, warn};
 use crate::disk::record::Record;
 use crate::disk::spool::{self, Recovered, Segments, Spool, SpoolError, SyncPolicy};
 use crate::notices::statement::LateWrites;
+use crate::pending::accepted::{Acceptance, Accepted, Edit};
 use crate::pending::account::KeySet;
 use crate::pending::backlog::EVERYTHING;
-use crate::pending::contents::{Contents, Identity};
+use crate::pending::contents::Identity;
 use crate::pending::scope::Pattern;
 use crate::pending::state::{Change, LedgerState};
 use crate::pending::unanswered::Unanswered;
@@ -37,7 +38,8 @@ struct SavedDoubts {
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct SavedServer {
-    contents: Option<Contents>,
+    contents: Option<Accepted>,
+    contents_edit: Edit,
     late: Vec<SavedDoubt>,
     matching: Vec<Vec<Pattern>>,
 }
@@ -134,7 +136,8 @@ fn saved_doubts(state: &LedgerState) -> SavedDoubts {
             KeySet::NotOwned(_) => None,
         });
         let saved = SavedServer {
-            contents: account.contents.clone(),
+            contents: account.contents.own().cloned(),
+            contents_edit: account.contents.edit(),
             late: late.collect(),
             matching: matching.collect(),
         };
@@ -335,12 +338,11 @@ fn restore_doubts(state: &mut LedgerState, saved: SavedDoubts) {
     let (now, now_unix) = (clock::now(), clock::unix().as_secs());
     for (server, saved) in saved.servers {
         let number = state.number(&Address::written(&server));
-        let contents = saved.contents.map(|contents| Contents {
-            was_left_to_others: state.standing.is_some(),
-            ..contents
-        });
-        state.accounts[number].kind = contents.as_ref().map(|contents| contents.identity.kind());
-        state.accounts[number].contents = contents;
+        let account = &mut state.accounts[number];
+        account.process = saved.contents.as_ref().map(|contents| contents.identity.clone());
+        account.kind = account.process.as_ref().map(Identity::kind);
+        account.contents =
+            Acceptance::restored(saved.contents, saved.contents_edit, state.standing.is_some());
         for SavedDoubt {
             writes,
             sent_to,

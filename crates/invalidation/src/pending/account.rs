@@ -10,8 +10,9 @@ use servers::server::Server;
 use crate::notices::foreign::Foreign;
 use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::notices::statement::{ConnectionName, Notice, Report, Text};
+use crate::pending::accepted::Acceptance;
 use crate::pending::backlog::Backlog;
-use crate::pending::contents::{Contents, Identity, Kind};
+use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
 use crate::pending::scope::{Pattern, Rings};
@@ -132,13 +133,16 @@ pub(crate) struct Account {
     pub is_stuck: bool,
     /// The last few origins of items that this process has seen at the address, oldest first.
     pub met: Vec<Identity>,
-    /// The machine that other routers use for the address. What this one has seen elsewhere does not count there.
-    pub agreed: Option<std::net::IpAddr>,
+    /// The account under the other spelling of the address, while routers rename `HOST/IP:PORT` to `HOST:PORT`.
+    /// Its pending deletes concern the same machine.
+    pub twin: Option<usize>,
     /// Which program the server runs. `None` before the first contact.
     pub kind: Option<Kind>,
     /// Set when a worker asks which program the server runs: memcached, `cache-node` or something else.
     pub to_identify: Option<Arc<Server>>,
-    pub contents: Option<Contents>,
+    pub contents: Acceptance,
+    /// The process that this router saw last.
+    pub process: Option<Identity>,
     /// When the router last found a new server process at this address.
     pub replaced_at: Option<Instant>,
     /// When that process started, in Unix seconds by the router's clock.
@@ -169,10 +173,11 @@ impl Account {
             reaches: true,
             is_stuck: false,
             met: Vec::new(),
-            agreed: None,
+            twin: None,
             kind: None,
             to_identify: None,
-            contents: None,
+            contents: Acceptance::default(),
+            process: None,
             replaced_at: None,
             started_unix: None,
             is_dismissed: false,
@@ -184,6 +189,7 @@ impl Account {
     /// Whether the server may have an old value of `key`, now or later.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
         self.is_marked
+            || self.contents.is_disputed()
             || host::without(host::Rule::OnlyAffectedKeysAreBlocked) && self.forbids_any()
             || self.backlog.has(key)
             || self.doubts.values().any(|doubt| doubt.writes.have(key))
@@ -193,7 +199,7 @@ impl Account {
     }
 
     pub(crate) fn forbids_any(&self) -> bool {
-        self.has_entries() || !self.holds.is_empty() || self.is_noticed()
+        self.has_entries() || !self.holds.is_empty() || self.is_noticed() || self.contents.is_disputed()
     }
 
     /// Whether another router has announced pending deletes that block reads of some keys from this server.
@@ -204,6 +210,18 @@ impl Account {
     /// Whether all reads from this server are blocked.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_marked || self.backlog.is_everything() || self.foreign.values().any(Foreign::closes)
+    }
+
+    /// Whether the router uses this address, and not only its twin.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.server
+            .as_ref()
+            .is_some_and(|server| server.address == self.gate.address)
+    }
+
+    /// Whether to ask the server for its contents, although no client may do that.
+    pub(crate) fn needs_look(&self) -> bool {
+        self.is_in_use() && (self.contents.is_disputed() || self.contents.has_stranger())
     }
 
     /// Whether this router itself has pending deletes or timed-out writes for the server.

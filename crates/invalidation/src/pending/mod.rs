@@ -1,5 +1,6 @@
 //! What must be deleted on each server, and which requests wait for that.
 
+pub(crate) mod accepted;
 pub(crate) mod account;
 pub(crate) mod ack;
 pub(crate) mod backlog;

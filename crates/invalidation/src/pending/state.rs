@@ -1,7 +1,7 @@
 //! The ledger's state: each server's pending deletes, the changes not yet saved to disk, and the requests
 //! that wait for them. This module does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use servers::clock;
-use servers::server::Address;
+use servers::server::{Address, unpinned};
 use tokio::sync::Notify;
 
 use crate::notices::statement::{Report, Text};
+use crate::pending::accepted::Accepted;
 use crate::pending::account::{Account, KeySet, KeySetEntry, Owner};
 use crate::pending::ack::{Ack, AckOutcome};
 use crate::pending::backlog::EVERYTHING;
@@ -31,6 +32,8 @@ pub(crate) struct Wakers {
     /// Wakes the supervisor task when a server may need a background task, or when there is a new deadline.
     pub supervisor: Notify,
     pub writer: Notify,
+    /// Wakes the task that writes accepted contents to the record.
+    pub contents: Notify,
     /// Wakes the coordinator client when this router's announcement of pending deletes may have changed.
     pub coordinator: Notify,
     pub server_poller: Notify,
@@ -144,8 +147,12 @@ pub(crate) struct Placement {
 pub(crate) struct LedgerState {
     pub accounts: Vec<Account>,
     by_address: AHashMap<Address, usize>,
+    /// The account in use for each twin.
+    twin_users: BTreeMap<usize, usize>,
     pub placement: Placement,
     pub journal: Journal,
+    /// The contents that the cluster's record has, by address.
+    pub recorded: BTreeMap<String, Accepted>,
     /// What this router knows of the other routers. `None` without a coordinator.
     pub standing: Option<Standing>,
     pub wakers: Arc<Wakers>,
@@ -169,8 +176,10 @@ impl LedgerState {
         Self {
             accounts: Vec::new(),
             by_address: AHashMap::new(),
+            twin_users: BTreeMap::new(),
             placement: Placement::default(),
             journal: Journal::default(),
+            recorded: BTreeMap::new(),
             standing: None,
             wakers: Arc::default(),
             flushes: Arc::default(),
@@ -201,7 +210,94 @@ impl LedgerState {
         self.accounts.push(account);
         self.by_address.insert(address.clone(), number);
         self.refresh(number);
+        self.pair_twins();
         number
+    }
+
+    /// Finds the addresses `HOST/IP:PORT` that stand for the same machine as `HOST:PORT`. Routers go from one to the
+    /// other at different moments, and must obey each other's notices meanwhile.
+    pub(crate) fn pair_twins(&mut self) {
+        for user in std::mem::take(&mut self.twin_users).into_values() {
+            self.accounts[user].twin = None;
+        }
+        for pinned in 0..self.accounts.len() {
+            let Some((plain, ip)) = unpinned(&self.accounts[pinned].name) else {
+                continue;
+            };
+            let Some(&plain) = self.by_address.get(&Address::written(&plain)) else {
+                continue;
+            };
+            let server = self.accounts[plain].server.clone();
+            let is_there = server
+                .iter()
+                .flat_map(|server| &server.at)
+                .any(|at| at.ip() == ip);
+            let (user, twin) = match self.accounts[pinned].is_in_use() {
+                true if server.is_none() => (pinned, plain),
+                false if is_there => {
+                    self.accounts[pinned].server = server;
+                    (plain, pinned)
+                }
+                true | false => continue,
+            };
+            self.accounts[user].twin = Some(twin);
+            self.twin_users.insert(twin, user);
+            self.refresh(twin);
+        }
+    }
+
+    /// Whether a server may have an old value of `key`, now or later.
+    pub(crate) fn forbids(&self, account: &Account, key: &[u8]) -> bool {
+        account.forbids(key) || account.twin.is_some_and(|twin| self.accounts[twin].forbids(key))
+    }
+
+    /// Gives each server in use what the record says of its contents.
+    pub(crate) fn learn_contents(&mut self, now: Instant) {
+        for number in 0..self.accounts.len() {
+            let account = &mut self.accounts[number];
+            if account.is_in_use() && account.contents.learn(self.recorded.get(&account.name), now) {
+                self.save_doubts();
+                self.refresh(number);
+            }
+        }
+    }
+
+    /// Panics if the state contradicts itself.
+    pub(crate) fn check_invariants(&self) {
+        let bytes: u64 = self.accounts.iter().map(|account| account.backlog.bytes()).sum();
+        assert_eq!(self.bytes, bytes, "the size of all pending deletes is their sum");
+        assert!(
+            self.journal.written <= self.journal.taken,
+            "a batch is taken before it is written"
+        );
+        for (number, account) in self.accounts.iter().enumerate() {
+            let name = &account.name;
+            assert_eq!(
+                self.by_address.get(&account.gate.address),
+                Some(&number),
+                "{name} has one account"
+            );
+            assert!(
+                !account.forbids_any() || account.gate.is_behind.load(Ordering::Acquire),
+                "{name} has unreadable keys, and workers do not know it"
+            );
+            let mut ids = account
+                .doubts
+                .keys()
+                .chain(account.key_sets.keys())
+                .chain(account.holds.keys());
+            assert!(
+                ids.all(|id| *id <= self.last_id),
+                "{name} has an entry that no waiter can cover"
+            );
+        }
+        for need in self.waiters.iter().flat_map(|waiter| &waiter.needs) {
+            let last = self.accounts[need.account].backlog.last();
+            assert!(
+                need.sequence <= last,
+                "a request waits for a delete that does not exist"
+            );
+        }
     }
 
     pub(crate) const fn new_id(&mut self) -> u64 {
@@ -236,6 +332,12 @@ impl LedgerState {
     /// for this server.
     pub(crate) fn refresh(&mut self, number: usize) {
         let is_blind = self.standing.as_ref().is_some_and(|standing| standing.is_blind);
+        // An account with a twin takes the lock for each read only while the twin has something to forget.
+        let twin = self.accounts[number].twin;
+        let is_blind = is_blind || twin.is_some_and(|twin| self.accounts[twin].forbids_any());
+        if let Some(user) = self.twin_users.get(&number) {
+            self.refresh(*user);
+        }
         let account = &mut self.accounts[number];
         let has_entries = account.has_entries();
         if let Some(flagged) = &mut account.flagged {
@@ -468,7 +570,9 @@ impl LedgerState {
         waiter.needs.iter().all(|need| {
             let account = &self.accounts[need.account];
             account.is_settled(need.sequence, need.id)
-                || is_written && (account.is_known(need.sequence, need.id, known) || host::without(host::Rule::DeletesWaitUntilKnown))
+                || is_written
+                    && (account.is_known(need.sequence, need.id, known)
+                        || host::without(host::Rule::DeletesWaitUntilKnown))
         })
     }
 

@@ -9,9 +9,7 @@
 //! stats                              shows whether the server still has the contents that the router saw
 //! ```
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,24 +17,22 @@ use std::time::{Duration, Instant};
 
 use servers::clock;
 use servers::plain::{self, Connection};
-use servers::server::{Address, Server};
+use servers::server::Server;
 use tokio::time::timeout;
-use tracing::warn;
 
 use crate::ledger::Ledger;
 use crate::notices::statement::{ConnectionName, LateWrites, Text};
-use crate::pending::backlog::EVERYTHING;
-use crate::pending::contents::{Contents, Identity, Kind, Sighting, Stats, has_restarted};
+use crate::pending::accepted::Acceptance;
+use crate::pending::contents::{Identity, Kind, Sighting, Stats};
 use crate::pending::gate::ServerBacklog;
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::{LATE_MAX, Link, Unanswered};
+use crate::tasks::contents::sight;
 
 /// How long the first connection to a server waits to learn which program the server runs.
 pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
 /// The read timeout of connections that list or copy keys.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How many origins of items a router remembers for an address.
-const MET_MAX: usize = 8;
 /// The size limit of the reply to the handshake (`hearth hello` and `stats`) on a new connection.
 const GREETING_MAX_BYTES: usize = 64 * 1024;
 /// The error kind that means that the server knows a newer server list change than the epoch that the
@@ -120,13 +116,8 @@ impl Greeting {
                 Ok(connection)
             };
         };
-        let account = &mut state.accounts[number];
-        let is_there = |ip: &mut IpAddr| connection.server.at.iter().any(|at| at.ip() == *ip);
-        if account.agreed.take_if(is_there).is_some() {
-            (account.contents, account.met) = (None, Vec::new());
-        }
-        sight(&mut state, number, &seen, self.asked_at)?;
         learn_kind(&mut state, number, kind);
+        sight(&mut state, number, &seen, self.asked_at)?;
         connection.must_empty = state.accounts[number].backlog.is_everything();
         connection.identity = Some(seen.identity);
         Ok(connection)
@@ -141,80 +132,11 @@ fn learn_kind(state: &mut LedgerState, number: usize, kind: Kind) {
         .is_greeted
         .store(kind.is_greeted(), Ordering::Release);
     account.gate.changed.notify_waiters();
-    if kind == Kind::Other && account.contents.take().is_some() {
+    if kind == Kind::Other && account.contents.own().is_some() {
+        (account.contents, account.process) = (Acceptance::default(), None);
         state.save_doubts();
+        state.refresh(number);
     }
-}
-
-/// Whether this router has used items of this origin, at any address.
-fn has_met(state: &LedgerState, identity: &Identity) -> bool {
-    state.accounts.iter().any(|account| {
-        let saved = account.contents.iter().map(|contents| &contents.identity);
-        account
-            .met
-            .iter()
-            .chain(saved)
-            .any(|met| met.has_origin_of(identity))
-    })
-}
-
-/// Records the identity that a server reported. Schedules a flush if the server restarted with items that may
-/// be stale.
-fn sight(state: &mut LedgerState, number: usize, seen: &Sighting, asked_at: Instant) -> io::Result<()> {
-    let was_met = has_met(state, &seen.identity);
-    let (account, seen_unix) = (&mut state.accounts[number], clock::unix().as_secs());
-    let is_new = account
-        .contents
-        .as_ref()
-        .is_none_or(|before| has_restarted(&before.identity, &seen.identity));
-    if is_new && account.replaced_at.is_some_and(|at| asked_at < at) {
-        return Err(io::Error::other(
-            "the reply is from a process that has ended since",
-        ));
-    }
-    account.started_unix = Some(seen_unix.saturating_sub(seen.uptime_seconds));
-    let before = account.contents.take();
-    let is_trusted = |before: &Contents| {
-        before.are_continued_by(seen, seen_unix) || !was_met && before.are_older_than(seen, asked_at)
-    };
-    let is_strange = is_new && !before.as_ref().is_none_or(is_trusted);
-    if !account.met.iter().any(|met| met.has_origin_of(&seen.identity)) {
-        account.met.drain(..account.met.len().saturating_sub(MET_MAX - 1));
-        account.met.push(seen.identity.clone());
-    }
-    let had_forked = before.is_some_and(|before| before.has_forked && (!is_new || seen.saved_by.is_some()));
-    account.contents = Some(Contents {
-        identity: seen.identity.clone(),
-        seen_unix,
-        has_forked: had_forked || is_strange && seen.saved_by.is_some(),
-        was_left_to_others: false,
-        seen_at: Some(clock::now()),
-    });
-    if is_new {
-        account.replaced_at = Some(clock::now());
-        if is_strange && !host::without(host::Rule::ContentsAreChecked) {
-            warn!(
-                server = account.name,
-                "the server has other contents than before, for example from a snapshot: it is emptied before it is read"
-            );
-            account.totals.distrusted += 1;
-            state.add(number, EVERYTHING);
-        }
-        // The server has lost this router's stale flags, and the others may have lost them too.
-        let others = state
-            .accounts
-            .iter_mut()
-            .filter(|other| other.gate.number != number);
-        for flagged in others.filter_map(|other| other.flagged.as_mut()) {
-            flagged.is_announced = false;
-        }
-        state.save_doubts();
-    }
-    let has_ended = |sent_to: &Identity| has_restarted(sent_to, &seen.identity);
-    state.end_doubts(number, |doubt| {
-        doubt.since <= asked_at && doubt.sent_to.as_ref().is_some_and(has_ended)
-    });
-    Ok(())
 }
 
 /// How a connection has ended.
@@ -323,49 +245,7 @@ impl NamedConnection {
     }
 }
 
-/// Where the items of a server come from, as far as this router knows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Origin {
-    /// This router has used them, or an earlier or later state of them.
-    Met,
-    /// They began after this router last saw the server, or it has never seen the server.
-    New,
-    Unknown,
-}
-
 impl Ledger {
-    /// Notes that the other routers use the machine `ip` for `address`, and this one is going to. It may have asked
-    /// another machine while it started.
-    pub fn agree_on(&self, address: &Address, ip: IpAddr) {
-        let mut state = self.state.lock();
-        let number = state.number(address);
-        state.accounts[number].agreed = Some(ip);
-    }
-
-    /// Judges a machine with these `stats` that may take the place of the server at `address`. It records nothing.
-    pub fn origin(&self, address: &Address, stats: &BTreeMap<String, String>) -> Origin {
-        let state = self.state.lock();
-        let Some(seen) = Sighting::read(stats, Some("")) else {
-            return Origin::New;
-        };
-        let is_later = |before: &Contents| {
-            before.are_continued_by(&seen, clock::unix().as_secs())
-                || before.are_older_than(&seen, clock::now())
-        };
-        if has_met(&state, &seen.identity) {
-            Origin::Met
-        } else if state
-            .find(address)
-            .and_then(|account| account.contents.as_ref())
-            .is_none_or(is_later)
-        {
-            Origin::New
-        } else {
-            Origin::Unknown
-        }
-    }
-
     /// Returns the handshake for a worker's new connection. The first contact waits up to [`FIRST_CONTACT_MAX`]
     /// to learn which program the server runs. The caller's runtime needs no timer.
     pub async fn greeting(self: Arc<Self>, server: Arc<Server>) -> Greeting {
@@ -456,7 +336,9 @@ impl Ledger {
         epoch: Option<(&str, u64)>,
     ) -> io::Result<Connection> {
         let (mut connection, kind) = self.open_connection(server, SILENCE_MAX).await?;
-        if let Some((scope, epoch)) = epoch.filter(|_| kind == Kind::Node && !host::without(host::Rule::Epochs)) {
+        if let Some((scope, epoch)) =
+            epoch.filter(|_| kind == Kind::Node && !host::without(host::Rule::Epochs))
+        {
             let is_word =
                 scope.len() <= 200 && !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
             let scope = if is_word {

@@ -3,6 +3,7 @@
 pub(crate) mod at_coordinator;
 pub(crate) mod cluster;
 pub(crate) mod connections;
+pub(crate) mod contents;
 pub(crate) mod deleter;
 pub(crate) mod flagger;
 pub(crate) mod matching;

@@ -33,6 +33,7 @@ const DISK_REST: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     Identify,
+    Look,
     Delete,
     Sweep,
 }
@@ -81,6 +82,9 @@ impl Ledger {
         loop {
             let has_deadlines = self.state.lock().expire(clock::now());
             self.start_tasks(&mut tasks);
+            if host::checks_invariants() {
+                self.state.lock().check_invariants();
+            }
             let pools = self.flagged_pools.lock().clone();
             flaggers.retain(|(pool, _)| pools.contains(pool));
             for (pool, lease) in pools.into_iter().zip(self.limits.lease.into_iter().cycle()) {
@@ -110,6 +114,11 @@ impl Ledger {
                 tasks
                     .entry((number, Role::Identify))
                     .or_insert_with(|| Task::spawn(async move { ledger.identify(&server).await }));
+            }
+            if account.needs_look() {
+                tasks
+                    .entry((number, Role::Look))
+                    .or_insert_with(|| Task::spawn(Arc::clone(self).look_again(number)));
             }
             let deleter = || Deleter {
                 ledger: Arc::clone(self),

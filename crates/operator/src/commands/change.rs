@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_api::change::Change;
+use admin_api::checks::Report;
 use admin_api::preview::Preview;
 use admin_api::topology::{Server, Topology};
 use host::clock;
@@ -182,12 +183,27 @@ fn await_rest(session: &Session, args: &args::Wait, cold: Cold) -> Result<(), Fa
 
 pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Failure> {
     let change: Change = read(&session.get("/change")?)?;
-    if !change.is_over() {
-        let effect = match args.cold {
-            true => "The items that are not copied yet will be lost.",
-            false => "The items on servers which are new to the pool will be deleted.",
-        };
-        decide(session, &change, effect, "Go on?", args.yes)?;
+    // Routers of early releases have no checks.
+    let report: Report = session
+        .get("/checks")
+        .and_then(|report| read(&report))
+        .unwrap_or_default();
+    let strangers = if args.cold {
+        String::new()
+    } else {
+        report.unknown_contents.join(", ")
+    };
+    if !change.is_over() || !strangers.is_empty() {
+        let mut effect = String::from(match args.cold {
+            _ if change.is_over() => "",
+            true => "The items that are not copied yet will be lost. ",
+            false => "The items on servers which are new to the pool will be deleted. ",
+        });
+        if !strangers.is_empty() {
+            effect +=
+                &format!("All items on {strangers} will be deleted. They may be another application's.");
+        }
+        decide(session, &change, effect.trim_end(), "Go on?", args.yes)?;
         if args.cold {
             let wanted = change.cluster.iter().flat_map(|cluster| cluster.wanted.keys());
             let mut pools = BTreeSet::from_iter(change.pools.keys().chain(wanted).map(Some));

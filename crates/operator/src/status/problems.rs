@@ -208,7 +208,7 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
     for (server, why) in report
         .unused_servers
         .iter()
-        .filter(|(server, _)| !silent.contains(server.as_str()))
+        .filter(|(server, _)| !silent.contains(server.as_str()) && !report.unknown_contents.contains(server))
     {
         let state = match why {
             Unused::Drained => "drained",
@@ -310,6 +310,15 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
                 "the address {address} of the server {server} now leads to {found}, which the router does not use: {why}"
             ),
             cure,
+        );
+    }
+    for server in &report.unknown_contents {
+        add(
+            "server_unknown_contents",
+            format!(
+                "the server {server} is not used, because it has items which may be another application's"
+            ),
+            "If its address leads to the wrong machine, correct that. To delete the items and use the server, run `hearth confirm`.",
         );
     }
     for router in &report.routers_without_copies {

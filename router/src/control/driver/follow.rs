@@ -91,10 +91,8 @@ impl Driver {
         if !self.is_alone() {
             expect_same_hashes(&self.layout, &records)?;
             self.join()?;
-            if self.seen.heard == 0 {
-                self.join_machines();
-            }
         }
+        self.use_machines(&records);
         let has_other_machines = machines != self.builder.machines;
         let before = self.seen.followed.clone();
         let (stored, records) = (records.clone(), self.layout.adapted(records));
@@ -156,6 +154,8 @@ impl Driver {
         let is_unpinned = |old: &str, new: &str| unpinned(old).is_some_and(|(plain, _)| plain == new);
         renames.retain(|old, new| self.is_alone() || is_unpinned(old, new));
         self.moved.rename(&renames);
+        // The ledger knows that these are one machine.
+        renames.retain(|old, new| !is_unpinned(old, new));
         // Pending deletes are stored by address and would no longer reach the renamed server, so treat all its
         // keys as stale.
         for status in self
@@ -582,6 +582,7 @@ impl Driver {
         }
         self.is_confirming = false;
         self.seen.confirmed = self.seen.heard;
+        self.publish_machines();
         self.seen.routes.paused = self.serving.pausing().unwrap_or(0);
         for address in self.moved.requests_ended(clock::now()) {
             self.shared.invalidations.dismiss(&Address::written(&address));
@@ -618,6 +619,7 @@ impl Driver {
             doubts: self.moved.doubts().clone(),
             machines: BTreeMap::clone(&self.builder.machines),
             left_machines: self.sources.hosts.left.clone(),
+            entries: self.sources.entries.known().clone(),
             has_old_copies: self.sources.has_old_copies,
         };
         let configurations = self

@@ -1,11 +1,11 @@
-//! Keeps each host name at its machine, and carries out the steps of [`crate::control::hosts`].
+//! Keeps each host name at the machine in its entry, and carries out the steps of [`crate::control::hosts`].
 //!
-//! A planned replacement goes through the record, so all routers make it together:
+//! No two routers use different machines for a name. There are two ways to the next one:
 //!
 //! ```text
-//! a=cache:11211 ── change of servers ──▶ a=cache/10.0.0.2:11211 ── rename ──▶ a=cache:11211
+//! switch        the entry changes ─▶ each router leaves the old machine, and says so ─▶ all use the new one
+//! replacement   a=cache:11211 ── change of servers ──▶ a=cache/10.0.0.2:11211 ── rename ──▶ a=cache:11211
 //! ```
-//! Routers also publish their machines, so that one which starts in between uses the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,6 +22,8 @@ use servers::server::{Address, pinned, unpinned};
 use tracing::info;
 
 use super::state::Driver;
+use crate::control::builder::Records;
+use crate::control::entries::Machine;
 use crate::control::hosts::{Machines, Question, Step, note_left};
 use crate::control::jobs;
 use crate::shared::MovedName;
@@ -40,29 +42,61 @@ fn successors(record: &PoolRecord) -> impl Iterator<Item = (String, IpAddr)> {
     record.new.iter().filter_map(|server| unpinned(&server.address))
 }
 
+/// The addresses of the servers in `records`, also of those that leave.
+fn members(records: &Records) -> BTreeSet<String> {
+    let lists = records.values().flat_map(|record| [&record.old, &record.new]);
+    lists.flat_map(|servers| addresses(servers)).collect()
+}
+
+fn has_name(address: &str) -> bool {
+    !address.starts_with("unix:") && literal(&host_of(address)).is_none() && unpinned(address).is_none()
+}
+
 impl Driver {
-    /// The addresses with a host name that stay at their machines. All others follow DNS at once: routers that do not
-    /// change servers together would keep different machines.
-    fn kept_addresses(&self) -> BTreeSet<String> {
+    /// Whether names stay at their machines. Routers of earlier releases follow DNS at once, and so does a single
+    /// router that copies no items.
+    fn keeps_names(&self) -> bool {
         let are_all_current = self.view.routers().all(|router| router.knows >= KNOWS_MACHINES);
-        if !are_all_current || self.is_alone() && self.shared.settings.warm_for.is_zero() {
-            return BTreeSet::new();
-        }
+        are_all_current
+            && !(self.is_alone() && self.shared.settings.warm_for.is_zero())
+            && !host::without(host::Rule::RoutersAgreeOnMachines)
+    }
+
+    /// Whether a change of servers can replace the machine at `address`. It cannot in a pool that finds its servers by
+    /// discovery, ejects them, or shares them with another pool.
+    fn is_replaceable(&self, address: &str, records: &Records) -> bool {
+        let is_it = |server: &cluster::transition::Server| server.address == address;
         let is_listed = |pool: &String| {
             self.layout
                 .pools
                 .get(pool)
                 .is_some_and(|pool| !pool.is_discovered)
         };
-        let records = self.seen.followed.iter().filter(|(pool, _)| is_listed(pool));
-        let servers = records.flat_map(|(_, record)| record.new.iter().chain(&record.old));
-        let written = servers
-            .map(|server| unpinned(&server.address).map_or_else(|| server.address.clone(), |(it, _)| it));
-        let mut kept: BTreeSet<String> = written.collect();
-        kept.retain(|address| !address.starts_with("unix:") && literal(&host_of(address)).is_none());
-        for server in self.layout.shape.0.values().flat_map(|pool| &pool.servers) {
-            kept.remove(&server.address);
-        }
+        let mut listed = records.iter().filter(|(pool, _)| is_listed(pool));
+        listed.any(|(_, record)| record.new.iter().chain(&record.old).any(is_it))
+            && !self
+                .layout
+                .shape
+                .0
+                .values()
+                .flat_map(|pool| &pool.servers)
+                .any(is_it)
+    }
+
+    /// The addresses in use that have a host name and stay at their machines.
+    fn kept_addresses(&self, records: &Records) -> BTreeSet<String> {
+        let mut kept = members(records);
+        kept.extend(
+            self.layout
+                .shape
+                .0
+                .values()
+                .flat_map(|pool| addresses(&pool.servers)),
+        );
+        let keeps_names = self.keeps_names();
+        kept.retain(|address| {
+            keeps_names && has_name(address) && (!self.is_alone() || self.is_replaceable(address, records))
+        });
         kept
     }
 
@@ -71,82 +105,141 @@ impl Driver {
         found.iter().map(std::net::SocketAddr::ip).collect()
     }
 
-    fn machines_of_others(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
+    /// The machines that other routers may still send requests to, for each name.
+    fn machines_of_others(&self) -> BTreeMap<&str, BTreeSet<IpAddr>> {
         let mut machines = BTreeMap::<_, BTreeSet<_>>::new();
-        let others = self
-            .view
-            .routers
-            .iter()
-            .filter(|(id, _)| !id.starts_with(&self.place.terms.router));
-        for (_, router) in others.filter(|(_, router)| router.record.heard > 0) {
-            for (address, ip) in router.record.machines() {
-                machines.entry(address.to_owned()).or_default().insert(ip);
+        for (id, router) in &self.view.routers {
+            let serves = self.view.is_alive(&router.record) || self.seen.out_of_touch.contains(id);
+            if serves && router.record.heard > 0 && !id.starts_with(&self.place.terms.router) {
+                for (address, ip) in router.record.machines() {
+                    machines.entry(address).or_default().insert(ip);
+                }
             }
         }
         machines
     }
 
-    fn set_machines(&mut self, machines: Machines) {
+    /// Uses the machine in the entry of each name, or none while another router may still use the former one.
+    pub(super) fn use_machines(&mut self, records: &Records) {
+        let (of_others, mut machines) = (self.machines_of_others(), Machines::new());
+        let has_unlisted = self
+            .seen
+            .out_of_touch
+            .iter()
+            .any(|id| !self.view.routers.contains_key(id));
+        let config = self.shared.config.load();
+        for address in self.kept_addresses(records) {
+            let Some(Machine { ips, is_unclean }) = self.sources.entries.machine(&address) else {
+                continue;
+            };
+            let used = self.builder.machines.get(&address);
+            let stays = used.is_some_and(|used| used.iter().any(|ip| ips.contains(ip)));
+            let is_other_used = (of_others.get(&*address).into_iter().flatten()).any(|ip| !ips.contains(ip));
+            let is_unsure = used.is_some() && (has_unlisted || !self.serving.is_reachable());
+            if !stays && (is_other_used || is_unsure) {
+                machines.insert(address, Vec::new());
+                continue;
+            }
+            let server = config
+                .servers()
+                .find(|(_, server)| server.address.to_string() == address);
+            if let Some((_, server)) = server.filter(|_| !stays && used.is_some()) {
+                info!(server = server.name, ip = %ips[0], "the name of a server has a new address");
+                if *is_unclean {
+                    // The server is not read until it is empty, so nothing has to wait for the result.
+                    drop(self.shared.invalidations.record(server, Scope::All));
+                }
+            }
+            machines.insert(address, ips.clone());
+        }
+        let hosts = &mut self.sources.hosts;
+        hosts.is_waiting = machines.values().any(Vec::is_empty);
         if *self.builder.machines != machines {
-            note_left(&mut self.sources.hosts.left, &self.builder.machines, &machines);
+            note_left(&mut hosts.left, &self.builder.machines, &machines);
             self.builder.machines = Arc::new(machines);
             self.file.is_unsaved = true;
+            self.is_confirming = true;
             self.names_changed();
         }
     }
 
-    /// Takes the machines of the routers that serve. If none does, forgets those that a missed change may have left.
-    pub(super) fn join_machines(&mut self) {
-        let mut machines = Machines::clone(&self.builder.machines);
-        for (pool, stored) in &self.view.rings {
-            let is_replacing =
-                stored.record.phase != Phase::Steady && successors(&stored.record).next().is_some();
-            let known = self.seen.followed.get(pool);
-            if let Some(known) = known.filter(|known| known.epoch < stored.record.epoch && !is_replacing) {
-                machines.retain(|address, _| {
-                    known
-                        .new
-                        .iter()
-                        .chain(&known.old)
-                        .all(|server| server.address != *address)
-                });
-            }
+    /// Lets the other routers know which machines this one has left. Requests of earlier configurations must have
+    /// ended.
+    pub(super) fn publish_machines(&mut self) {
+        let entries = &self.sources.entries;
+        let machines = self.builder.machines.iter().filter(|_| !self.is_alone());
+        let next = machines.filter_map(|(address, used)| {
+            let ips = if used.is_empty() {
+                &entries.machine(address)?.ips
+            } else {
+                used
+            };
+            Some((address.clone(), *ips.first()?))
+        });
+        self.sources.hosts.published = next.collect();
+    }
+
+    /// The machines that this router wants the entries to have.
+    pub(super) fn proposed_machines(&self) -> BTreeMap<String, Machine> {
+        let rings = self.view.rings.iter();
+        let records: Records = rings
+            .map(|(pool, ring)| (pool.clone(), ring.record.clone()))
+            .collect();
+        let leads = self.view.leader() == Some(&self.place.terms.id);
+        let (kept, members) = (self.kept_addresses(&records), members(&records));
+        let clean = |ips| Machine {
+            ips,
+            is_unclean: false,
+        };
+        let mut proposed = BTreeMap::new();
+        for address in self
+            .listed_addresses()
+            .into_iter()
+            .filter(|address| has_name(address))
+        {
+            let (answer, known) = (self.answer_for(&address), self.sources.entries.machine(&address));
+            let successor = records
+                .values()
+                .flat_map(successors)
+                .find(|(of, _)| *of == address);
+            let machine = match (successor, known) {
+                (Some((_, ip)), _) if !members.contains(&address) => leads.then(|| clean(vec![ip])),
+                (Some(_), Some(_)) => None,
+                (_, None) if kept.contains(&address) => Some(clean(answer)),
+                // The leader checks a server that joins, so its answer counts.
+                _ if !kept.contains(&address) => leads.then(|| clean(answer)),
+                _ => self.sources.hosts.proposed.get(&address).cloned(),
+            };
+            proposed.extend(
+                machine
+                    .filter(|machine| !machine.ips.is_empty())
+                    .map(|machine| (address, machine)),
+            );
         }
-        for (address, ips) in self.machines_of_others() {
-            let own = machines
-                .get(&address)
-                .cloned()
-                .unwrap_or_else(|| self.answer_for(&address));
-            let agreed = ips.first().filter(|_| !own.iter().any(|ip| ips.contains(ip)));
-            if let Some(ip) = agreed {
-                self.shared
-                    .invalidations
-                    .agree_on(&Address::written(&address), *ip);
-            }
-            machines.insert(address, agreed.map_or(own, |ip| vec![*ip]));
-        }
-        self.set_machines(machines);
+        proposed
     }
 
     pub(super) fn poll_hosts(&mut self, now: Instant) {
-        let of_others = self.machines_of_others();
-        let has_news =
-            std::mem::replace(&mut self.sources.hosts.of_others, of_others) != self.sources.hosts.of_others;
         // A router that joins keeps what it has until it follows the records.
         if self.serving.has_records() {
-            self.keep_machines(now);
-            self.answer_questions(now);
+            let records = self.seen.followed.clone();
+            // The entries may already be those of newer records.
+            if self.seen.heard >= self.view.published() || !self.serving.is_reachable() {
+                self.use_machines(&records);
+            }
+            self.raise_questions(&records, now);
+            self.answer_questions(&records, now);
             self.rename_successors();
         }
-        if has_news || self.sources.hosts.asked_at.is_none_or(|at| now >= at + ASK_AGAIN) {
+        if self.sources.hosts.asked_at.is_none_or(|at| now >= at + ASK_AGAIN) {
             self.sources.hosts.asked_at = Some(now);
             self.ask_dns_again();
         }
     }
 
-    /// Looks up the names of servers that fail, that are in question, or for which other routers use other machines.
+    /// Looks up the names of servers that fail, or that are in question.
     fn ask_dns_again(&self) {
-        let (config, hosts) = (self.shared.config.load(), &self.sources.hosts);
+        let config = self.shared.config.load();
         let fails = |name: &str| {
             matches!(
                 self.shared.registry.state(name),
@@ -154,17 +247,16 @@ impl Driver {
             )
         };
         let failing = Vec::from_iter(config.servers().filter(|(_, server)| fails(&server.name)));
-        let differing = hosts.of_others.iter().filter(|(address, ips)| {
-            let own = self.builder.machines.get(*address);
-            own.is_some_and(|own| !own.iter().any(|ip| ips.contains(ip)))
-        });
-        let addresses = hosts
+        let addresses = self
+            .sources
+            .hosts
             .questions
             .keys()
-            .chain(differing.map(|(address, _)| address));
-        let mut names: BTreeSet<String> = addresses.map(|address| host_of(address)).collect();
+            .cloned()
+            .chain(self.shared.invalidations.strangers());
+        let mut names: BTreeSet<String> = addresses.map(|address| host_of(&address)).collect();
         names.extend(failing.iter().map(|(_, server)| server.address.host().to_owned()));
-        if !names.is_empty() {
+        if !names.is_empty() && !host::without(host::Rule::NamesAreAskedAgain) {
             self.shared.names.ask_again(|query| match query {
                 Query::Host(host) => names.contains(host),
                 Query::Members(_) => !failing.is_empty(),
@@ -172,45 +264,52 @@ impl Driver {
         }
     }
 
-    /// Keeps the machine of each name, and raises a question if DNS no longer names it.
-    fn keep_machines(&mut self, now: Instant) {
-        let (mut machines, mut questions) = (Machines::new(), BTreeMap::new());
-        let records = || self.seen.followed.values();
-        for address in self.kept_addresses() {
-            let (answer, used) = (self.answer_for(&address), self.builder.machines.get(&address));
-            let successor = records().flat_map(successors).find(|(of, _)| *of == address);
-            let mut servers = records().flat_map(|record| record.new.iter().chain(&record.old));
-            let ips = match (successor, used) {
-                (Some((_, ip)), _) if servers.all(|server| server.address != address) => vec![ip],
-                (Some(_), Some(used)) => used.clone(),
-                (None, Some(used)) if !answer.iter().any(|ip| used.contains(ip)) => {
-                    let known = self.sources.hosts.questions.remove(&address);
-                    let question = known.filter(|known| known.answer == answer);
-                    let question = question.unwrap_or_else(|| Question::new(answer.clone(), now));
-                    questions.extend((!answer.is_empty()).then(|| (address.clone(), question)));
-                    used.clone()
-                }
-                _ => answer,
-            };
-            machines.extend((!ips.is_empty()).then_some((address, ips)));
-        }
+    /// Raises a question for each name whose answer no longer has the machine in use.
+    fn raise_questions(&mut self, records: &Records, now: Instant) {
+        let mut earlier = std::mem::take(&mut self.sources.hosts.questions);
+        let is_replaced = |address: &String| {
+            records
+                .values()
+                .flat_map(successors)
+                .any(|(of, _)| of == *address)
+        };
         // An operator's abort must not be undone by the same answer.
-        let earlier = std::mem::take(&mut self.sources.hosts.questions).into_iter();
-        let is_running = |address: &String| records().flat_map(successors).any(|(of, _)| of == *address);
-        questions.extend(earlier.filter(|(address, _)| is_running(address)));
+        let mut questions = BTreeMap::from_iter(earlier.extract_if(.., |address, _| is_replaced(address)));
+        for (address, used) in self
+            .builder
+            .machines
+            .iter()
+            .filter(|(address, _)| !is_replaced(address))
+        {
+            let answer = self.answer_for(address);
+            let is_current = self
+                .sources
+                .entries
+                .machine(address)
+                .is_some_and(|machine| machine.ips == *used);
+            if is_current && !answer.is_empty() && !answer.iter().any(|ip| used.contains(ip)) {
+                let known = earlier
+                    .remove(address)
+                    .filter(|known| known.answer == answer && known.used == *used);
+                let question = known.unwrap_or_else(|| Question::new(used.clone(), answer, now));
+                questions.insert(address.clone(), question);
+            }
+        }
         self.sources.hosts.questions = questions;
-        self.set_machines(machines);
     }
 
-    fn answer_questions(&mut self, now: Instant) {
+    fn answer_questions(&mut self, records: &Records, now: Instant) {
         let config = self.shared.config.load_full();
-        let (mut machines, mut replaced) = (Machines::clone(&self.builder.machines), BTreeMap::new());
         let is_waiting = !self.seen.wants.is_empty() || !self.view.wants.is_empty();
-        let hosts = &mut self.sources.hosts;
+        let questions = self.sources.hosts.questions.keys();
+        let replaceable =
+            BTreeSet::from_iter(questions.filter(|it| self.is_replaceable(it, records)).cloned());
+        let (hosts, mut replaced) = (&mut self.sources.hosts, BTreeMap::new());
         hosts
             .looked_at
             .retain(|_, at| at.is_none_or(|at| now < at + ASK_AGAIN));
         hosts.undecided.clear();
+        hosts.proposed.clear();
         for (address, question) in &hosts.questions {
             let Some((_, server)) = config
                 .servers()
@@ -218,20 +317,18 @@ impl Driver {
             else {
                 continue;
             };
-            let of_others = hosts.of_others.get(address).cloned().unwrap_or_default();
-            match question.step(&of_others, now) {
+            let mut switch = |is_unclean| {
+                let ips = question.answer.clone();
+                hosts
+                    .proposed
+                    .insert(address.clone(), Machine { ips, is_unclean });
+            };
+            match question.step(now) {
                 Step::Stay => {}
-                step @ (Step::Switch | Step::SwitchAndEmpty) => {
-                    if step == Step::SwitchAndEmpty {
-                        // The server is not read until it is empty, so nothing has to wait for the result.
-                        drop(self.shared.invalidations.record(server, Scope::All));
-                    }
-                    info!(server = server.name, ip = %question.answer[0], "the name of a server has a new address");
-                    machines.insert(address.clone(), question.answer.clone());
-                    continue;
-                }
+                Step::Switch { empties } => switch(empties),
+                Step::Replace { empties } if !replaceable.contains(address) => switch(empties),
                 Step::Replace { empties } => {
-                    replaced.insert(address.clone(), (question.answer[0], empties));
+                    drop(replaced.insert(address.clone(), (question.answer[0], empties)))
                 }
                 Step::Ask if is_waiting => {}
                 Step::Ask => hosts.undecided.push(MovedName {
@@ -241,7 +338,10 @@ impl Driver {
                     is_aborted: question.is_requested,
                 }),
             }
-            if !hosts.looked_at.contains_key(address) {
+            // The workers may not have the machine in use yet.
+            if !hosts.looked_at.contains_key(address)
+                && server.at.iter().any(|at| question.used.contains(&at.ip()))
+            {
                 hosts.looked_at.insert(address.clone(), None);
                 let (shared, server) = (Arc::clone(&self.shared), Arc::clone(server));
                 let left = hosts.left.get(address);
@@ -253,7 +353,6 @@ impl Driver {
                 }));
             }
         }
-        self.set_machines(machines);
         self.replace_machines(&replaced);
     }
 
@@ -325,12 +424,7 @@ impl Driver {
             .values()
             .flat_map(|pool| addresses(&pool.servers));
         let written = BTreeSet::from_iter(own);
-        let is_in_use = |address: &String, records: &BTreeMap<String, PoolRecord>| {
-            let mut servers = records
-                .values()
-                .flat_map(|record| record.new.iter().chain(&record.old));
-            servers.any(|server| server.address == *address)
-        };
+        let members = members(&self.seen.followed);
         for (pool, record) in self.idle_pools() {
             let pinned = record
                 .new
@@ -339,7 +433,14 @@ impl Driver {
             let renames =
                 pinned.filter_map(|server| Some((server.address.clone(), unpinned(&server.address)?.0)));
             let mut renames = BTreeMap::from_iter(renames);
-            renames.retain(|_, plain| !is_in_use(plain, &self.seen.followed));
+            renames.retain(|pinned, plain| {
+                let recorded = self
+                    .sources
+                    .entries
+                    .machine(plain)
+                    .map(|machine| machine.ips.clone());
+                !members.contains(plain) && recorded == unpinned(pinned).map(|(_, ip)| vec![ip])
+            });
             if renames.is_empty() {
                 continue;
             }

@@ -14,6 +14,7 @@ mod join;
 mod progress;
 mod work;
 
+mod entries;
 mod hosts;
 mod orders;
 mod sources;
@@ -63,6 +64,7 @@ impl Driver {
         let (reads_all, reads) = watch::channel(false);
         let (reporter, mut reports) = mpsc::channel(1);
         let link = Link::new(Arc::clone(&store), terms.prefix.clone(), terms.id.clone());
+        let (entries, ledger) = (link.entries(), Arc::clone(&self.shared.invalidations));
         let link = host::spawn(link.run(requested, reads, reporter));
         let (mut names, mut peers) = (self.shared.names.changes(), self.shared.invalidations.peers());
         let cluster = self.shared.cluster.clone().unwrap_or_default();
@@ -70,14 +72,20 @@ impl Driver {
         loop {
             self.hear_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
-            reads_all.send_replace(self.seen.offer.is_some() || !self.sources.hosts.questions.is_empty());
+            let needs_all =
+                self.seen.offer.is_some() || self.sources.hosts.is_moving() || !ledger.strangers().is_empty();
+            reads_all.send_replace(needs_all);
             let is_free = !self.is_bound_to_offer();
             tokio::select! {
                 biased;
                 // Stop the control loop when the router has ended, and also if the sender of that signal was
                 // dropped.
                 _ = ended.wait_for(|ended| *ended) => break,
-                Some(report) = reports.recv() => self.learn(report),
+                Some(report) = reports.recv() => {
+                    self.learn(report);
+                    self.learn_entries(entries.borrow().clone());
+                }
+                () = ledger.contents_changed() => {}
                 Some(done) = self.jobs.tasks.join_next() => self.job_ended(done),
                 Some(Ok(look)) = self.sources.hosts.looks.join_next() => self.sources.hosts.learn(look, clock::now()),
                 Some(order) = orders.recv(), if is_free => self.obey(order).await,
@@ -107,15 +115,11 @@ impl Driver {
         self.observe();
         let now = clock::now();
         let view = Arc::clone(&self.view);
-        let machines = self.builder.machines.iter().filter(|_| !self.is_alone());
-        let machines = machines
-            .filter_map(|(address, ips)| Some((address.clone(), *ips.first()?)))
-            .collect();
         let mut decision = control::next_with_machines(
             &self.place.terms,
             &view,
             &self.seen,
-            &machines,
+            &self.sources.hosts.published,
             &mut self.timers,
             now,
         );
@@ -123,10 +127,11 @@ impl Driver {
             && self.written.is_none()
             && self.rests_until.is_none_or(|rest| rest <= now);
         let mut is_done_at_once = false;
-        match decision.action.take() {
-            Some(action) if may_act => is_done_at_once = self.act(action, &mut decision, requests).await,
+        let action = decision.action.take();
+        match may_act.then(|| self.with_entries(action)).flatten() {
+            Some(action) => is_done_at_once = self.act(action, &mut decision, requests).await,
             None if may_act && self.seen.heard > 0 => self.set_trouble(None),
-            _ => {}
+            None => {}
         }
         // After a switch of routes, a copy by the former ones could bring an old value back.
         let is_pausing = self.serving.pausing().is_some();

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cluster::Spread;
-use cluster::transition::{Phase, Server, addresses};
+use cluster::transition::{Server, addresses};
+use control::requests::{self, Refusal, Request, Requests};
 use control::{LEAVE_MAX, Offer, Pool};
 use coordination::records::{Want, fingerprint};
 use servers::clock;
@@ -47,7 +48,7 @@ impl Driver {
                 self.force();
                 let _ = answer.send(Ok(()));
             }
-            Order::Abort(answer) => drop(answer.send(Ok(self.abort()))),
+            Order::Abort(answer) => drop(answer.send(Ok(self.abort().err().map(Refusal::reason)))),
             Order::Leave(server, answer) => drop(answer.send(self.leave(&server))),
         }
     }
@@ -100,6 +101,7 @@ impl Driver {
                     // only once all routers are configured with the new one.
                     pool.spread.copies = spread.copies;
                 }
+                self.note_settings(&name, &self.own.config.definition.clone());
                 let want = Want {
                     edit: edit.filter(|_| !self.is_alone()),
                     ..self.want_of(&name, &pool, "file")
@@ -131,7 +133,7 @@ impl Driver {
             // A router without a coordinator has the newest list in its own configuration.
             if let Some((servers, spread)) = self.latest(pool).filter(|_| !self.is_alone() || list.is_some())
             {
-                definition = definition.with_agreed(pool, &servers, &spread);
+                definition = definition.with_agreed(pool, &servers, &spread, &self.builder.settings);
             }
             discovered.extend(list.map(|list| (pool.clone(), list.servers)));
         }
@@ -186,9 +188,7 @@ impl Driver {
             return;
         }
         let record = self.seen.followed.get(pool);
-        let is_in_force = record.is_some_and(|record| {
-            !control::differs(&want, record) && want.spread_after(record) == record.spread
-        });
+        let is_in_force = record.is_some_and(|record| requests::is_in_force(&want, record));
         if is_in_force && want.force && host::without(host::Rule::RepeatedListChangesNothing) {
             let joined = record.map(|record| &addresses(&record.new) - &addresses(&record.old));
             for address in joined.unwrap_or_default() {
@@ -197,14 +197,17 @@ impl Driver {
             }
             self.watch_doubts();
         }
-        if self.is_alone() && is_in_force && self.open_want(pool).is_none() {
-            return;
-        }
         if !is_in_force {
             self.requests.notes.clear();
         }
-        self.seen.wants.insert(pool.to_owned(), want);
-        self.file.is_unsaved = true;
+        // Only an abort can be refused.
+        let _ = self.submit(Request::List(pool.to_owned(), Box::new(want)));
+    }
+
+    fn submit(&mut self, request: Request) -> Result<BTreeMap<String, Want>, Refusal> {
+        let queued = Requests::new(self.place.terms.mode, &self.view, &mut self.seen).submit(request)?;
+        self.file.is_unsaved |= !queued.is_empty();
+        Ok(queued)
     }
 
     async fn change(&mut self, change: ListChange, answer: Answer<bool>) {
@@ -233,7 +236,7 @@ impl Driver {
         }
         if let Some((servers, spread)) = latest {
             if keeps_servers {
-                definition = definition.with_agreed(name, &servers, &spread);
+                definition = definition.with_agreed(name, &servers, &spread, &self.builder.settings);
             }
             definition = definition.with_copies(name, spread.copies);
         }
@@ -253,6 +256,7 @@ impl Driver {
             .as_ref()
             .filter(|pool| !self.is_alone() && !pool.is_discovered)
         {
+            self.note_settings(name, &config.definition);
             self.expect_followable(name, pool, &config)?;
         }
         // In a cluster, a fixed server list goes into the pool's record, not into this router's configuration.
@@ -282,10 +286,14 @@ impl Driver {
         Ok((name.clone(), pool.as_ref().map(Placement::wanted)))
     }
 
-    /// Fails if routers with this configuration could not use the servers of `pool` as `wanted` has them. The record
-    /// holds their addresses, and each router adds the other settings.
+    /// Fails if routers with this configuration could not use the servers of `pool` as `wanted` has them. For a
+    /// server that a router's file lists, that file's settings count.
     fn expect_followable(&self, name: &str, pool: &Pool, wanted: &Config) -> Result<(), ChangeError> {
-        let definition = Placement::wanted(pool).put_into(self.own.config.definition.clone(), name);
+        let definition = Placement::wanted(pool).put_into(
+            self.own.config.definition.clone(),
+            name,
+            &self.builder.settings,
+        );
         let followed = self.builder.check(&definition)?;
         let [wanted, followed] =
             [wanted, &followed].map(|config| config.servers().filter(|(of, _)| *of == name));
@@ -303,7 +311,7 @@ impl Driver {
             ("with", ":ascii:tls")
         };
         let message = format!(
-            "the routers would connect to {} {how} TLS, as their configuration says. Write {}{suffix}, or add the server to the \
+            "the routers would connect to {} {how} TLS, as their configuration says. Write {}{suffix}, or change the server in the \
              configuration of each router",
             server.name, server.address
         );
@@ -312,82 +320,46 @@ impl Driver {
     }
 
     fn force(&mut self) {
-        let pools: BTreeSet<String> = self
-            .view
-            .wants
-            .keys()
-            .chain(self.seen.wants.keys())
-            .cloned()
-            .collect();
-        for pool in pools {
-            if let Some(want) = self.open_want(&pool).cloned() {
-                self.seen.wants.insert(pool, Want { force: true, ..want });
-            }
-        }
+        self.adopt_strangers();
+        // Only an abort can be refused.
+        let _ = self.submit(Request::Force);
         self.requests.offer.force = self.seen.offer.is_some();
         self.update_offer(&self.shared.config.load_full());
     }
 
     /// Cancels the waiting changes of servers or, if there are none, rolls back the running ones. Returns the
     /// reason if neither is possible.
-    fn abort(&mut self) -> Option<&'static str> {
-        let records = self.seen.followed.clone();
-        let waiting = records.iter().filter(|(pool, record)| {
-            record.phase == Phase::Steady
-                && self
-                    .open_want(pool)
-                    .is_some_and(|want| control::differs(want, record))
-        });
-        let mut back: Vec<_> = waiting
-            .map(|(pool, record)| (pool, Placement::after(record), false))
-            .collect();
+    fn abort(&mut self) -> Result<(), Refusal> {
+        let queued = self.submit(Request::Abort)?;
         if self.seen.offer.is_some() {
             self.take_own(&self.base());
-        } else if back.is_empty() {
-            let running: Vec<_> = records
-                .iter()
-                .filter(|(_, record)| record.phase != Phase::Steady)
-                .collect();
-            if running.is_empty() {
-                return Some("no change of servers is in progress");
-            }
-            let early = running
-                .into_iter()
-                .filter(|(_, record)| record.taken_back().is_some());
-            back.extend(early.map(|(pool, record)| (pool, Placement::before(record), true)));
-            if back.is_empty() {
-                return Some(
-                    "the change is almost complete and cannot be cancelled: send a new server list instead",
-                );
-            }
         }
-        for (pool, placement, is_running) in back {
+        // A router without a coordinator also has the list in its own configuration.
+        for (pool, want) in queued {
             let is_written = self
                 .own
                 .layout
                 .pools
-                .get(pool)
+                .get(&pool)
                 .is_some_and(|own| !own.is_discovered);
-            if let Some(placed) = self
-                .builder
-                .find(&self.base(), pool, &placement)
-                .filter(|_| self.is_alone() && is_written)
-            {
-                match self.own.layout.pools[pool].hash == placement.hash {
-                    true => self.take_own(&placement.put_into(self.own.config.definition.clone(), pool)),
-                    false => self.take_own(&placed.definition),
+            let (Some(hash), Some(spread), true) = (want.hash, want.spread, is_written) else {
+                continue;
+            };
+            let placement = Placement {
+                hash,
+                servers: want.servers,
+                spread,
+            };
+            if let Some(placed) = self.builder.find(&self.base(), &pool, &placement) {
+                let own = self.own.config.definition.clone();
+                if self.own.layout.pools[&pool].hash == placement.hash {
+                    self.take_own(&placement.put_into(own, &pool, &self.builder.settings));
+                } else {
+                    self.take_own(&placed.definition);
                 }
             }
-            let want = Want {
-                back: is_running,
-                hash: self.is_alone().then_some(placement.hash),
-                spread: Some(placement.spread),
-                unix_ms: self.seen.unix_ms,
-                ..Want::nothing_but(placement.servers, "POST /change/abort")
-            };
-            self.seen.wants.insert(pool.clone(), want);
         }
-        None
+        Ok(())
     }
 
     /// Restores an earlier valid configuration as the router's own configuration.

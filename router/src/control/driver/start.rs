@@ -12,10 +12,11 @@ use servers::clock;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use super::state::{Driver, Hosts, Jobs, Own, Place, Requests, Sources, StateFile};
+use super::state::{Answers, Driver, Hosts, Jobs, Own, Place, Sources, StateFile};
 use crate::control::builder::Builder;
 use crate::control::copy_limit::CopyLimit;
 use crate::control::doubts::{Doubts, Shares};
+use crate::control::entries::Entries;
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
 use crate::control::moved_keys::MovedKeys;
@@ -102,10 +103,11 @@ impl Driver {
             is_confirming: false,
             serving: Serving::new(mode, clock::now()),
             moved: MovedKeys::new(Doubts::default()),
-            requests: Requests::default(),
+            requests: Answers::default(),
             sources: Sources {
                 leaving: BTreeMap::new(),
                 hosts: Hosts::default(),
+                entries: Entries::default(),
                 refusing: BTreeSet::new(),
                 refusal_check: JoinSet::new(),
                 ejector: servers::health::eject::Ejector::default(),
@@ -145,6 +147,8 @@ impl Driver {
 
     fn restore(&mut self, record: SavedRecord) {
         let mode = self.place.terms.mode;
+        self.sources.entries = Entries::restored(record.entries, &record.machines);
+        self.builder.settings = self.sources.entries.settings();
         self.builder.machines = Arc::new(record.machines);
         self.sources.hosts.left = record.left_machines;
         // Server lists set through the admin API stay in force until the configuration file or the command line
@@ -206,7 +210,7 @@ impl Driver {
         }
     }
 
-    /// Requests a change from each pool's saved server list to its configured one, which may have been edited
+    /// Answers a change from each pool's saved server list to its configured one, which may have been edited
     /// while the router was stopped.
     fn request_own_lists(&mut self) {
         for (name, pool) in self.own.layout.pools.clone() {

@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 use crate::control::builder::Builder;
 use crate::control::copy_keys::Copying;
 use crate::control::copy_limit::CopyLimit;
+use crate::control::entries::{Entries, Machine};
 use crate::control::error::ChangeError;
 use crate::control::hosts::{Look, Machines, Question};
 use crate::control::layout::{Layout, Placement};
@@ -96,7 +97,7 @@ pub(super) struct Jobs {
 
 /// The admin requests that wait for a change, their options, and the warnings about the last change.
 #[derive(Default)]
-pub(super) struct Requests {
+pub(super) struct Answers {
     /// The options of the waiting switch of routes: whether it is forced, and which servers asked to leave.
     pub offer: Offer,
     pub waiters: Vec<Waiter>,
@@ -114,14 +115,22 @@ pub(super) struct Hosts {
     /// The addresses that are being looked at, and when the last look at the others has ended.
     pub looked_at: BTreeMap<String, Option<Instant>>,
     pub asked_at: Option<Instant>,
-    /// The IP addresses that other routers use for each name.
-    pub of_others: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The machine that this router uses for each name, or waits to use. It sends no requests to another one.
+    pub published: BTreeMap<String, IpAddr>,
+    /// The machines that should take the place of those in the record.
+    pub proposed: BTreeMap<String, Machine>,
+    /// Whether the router has left a machine, and waits until the other routers have.
+    pub is_waiting: bool,
     /// The machines that this router has used for each name before.
     pub left: Machines,
     pub undecided: Vec<MovedName>,
 }
 
 impl Hosts {
+    pub(super) fn is_moving(&self) -> bool {
+        self.is_waiting || !self.questions.is_empty()
+    }
+
     pub(super) fn learn(&mut self, (address, answer, look): Looked, now: Instant) {
         if let Some(question) = self
             .questions
@@ -140,6 +149,7 @@ pub(super) struct Sources {
     /// again.
     pub leaving: BTreeMap<String, Instant>,
     pub hosts: Hosts,
+    pub entries: Entries,
     /// The names of the servers that discovery no longer lists and that refuse connections, and the next such check.
     /// A router without traffic would not notice them.
     pub refusing: BTreeSet<String>,
@@ -183,7 +193,7 @@ pub(crate) struct Driver {
 
     pub(super) serving: Serving,
     pub(super) moved: MovedKeys<Hold>,
-    pub(super) requests: Requests,
+    pub(super) requests: Answers,
     pub(super) sources: Sources,
     pub(super) jobs: Jobs,
     pub(super) file: StateFile,
@@ -223,8 +233,7 @@ impl Driver {
 
     /// The latest requested server list for `pool`, if that request is still outstanding.
     pub(super) fn open_want(&self, pool: &str) -> Option<&Want> {
-        let stored = || self.view.wants.get(pool).map(|want| &want.record);
-        self.seen.wants.get(pool).or_else(stored)
+        control::requests::open_want(&self.view, &self.seen, pool)
     }
 
     /// Records why the router cannot take part in its cluster, and logs when that begins and ends.

@@ -238,7 +238,7 @@ impl Driver {
     }
 
     /// Whether a running or requested change removes this server from its pool.
-    fn is_unwanted(&self, address: &str) -> bool {
+    pub(super) fn is_unwanted(&self, address: &str) -> bool {
         let lacks = |servers| !addresses(servers).contains(address);
         self.seen.followed.iter().any(|(pool, record)| {
             let stored = self.view.wants.get(pool).map(|want| &want.record);
@@ -442,9 +442,12 @@ impl Driver {
         // The server is not in this router's configuration, so it comes from a server list that was sent to
         // another router.
         let wanted = self.open_want(pool).map(|want| want.servers.clone());
-        let definition = self
-            .base()
-            .with_agreed(pool, &wanted.unwrap_or_default(), &Spread::default());
+        let definition = self.base().with_agreed(
+            pool,
+            &wanted.unwrap_or_default(),
+            &Spread::default(),
+            &self.builder.settings,
+        );
         let config = self
             .builder
             .check(&definition)

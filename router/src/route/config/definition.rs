@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use cluster::transition::Server;
 use cluster::{Spread, Weight};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use servers::server::{Listed, Source};
+use servers::server::{Listed, Source, unpinned};
 
 /// The pool settings that have one value for each server.
 const LABELS: [&str; 3] = ["tags", "failure_domains", "hostnames"];
@@ -26,6 +27,21 @@ pub(crate) struct ServerList {
     pub servers: Vec<String>,
     pub weights: Option<Vec<f64>>,
 }
+
+/// What a pool says about one server, apart from its name, address, weight and zone.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Settings {
+    /// `None` if the pool's setting counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<bool>,
+    /// Its values of the settings in [`LABELS`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, Value>,
+}
+
+/// The settings in the cluster's record, by pool and address.
+pub(crate) type KnownSettings = BTreeMap<(String, String), Settings>;
 
 /// The changes to a pool's servers, hash and number of copies since the configuration file was loaded.
 #[derive(Debug, Clone, Default)]
@@ -65,9 +81,9 @@ fn labels_by_name(fields: &Fields, key: &str) -> impl Iterator<Item = (String, V
     Vec::from_iter(labels.filter_map(|(entry, label)| Some((name_of(entry)?, label.clone())))).into_iter()
 }
 
-/// Whether `server` uses TLS, as far as the entries in `known` say so: its own entry, that of the server which it
-/// replaces, or all entries alike.
-fn tls_of(server: &Server, known: &[Listed]) -> Option<bool> {
+/// Whether `server` uses TLS. The first of these counts: its own entry in `known`, the cluster's record, the entry of
+/// the server which it replaces, or all entries alike.
+fn tls_of(server: &Server, known: &[Listed], recorded: Option<&Settings>) -> Option<bool> {
     let single = || {
         known.iter().filter_map(|entry| match entry {
             Listed::One(server) => Some(server),
@@ -75,8 +91,17 @@ fn tls_of(server: &Server, known: &[Listed]) -> Option<bool> {
         })
     };
     let own = single().find(|entry| entry.address.to_string() == server.address);
-    if let Some(entry) = own.or_else(|| single().find(|entry| entry.name == server.name)) {
-        return entry.tls;
+    let replaced = || {
+        single()
+            .find(|entry| entry.name == server.name)
+            .map(|entry| entry.tls)
+    };
+    if let Some(tls) = own
+        .map(|own| own.tls)
+        .or(recorded.map(|it| it.tls))
+        .or_else(replaced)
+    {
+        return tls;
     }
     let mut all = known.iter().map(|entry| match entry {
         Listed::One(server) => server.tls,
@@ -159,14 +184,22 @@ impl Definition {
 
     /// Replaces a pool's servers. If all of them are known, they keep their tags and other labels. Otherwise the
     /// labels stay in their places.
-    pub(crate) fn with_list(mut self, pool: &str, list: ServerList) -> Self {
+    pub(crate) fn with_list(self, pool: &str, list: ServerList) -> Self {
+        self.with_labelled_list(pool, list, &[])
+    }
+
+    /// `recorded` has the labels of servers that this configuration does not know, in the order of `list`.
+    fn with_labelled_list(mut self, pool: &str, list: ServerList, recorded: &[Option<&Settings>]) -> Self {
         let names = Vec::from_iter(list.servers.iter().map(|entry| name_of(Listed::read(entry).ok())));
         let before = Vec::from_iter(self.pool(pool).iter().flat_map(entries).map(name_of));
         let has_others = BTreeSet::from_iter(&names) != BTreeSet::from_iter(&before);
         for key in LABELS.into_iter().filter(|_| has_others) {
             let versions = self.versions(pool).rev();
             let known = BTreeMap::from_iter(versions.flat_map(|fields| labels_by_name(&fields, key)));
-            let labels = names.iter().map(|name| known.get(name.as_ref()?).cloned());
+            let labels = names.iter().enumerate().map(|(place, name)| {
+                let recorded = || (*recorded.get(place)?)?.labels.get(key);
+                known.get(name.as_ref()?).or_else(recorded).cloned()
+            });
             if let Some(labels) = labels.collect::<Option<_>>().filter(|_| !known.is_empty()) {
                 self.state(pool).labels.insert(key, labels);
             }
@@ -187,8 +220,14 @@ impl Definition {
     }
 
     /// Replaces a pool's servers, copies and zones with those that the cluster has agreed on. The servers keep
-    /// the settings that this configuration gives them.
-    pub(crate) fn with_agreed(self, pool: &str, servers: &[Server], spread: &Spread) -> Self {
+    /// the settings that this configuration gives them. The others get those of `recorded`.
+    pub(crate) fn with_agreed(
+        self,
+        pool: &str,
+        servers: &[Server],
+        spread: &Spread,
+        recorded: &KnownSettings,
+    ) -> Self {
         let Some(fields) = self.pool(pool) else {
             return self;
         };
@@ -200,9 +239,16 @@ impl Definition {
             .versions(pool)
             .flat_map(|fields| Vec::from_iter(entries(&fields).flatten()));
         let known = Vec::from_iter(known);
+        let recorded = |server: &Server| {
+            let address =
+                unpinned(&server.address).map_or_else(|| server.address.clone(), |(plain, _)| plain);
+            recorded.get(&(pool.to_owned(), address))
+        };
         let written = |server: &Server| {
             let name = (server.name != server.address).then(|| format!("{}=", server.name));
-            let security = match tls_of(server, &known).filter(|_| !server.address.starts_with("unix:")) {
+            let security = match tls_of(server, &known, recorded(server))
+                .filter(|_| !server.address.starts_with("unix:"))
+            {
                 Some(true) => ":ascii:tls",
                 Some(false) => ":ascii:plain",
                 None => "",
@@ -220,7 +266,42 @@ impl Definition {
             servers: servers.iter().map(written).collect(),
             weights: has_weights.then(|| servers.iter().map(|server| server.weight.get()).collect()),
         };
-        self.with_list(pool, list).with_copies(pool, spread.copies)
+        let recorded = Vec::from_iter(servers.iter().map(recorded));
+        self.with_labelled_list(pool, list, &recorded)
+            .with_copies(pool, spread.copies)
+    }
+
+    /// The address and the settings of each server that a pool lists itself.
+    pub(crate) fn settings(&self, pool: &str) -> Vec<(String, Settings)> {
+        let fields = self.pool(pool).unwrap_or_default();
+        let settings = entries(&fields).enumerate().filter_map(|(place, entry)| {
+            let Listed::One(server) = entry? else { return None };
+            let label = |key: &str| Some((key.to_owned(), fields.get(key)?.get(place)?.clone()));
+            let labels = LABELS.into_iter().filter_map(label).collect();
+            Some((
+                server.address.to_string(),
+                Settings {
+                    tls: server.tls,
+                    labels,
+                },
+            ))
+        });
+        settings.collect()
+    }
+
+    /// The name in the certificates of a pool's servers, if the document finds all of them by one `dns+NAME`.
+    pub(crate) fn certified_name(&self, pool: &str) -> Option<String> {
+        let mut entries = entries(self.written["pools"][pool].as_object()?);
+        match (entries.next()??, entries.next()) {
+            (
+                Listed::Several {
+                    source: Source::Addresses { host, .. },
+                    ..
+                },
+                None,
+            ) => Some(host),
+            _ => None,
+        }
     }
 
     /// Removes a server from every pool that lists it explicitly.
@@ -334,7 +415,12 @@ mod tests {
                 weight: cluster::Weight::ONE,
             };
             let servers = Vec::from_iter(servers.iter().map(server));
-            let definition = definition(&pool).with_agreed("A", &servers, &cluster::Spread::default());
+            let definition = definition(&pool).with_agreed(
+                "A",
+                &servers,
+                &cluster::Spread::default(),
+                &Default::default(),
+            );
             definition.to_json()["pools"]["A"].take()
         };
         let mixed =
@@ -347,6 +433,21 @@ mod tests {
             agreed(json!({"servers": ["srv+cache:ascii:tls"]}), &[("h:1", "h:1")]),
             json!({"servers": ["h:1:ascii:tls"]})
         );
+    }
+
+    #[test]
+    fn a_server_that_only_another_router_s_file_has_keeps_its_settings() {
+        let newer = json!({"servers": ["a=h:1", "b=h:2:ascii:tls"], "tags": ["x", "y"]});
+        let recorded = definition(&newer).settings("A").into_iter();
+        let recorded = recorded.map(|(address, settings)| (("A".to_owned(), address), settings));
+        let servers = [("a", "h:1"), ("b", "h:2")].map(|(name, address)| cluster::transition::Server {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            weight: cluster::Weight::ONE,
+        });
+        let older = definition(&json!({"servers": ["a=h:1"], "tags": ["x"]}));
+        let followed = older.with_agreed("A", &servers, &cluster::Spread::default(), &recorded.collect());
+        assert_eq!(followed.to_json()["pools"]["A"], newer);
     }
 
     #[test]

@@ -113,7 +113,7 @@ impl<'v> Checker<'v> {
 
     /// Returns the settings that all servers of a pool share, falling back to the command line. A region or
     /// cluster timeout overrides `server_timeout`.
-    fn pool_defaults(&self, given: &PoolSettings) -> Result<PoolDefaults, ConfigError> {
+    fn pool_defaults(&self, name: &str, given: &PoolSettings) -> Result<PoolDefaults, ConfigError> {
         let defaults = self.defaults;
         let own = defaults.route_prefix.as_deref().unwrap_or(DEFAULT_PREFIX);
         let place = given.region.as_ref().zip(given.cluster.as_ref());
@@ -128,6 +128,7 @@ impl<'v> Checker<'v> {
         Ok(PoolDefaults {
             tls,
             tls_if_written,
+            certified: self.definition.certified_name(name),
             server_timeout: far.unwrap_or(or(given.server_timeout, defaults.server_timeout)),
             connect_timeout: or(given.connect_timeout, defaults.connect_timeout),
             get_errors: given.get_errors.unwrap_or(defaults.get_errors),
@@ -175,7 +176,7 @@ impl<'v> Checker<'v> {
             let why = "only the protocol \"ascii\" is supported";
             self.leave_out(self.error_in("protocol", why))?;
         }
-        let alike = self.pool_defaults(&given)?;
+        let alike = self.pool_defaults(name, &given)?;
         let found = self.read_servers(&given.servers, &alike)?;
         self.check_lists(&given, &found)?;
         let weights = given.weights.map(weights).transpose();

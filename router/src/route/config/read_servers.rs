@@ -21,6 +21,8 @@ pub(super) struct PoolDefaults {
     pub tls: Option<ServerTls>,
     /// The TLS settings for a server whose own entry enables TLS.
     pub tls_if_written: ServerTls,
+    /// The name in the certificates of servers that `dns+NAME` has found, and that a record lists by IP address.
+    pub certified: Option<String>,
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
     pub get_errors: FailureReply,
@@ -199,8 +201,14 @@ impl<'v> Checker<'v> {
         let wanted = found.tls.unwrap_or(alike.tls.is_some()) && matches!(found.address, Address::Tcp(_));
         let tls = wanted.then(|| {
             let tls = alike.tls.as_ref().unwrap_or(&alike.tls_if_written);
+            let of_pool = || {
+                alike
+                    .certified
+                    .clone()
+                    .filter(|_| literal(found.address.host()).is_some())
+            };
             ServerTls {
-                name: tls.name.clone().or(found.certified),
+                name: tls.name.clone().or(found.certified).or_else(of_pool),
                 ..tls.clone()
             }
         });

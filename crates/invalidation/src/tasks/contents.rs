@@ -1,0 +1,211 @@
+//! Acts on the verdict about a server's contents, and exchanges the accepted contents with the cluster's record.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use servers::clock;
+use servers::server::Address;
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::ledger::Ledger;
+use crate::pending::accepted::{Accepted, Look, Verdict};
+use crate::pending::backlog::EVERYTHING;
+use crate::pending::contents::{Identity, Kind, Sighting, has_restarted};
+use crate::pending::state::LedgerState;
+use crate::tasks::connections::SILENCE_MAX;
+
+/// How many origins of items a router remembers for an address, also after the server has left.
+const MET_MAX: usize = 8;
+/// The pause between two looks at a server whose contents are unknown or disputed.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
+
+/// Where the items of a server come from, as far as this router knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// The cluster has used them, or an earlier or later state of them.
+    Met,
+    /// They began after the cluster last saw the server, or it has never seen the server.
+    New,
+    Unknown,
+}
+
+/// Whether the cluster has used items of this origin, at another address than that of the account `except`.
+fn has_met(state: &LedgerState, identity: &Identity, except: Option<usize>) -> bool {
+    let others = state
+        .accounts
+        .iter()
+        .filter(|account| Some(account.gate.number) != except);
+    let accepted = |account| Option::into_iter(account).flat_map(Accepted::origins);
+    others
+        .flat_map(|account| account.met.iter().chain(accepted(account.contents.own())))
+        .any(|met| met.has_origin_of(identity))
+}
+
+fn look(was_met: bool, asked_at: Instant) -> Look {
+    Look {
+        asked_at,
+        now: clock::now(),
+        now_unix: clock::unix().as_secs(),
+        was_met,
+    }
+}
+
+/// Judges what a server has reported on a new connection. Fails if the connection must not be used.
+pub(crate) fn sight(
+    state: &mut LedgerState,
+    number: usize,
+    seen: &Sighting,
+    asked_at: Instant,
+) -> io::Result<()> {
+    let was_met = has_met(state, &seen.identity, Some(number));
+    let account = &mut state.accounts[number];
+    let was_met_here = account.met.iter().any(|met| met.has_origin_of(&seen.identity));
+    let look = look(was_met, asked_at);
+    let verdict = match account.contents.judge(seen, look) {
+        _ if host::without(host::Rule::ContentsAreChecked) => Some(Verdict::Continued),
+        // A change of servers decides about the items of a server that joins.
+        Some(Verdict::Unknown) if was_met_here || !account.is_in_use() => Some(Verdict::Older),
+        verdict => verdict,
+    };
+    let is_new = (account.process.as_ref()).is_none_or(|before| has_restarted(before, &seen.identity));
+    let differs = (account.contents.own()).is_some_and(|own| has_restarted(&own.identity, &seen.identity));
+    if is_new && account.replaced_at.is_some_and(|at| asked_at < at)
+        || differs && verdict != Some(Verdict::Continued) && account.contents.may_overtake(asked_at)
+    {
+        return Err(io::Error::other(
+            "the reply is from a process that may have ended since",
+        ));
+    }
+    let (had_stranger, was_disputed) = (account.contents.has_stranger(), account.contents.is_disputed());
+    account.contents.note(seen, verdict, look);
+    let server = account.name.clone();
+    if is_new || differs || was_disputed || had_stranger != account.contents.has_stranger() {
+        state.save_doubts();
+        state.refresh(number);
+        state.wakers.contents.notify_one();
+    }
+    match verdict {
+        Some(Verdict::Unknown) => {
+            if !had_stranger {
+                warn!(
+                    server,
+                    "the server has items that this cluster does not know: it is not used. `hearth status` has the cure"
+                );
+            }
+            return Err(io::Error::other("it has items that this cluster does not know"));
+        }
+        Some(Verdict::Older) => {
+            warn!(
+                server,
+                "the server has other contents than before, for example from a snapshot: it is emptied before it is read"
+            );
+            state.accounts[number].totals.distrusted += 1;
+            state.add(number, EVERYTHING);
+        }
+        Some(Verdict::Continued) | None => {}
+    }
+    let account = &mut state.accounts[number];
+    account.started_unix = Some(look.now_unix.saturating_sub(seen.uptime_seconds));
+    account.process = Some(seen.identity.clone());
+    if !was_met_here && verdict.is_some() {
+        account.met.drain(..account.met.len().saturating_sub(MET_MAX - 1));
+        account.met.push(seen.identity.clone());
+    }
+    if is_new {
+        account.replaced_at = Some(look.now);
+        // The server has lost this router's stale flags, and the others may have lost them too.
+        let others = state
+            .accounts
+            .iter_mut()
+            .filter(|other| other.gate.number != number);
+        for flagged in others.filter_map(|other| other.flagged.as_mut()) {
+            flagged.is_announced = false;
+        }
+    }
+    let has_ended = |sent_to: &Identity| has_restarted(sent_to, &seen.identity);
+    state.end_doubts(number, |doubt| {
+        doubt.since <= asked_at && doubt.sent_to.as_ref().is_some_and(has_ended)
+    });
+    Ok(())
+}
+
+impl Ledger {
+    /// Judges a machine with these `stats` that may take the place of the server at `address`. It records nothing.
+    pub fn origin(&self, address: &Address, stats: &BTreeMap<String, String>) -> Origin {
+        let state = self.state.lock();
+        let Some(seen) = Sighting::read(stats, Some("")) else {
+            return Origin::New;
+        };
+        let verdict = |account: &crate::pending::account::Account| {
+            account.contents.judge(&seen, look(false, clock::now()))
+        };
+        match state.find(address).and_then(verdict) {
+            _ if has_met(&state, &seen.identity, None) => Origin::Met,
+            Some(Verdict::Continued) | None => Origin::New,
+            Some(Verdict::Older | Verdict::Unknown) => Origin::Unknown,
+        }
+    }
+
+    /// Takes the accepted contents that the cluster's record has, by address.
+    pub fn set_recorded(&self, recorded: BTreeMap<String, Accepted>) {
+        let mut state = self.state.lock();
+        state.recorded = recorded;
+        state.learn_contents(clock::now());
+    }
+
+    /// The accepted contents that the record lacks. Older contents are listed only after they were emptied, because
+    /// other routers trust what is recorded.
+    pub fn unrecorded(&self, unix_ms: u64) -> BTreeMap<String, Accepted> {
+        let state = self.state.lock();
+        let in_use = state.accounts.iter().filter(|account| account.is_in_use());
+        let ready =
+            in_use.filter(|account| !account.backlog.is_everything() && account.kind != Some(Kind::Other));
+        let news = ready.filter_map(|account| {
+            let accepted = account
+                .contents
+                .to_record(state.recorded.get(&account.name), unix_ms)?;
+            Some((account.name.clone(), accepted))
+        });
+        news.collect()
+    }
+
+    /// Waits until [`Self::unrecorded`] may have news. It has one caller.
+    pub async fn contents_changed(&self) {
+        self.wakers.contents.notified().await;
+    }
+
+    /// The addresses at which servers with unknown items answer.
+    pub fn strangers(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let in_use = state.accounts.iter().filter(|account| account.is_in_use());
+        let strangers = in_use.filter(|account| account.contents.has_stranger());
+        strangers.map(|account| account.name.clone()).collect()
+    }
+
+    /// Lets the routers empty and use the server with unknown items at `address`, on an operator's order.
+    pub fn adopt_stranger(&self, address: &Address) {
+        let mut state = self.state.lock();
+        let number = state.number(address);
+        state.accounts[number].contents.adopt_stranger();
+        state.save_doubts();
+    }
+
+    /// Asks a server for its contents, until they are accepted.
+    pub(crate) async fn look_again(self: Arc<Self>, number: usize) {
+        let server = || {
+            let account = &self.state.lock().accounts[number];
+            account.server.clone().filter(|_| account.needs_look())
+        };
+        while let Some(server) = server() {
+            // The handshake notes the result.
+            let _ = self
+                .open_connection(&server, server.server_timeout.min(SILENCE_MAX))
+                .await;
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Gives the [entries of the servers](crate::control::entries) to the rest of the router, and collects its news for
+//! them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster::transition::addresses;
+use control::Action;
+use coordination::records::ENTRIES;
+use coordination::store::{Record, Swap};
+use servers::server::{Address, unpinned};
+
+use super::state::Driver;
+use crate::control::entries::News;
+use crate::route::config::definition::{Definition, Settings};
+
+impl Driver {
+    pub(super) fn learn_entries(&mut self, record: Option<Arc<Record>>) {
+        let entries = &mut self.sources.entries;
+        let before = entries.known().clone();
+        if entries.learn(record) {
+            self.shared.invalidations.set_recorded(entries.contents());
+        }
+        if before != *entries.known() {
+            self.builder.settings = entries.settings();
+            self.file.is_unsaved = true;
+        }
+    }
+
+    /// Notes how `definition` writes the servers of a pool. If none has settings of its own, the record needs none.
+    pub(super) fn note_settings(&mut self, pool: &str, definition: &Definition) {
+        let (written, own) = (
+            definition.settings(pool),
+            self.own.config.definition.settings(pool),
+        );
+        let has_some = written
+            .iter()
+            .chain(&own)
+            .any(|(_, settings)| *settings != Settings::default());
+        let is_known = self.builder.settings.keys().any(|(of, _)| of == pool);
+        if !self.is_alone() && (has_some || is_known) {
+            for (address, settings) in written {
+                self.sources
+                    .entries
+                    .write_as(pool, &address, settings, self.seen.unix_ms);
+            }
+            self.builder.settings = self.sources.entries.settings();
+        }
+    }
+
+    /// The addresses that pools have or are going to have, as far as the coordinator and this router's requests say.
+    pub(super) fn listed_addresses(&self) -> BTreeSet<String> {
+        let rings = self.view.rings.values().map(|ring| &ring.record);
+        let wants = self.view.wants.values().map(|want| &want.record);
+        let others = self
+            .view
+            .routers()
+            .filter_map(|router| Some(&router.routes.as_ref()?.shape));
+        let shapes = others
+            .chain([&self.layout.shape])
+            .flat_map(|shape| shape.0.values());
+        let lists = rings
+            .flat_map(|record| [&record.old, &record.new])
+            .chain(wants.chain(self.seen.wants.values()).map(|want| &want.servers))
+            .chain(shapes.map(|pool| &pool.servers));
+        let mut listed: BTreeSet<String> = lists.flat_map(|servers| addresses(servers)).collect();
+        listed.extend(Vec::from_iter(
+            listed.iter().filter_map(|address| Some(unpinned(address)?.0)),
+        ));
+        listed
+    }
+
+    /// Chooses between the `action` of the crate `control` and a write of the entries. Settings and machines come
+    /// first, because a list must not be stored or followed without them.
+    pub(super) fn with_entries(&mut self, action: Option<Action>) -> Option<Action> {
+        let (terms, unix_ms) = (&self.place.terms, self.seen.unix_ms);
+        let mut known = self.seen.followed.iter();
+        let is_behind = known.any(|(pool, own)| {
+            self.view
+                .rings
+                .get(pool)
+                .is_none_or(|ring| ring.record.epoch < own.epoch)
+        });
+        if !self.view.routers.contains_key(&terms.id) || is_behind && action.is_some() {
+            return action;
+        }
+        let serves = self.seen.heard > 0;
+        let news = News {
+            listed: self.listed_addresses(),
+            machines: self.proposed_machines(),
+            contents: if serves {
+                self.shared.invalidations.unrecorded(unix_ms)
+            } else {
+                Default::default()
+            },
+            leads: serves && !is_behind && !self.view.is_partial && self.view.leader() == Some(&terms.id),
+            unix_ms,
+        };
+        if serves && !is_behind {
+            self.sources.entries.keep(&news.listed);
+        }
+        match self.sources.entries.next_write(news) {
+            Some(write) if write.is_urgent || action.is_none() => Some(Action::Write(Swap {
+                key: format!("{}{ENTRIES}", terms.prefix),
+                expected: write.expected,
+                value: Some(serde_json::to_string(&write.table).expect("all keys of its maps are text")),
+                session: None,
+            })),
+            _ => action,
+        }
+    }
+
+    /// Lets the routers empty the servers with unknown items. A confirmation that a waiting change needs is not meant
+    /// for them, and neither is one for a server that leaves.
+    pub(super) fn adopt_strangers(&self) {
+        let delays = &self.shared.change.progress.borrow().delays;
+        if delays.iter().any(|delay| delay.needs_force) || self.seen.offer.is_some() {
+            return;
+        }
+        for address in self.shared.invalidations.strangers() {
+            if !self.is_unwanted(&address) {
+                self.shared
+                    .invalidations
+                    .adopt_stranger(&Address::written(&address));
+            }
+        }
+    }
+}

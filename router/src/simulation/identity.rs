@@ -1,0 +1,179 @@
+//! Adds what makes it hard to say what a server is: host names, settings, a second pool, a router without traffic and
+//! a coordinator with older records. It uses a separate random generator, so that a seed's other events stay the same.
+
+use std::time::Duration;
+
+use host::simulation::Dice;
+
+use super::plan::{
+    Coordinator, EVENTS_MS, Edit, End, Event, Extra, Folder, OldMachine, Plan, Process, ServerKind, Way,
+    Weather, What,
+};
+
+impl Plan {
+    pub(super) fn draw_identity(&mut self) {
+        let (mut dice, cluster) = (Dice(self.seed.rotate_left(8) ^ 0x1_DE47), &mut self.cluster);
+        let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
+        let is_storm = cluster.weather == Weather::Storm;
+        let ttl = Duration::from_secs(dice.pick(&[1, 5, 300]));
+        cluster.names_ttl = (is_one_cluster && dice.one_in(4)).then_some(ttl);
+        cluster.has_tags = cluster.extra != Extra::Failover && dice.one_in(8);
+        cluster.has_second_pool =
+            matches!(cluster.extra, Extra::Nothing | Extra::NearCache) && is_one_cluster && dice.one_in(6);
+        cluster.idle_router =
+            (is_storm && cluster.routers > 1 && dice.one_in(4)).then(|| cluster.routers - 1);
+        for _ in 0..dice.below(3) {
+            if let Some(what) = self.draw_identity_event(&mut dice) {
+                let near = self
+                    .events
+                    .iter()
+                    .map(|event| event.at)
+                    .nth(dice.below(2 * self.events.len() + 1));
+                let lasts_ms = dice.pick(&[100, 1000, 3000, 12_000]);
+                self.events.push(Event {
+                    at: near.map_or(Duration::ZERO, |at| at)
+                        + dice.millis_up_to(if near.is_some() { 500 } else { EVENTS_MS }),
+                    lasts: Duration::from_millis(lasts_ms / 2) + dice.millis_up_to(lasts_ms),
+                    what,
+                    luck: dice.roll(),
+                });
+            }
+        }
+        if dice.one_in(8) {
+            self.add_identity_scene(&mut dice);
+        }
+    }
+
+    fn draw_identity_event(&self, dice: &mut Dice) -> Option<What> {
+        let cluster = &self.cluster;
+        let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
+        let (is_storm, is_calm) = (
+            cluster.weather == Weather::Storm,
+            cluster.weather == Weather::Calm,
+        );
+        let mut choices = Vec::new();
+        if let Some(ttl) = cluster.names_ttl {
+            // Nothing tells a router that the name of a running machine has moved, until the answer expires.
+            let is_noticed = ttl.as_secs() < 10;
+            if is_noticed && (is_storm || is_calm && !cluster.has_second_pool) {
+                choices.push(What::MoveName(server, OldMachine::Runs));
+            }
+            if is_storm {
+                choices
+                    .extend([OldMachine::Ends, OldMachine::HandsOver].map(|old| What::MoveName(server, old)));
+            }
+            if is_storm && is_noticed {
+                choices.push(What::MoveName(server, OldMachine::IsLostBy(router)));
+                choices.extend([What::SwapNames(server), What::SwapMachines(server)]);
+            }
+            if (is_storm || is_calm) && self.keeps_its_servers() {
+                choices.push(What::WrongName(server));
+            }
+        }
+        if is_storm && self.keeps_its_servers() && dice.one_in(2) {
+            choices.push(What::Stranger(server));
+        }
+        if cluster.has_second_pool && (is_storm || is_calm) && !self.needs_files() {
+            choices.push(What::SecondList {
+                router,
+                servers: 1 + dice.below(2),
+            });
+        }
+        let has_stranger = self.has(|what| matches!(what, What::WrongName(_) | What::Stranger(_)));
+        if is_storm && cluster.coordinator == Coordinator::Separate && !has_stranger && dice.one_in(2) {
+            choices.push(What::Restart(Process::Coordinator, End::Kill, Folder::Older));
+        }
+        (!choices.is_empty()).then(|| dice.pick(&choices))
+    }
+
+    /// Replaces the events by a few that matter only together.
+    fn add_identity_scene(&mut self, dice: &mut Dice) {
+        let cluster = &self.cluster;
+        let server = dice.below(cluster.servers);
+        let list = |without, way| What::List {
+            router: 0,
+            without: Some(without),
+            way,
+        };
+        let restart = |end, folder| What::Restart(Process::Server(server), end, folder);
+        let is_storm = cluster.weather == Weather::Storm;
+        let mut scenes = Vec::new();
+        if is_storm && cluster.server_kind == ServerKind::SavingNode && cluster.keeper().is_some() {
+            // A router is away while a server saves newer items, and returns with an older snapshot.
+            let away = What::Restart(Process::Router(cluster.routers - 1), End::Orderly, Folder::Empty);
+            let [warm, older] = [Folder::Same, Folder::Older].map(|folder| restart(End::Orderly, folder));
+            if cluster.coordinator == Coordinator::Separate {
+                scenes.push(vec![(0, 100, warm), (2500, 1000, older), (2600, 500, away)]);
+            }
+            scenes.push(vec![
+                (0, 100, restart(End::Kill, Folder::Empty)),
+                (2000, 100, warm),
+            ]);
+        }
+        if is_storm && cluster.coordinator == Coordinator::Separate && cluster.has_changes() {
+            let restore = What::Restart(Process::Coordinator, End::Kill, Folder::Older);
+            scenes.push(vec![
+                (0, 0, list(server, Way::ApiWithForce)),
+                (2000, 1000, restore),
+            ]);
+        }
+        if cluster.has_tags
+            && cluster.has_changes()
+            && matches!(cluster.weather, Weather::Storm | Weather::Calm)
+        {
+            // One server takes the place of another, and the file reaches the routers at different times.
+            let next = (server + 1) % cluster.servers;
+            scenes.push(vec![
+                (0, 0, list(server, Way::File)),
+                (2000, 4000, list(next, Way::File)),
+            ]);
+        }
+        if !scenes.is_empty() {
+            let scene = scenes.swap_remove(dice.below(scenes.len())).into_iter();
+            let event = |(at_ms, lasts_ms, what)| Event {
+                at: Duration::from_millis(at_ms),
+                lasts: Duration::from_millis(lasts_ms),
+                what,
+                luck: dice.roll(),
+            };
+            self.events = scene.map(event).collect();
+        }
+    }
+
+    pub(super) fn has(&self, kind: impl Fn(&What) -> bool) -> bool {
+        self.events.iter().any(|event| kind(&event.what))
+    }
+
+    /// Whether lists of servers must go through files. The admin API takes no tags, and its `force` would make one
+    /// router switch to another kind of pool without the others.
+    pub(super) fn needs_files(&self) -> bool {
+        self.cluster.has_tags
+            || self.cluster.routers > 1 && self.has(|what| *what == What::Routes(Edit::OtherKindOfPool))
+    }
+
+    /// Whether no server joins and nothing forgets what the servers are. Otherwise the cluster may take another
+    /// application's server as its own: an operator's `force` says so, or nobody knows better.
+    fn keeps_its_servers(&self) -> bool {
+        self.cluster.extra != Extra::Ejection
+            && !self.has(|what| match what {
+                What::Restart(Process::Server(_), ..) => false,
+                What::Restart(_, end, folder) => *folder != Folder::Same || *end == End::PowerFailure,
+                What::List { .. }
+                | What::Copies(..)
+                | What::Abort(_)
+                | What::NewAddresses
+                | What::Routes(_)
+                | What::Disk(..) => true,
+                _ => false,
+            })
+    }
+
+    /// Whether each server keeps its address, and starts empty or with the items that it saved last.
+    pub(super) fn has_only_trusted_contents(&self) -> bool {
+        !self.has(|what| match what {
+            What::Restart(_, _, folder) => *folder == Folder::Older,
+            What::MoveName(..) | What::SwapNames(_) | What::SwapMachines(_) | What::NewAddresses => true,
+            _ => false,
+        })
+    }
+}
