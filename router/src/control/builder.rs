@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster::transition::Phase;
 use control::Mode;
 use coordination::records::PoolRecord;
-use servers::server::Address;
+use servers::server::{Address, Server};
 
 use super::error::ChangeError;
 use super::hosts::Machines;
@@ -72,10 +72,10 @@ impl Builder {
         live
     }
 
-    /// Whether the servers of a cached pool are still where the router would connect to them.
-    fn is_current(&self, view: &PoolView) -> bool {
+    /// Whether cached servers are still where the router would connect to them.
+    fn are_current(&self, servers: &[Arc<Server>]) -> bool {
         let live = self.with_names(LiveState::default());
-        view.pool.servers.iter().all(|server| match &server.address {
+        servers.iter().all(|server| match &server.address {
             Address::Tcp(address) => {
                 let at = live.resolve(address);
                 at == server.at || at.is_empty() && !self.machines.contains_key(address)
@@ -129,7 +129,7 @@ impl Builder {
     pub(super) fn find(&mut self, base: &Definition, pool: &str, placement: &Placement) -> Option<Placed> {
         let mut known = self.placed.get(pool).into_iter().flatten();
         let known = known.find(|placed| placed.placement == *placement);
-        if let Some(placed) = known.filter(|placed| self.is_current(&placed.view)) {
+        if let Some(placed) = known.filter(|placed| self.are_current(&placed.view.pool.servers)) {
             return Some(placed.clone());
         }
         let known = known.map(|placed| &placed.definition);
@@ -237,7 +237,11 @@ impl Builder {
             let (before, after) = (Placement::before(record), Placement::after(record));
             let moving = match known.remove(name) {
                 _ if layout.record_of(name).is_none() => None,
-                Some((old, new, moving)) if old == before && new == after => Some(moving),
+                Some((old, new, moving))
+                    if old == before && new == after && self.are_current(&moving.servers) =>
+                {
+                    Some(moving)
+                }
                 _ => self.find(base, name, &before).and_then(|placed| {
                     let moving = Moving::new(&placed.view, &self.shared.change.moving)?;
                     // An earlier router process may have crashed while copying keys, and left its claims

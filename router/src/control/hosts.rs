@@ -59,7 +59,7 @@ pub(super) enum Candidate {
     Empty,
     /// It has items that this router has used.
     Own,
-    /// A memcached with items, on a machine that this router has left. Its `stats` cannot tell it from one that was
+    /// A memcached with items, on a machine that this router has left or uses for another server. Its `stats` cannot tell it from one that was
     /// started at the same time.
     Left,
     /// It has items, and was started after this router last saw the machine in use.
@@ -103,11 +103,14 @@ impl Question {
         }
     }
 
+    pub(super) fn is_settled(&self, now: Instant) -> bool {
+        now >= self.since + SETTLE
+    }
+
     pub(super) fn step(&self, now: Instant) -> Step {
         let Some(Look { old_runs, new }) = self.look else {
             return Step::Stay;
         };
-        let is_settled = now >= self.since + SETTLE;
         match new {
             Candidate::Silent => Step::Stay,
             Candidate::Alike => Step::Switch { empties: false },
@@ -116,7 +119,7 @@ impl Question {
                 Step::Switch { empties: false }
             }
             Candidate::Foreign | Candidate::New => Step::Ask,
-            _ if !is_settled => Step::Stay,
+            _ if !self.is_settled(now) => Step::Stay,
             Candidate::Empty | Candidate::Own | Candidate::Left if !self.is_requested => Step::Replace {
                 empties: new != Candidate::Empty,
             },

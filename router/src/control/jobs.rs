@@ -100,6 +100,7 @@ pub(super) async fn compare_machines(
     let is_young = |stats: &Stats| number(stats, "uptime") < REUSED_WITHIN.as_secs();
     let old = old.filter(|stats| !(is_claimed && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
+    let was_left = was_left || is_taken;
     let is_like_old = |stats: &Stats| {
         let run = |stats: &Stats| Run::of(|name| stats.get(name));
         old.as_ref().is_some_and(|old| run(old).is_same(&run(stats)))

@@ -56,6 +56,8 @@ pub(super) struct Faults {
     router_started: Cell<Option<Duration>>,
     snapshot_ended: Cell<Option<Duration>>,
     pub has_moved_servers: Cell<bool>,
+    /// Whether an operator has asked for other servers or routes.
+    pub has_moved_keys: Cell<bool>,
     /// Whether a router has restarted as another one. The others take over for it after `--router-dead-after`.
     pub has_lost_router: Cell<bool>,
 }
@@ -80,6 +82,7 @@ impl Faults {
             router_started: Cell::default(),
             snapshot_ended: Cell::default(),
             has_moved_servers: Cell::default(),
+            has_moved_keys: Cell::default(),
             has_lost_router: Cell::default(),
         }
     }
@@ -189,10 +192,14 @@ impl Faults {
                         .update(|has| has || is_lost && world.cluster.keeper().is_none());
                     self.note_early_router();
                     let is_only_keeper = world.cluster.keeper().is_none_or(|keeper| keeper == process);
-                    if is_lost
-                        && (is_only_keeper
-                            || matches!(world.cluster.extra, Extra::Ejection | Extra::Failover))
-                    {
+                    let has_stand_ins = matches!(world.cluster.extra, Extra::Ejection | Extra::Failover);
+                    if is_lost && (has_stand_ins || is_only_keeper && self.has_moved_keys.get()) {
+                        world
+                            .situations
+                            .borrow_mut()
+                            .note(Situation::ItemsForgotten, ended, elapsed());
+                    }
+                    if is_lost && is_only_keeper {
                         let is_restored = folder == Folder::Older && world.cluster.keeper() == Some(process);
                         let until = elapsed()
                             + if is_restored {

@@ -9,9 +9,11 @@ use super::router::NEAR_CACHE_TTL;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
-    /// A router that has no coordinator, is the coordinator, ejects servers or writes to a failover pool, lost its
-    /// saved state or could not save it.
+    /// A router that has no coordinator, or is the coordinator, lost its saved state or could not save it.
     StateLost,
+    /// The same after it had moved keys to other servers, by a change, an ejection or a failover. Nobody knows of the
+    /// items that it left there, so this lasts as long as they do.
+    ItemsForgotten,
     /// Two routers reached no common server, and one of them did not reach the coordinator.
     NoCommonChannel,
     /// The coordinator returned with older records, and a router started before the newer ones were written back.
@@ -50,8 +52,13 @@ impl Situations {
         {
             return Some(Situation::NearCacheOfAnotherRouter);
         }
-        let covers =
-            |(_, from, until): &&(_, Duration, Duration)| replaced <= *until && old.began.time >= *from;
+        let covers = |(situation, from, until): &&(_, Duration, Duration)| {
+            let written = match situation {
+                Situation::ItemsForgotten => old.value.began.time,
+                _ => replaced,
+            };
+            written <= *until && old.began.time >= *from
+        };
         self.0.iter().find(covers).map(|(situation, ..)| *situation)
     }
 }

@@ -7,8 +7,8 @@ use host::simulation::{Direction, DiskState, Link};
 
 use super::impossible::Situation;
 use super::plan::{
-    Cluster, Coordinator, Edit, End, Event, Extra, Folder, Plan, Pool, Process, Request, ServerKind, Way,
-    Weather, What,
+    Cluster, Coordinator, Edit, End, Event, Extra, Folder, OldMachine, Plan, Pool, Process, Request,
+    ServerKind, Way, Weather, What,
 };
 use super::runner::Runner;
 use crate::OnPartition;
@@ -71,7 +71,10 @@ fn keeps_the_promises_with(
         let is_unavoidable = |excuse: &Situation| match excuse {
             Situation::NearCacheOfAnotherRouter => true,
             Situation::StateLost => cluster.coordinator == Coordinator::FirstRouter,
-            Situation::NoCommonChannel | Situation::SnapshotUnseen | Situation::OlderRecords => false,
+            Situation::NoCommonChannel
+            | Situation::SnapshotUnseen
+            | Situation::OlderRecords
+            | Situation::ItemsForgotten => false,
         };
         let is_excused = !verdict.excused.iter().all(is_unavoidable);
         assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");
@@ -855,4 +858,31 @@ fn seeds_that_once_failed_pass() {
         let verdict = Runner::default().run(&Plan::of(seed));
         assert!(verdict.broken.is_empty(), "{fault}: {verdict:?}");
     }
+}
+
+#[test]
+fn a_name_that_moves_during_a_change_does_not_stop_the_copying() {
+    let names_ttl = Some(Duration::from_secs(300));
+    let moves = What::MoveName(2, OldMachine::Ends);
+    for routers in [1, 2] {
+        let cluster = Cluster {
+            names_ttl,
+            ..cluster(Weather::Storm, routers)
+        };
+        keeps_the_promises(cluster, &[(0, 0, list(Some(0))), (5, 500, moves)]);
+    }
+}
+
+#[test]
+fn the_name_of_a_server_that_cannot_join_is_looked_up_again() {
+    let names_ttl = Some(Duration::from_secs(300));
+    let cluster = Cluster {
+        names_ttl,
+        ..cluster(Weather::Storm, 2)
+    };
+    let moves = What::MoveName(2, OldMachine::Ends);
+    keeps_the_promises(
+        cluster,
+        &[(0, 0, list(Some(2))), (2000, 100, moves), (3000, 0, list(None))],
+    );
 }

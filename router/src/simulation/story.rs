@@ -288,6 +288,14 @@ impl Story {
         ) = (event, &*self);
         sleep(at).await;
         tracing::info!("begins: {what:?}");
+        let moves_keys = matches!(
+            what,
+            What::List { .. }
+                | What::SecondList { .. }
+                | What::Copies(..)
+                | What::Routes(Edit::OtherKindOfPool)
+        );
+        faults.has_moved_keys.update(|has| has || moves_keys);
         let both_ways = |one, other, link| [(one, other, link), (other, one, link)];
         let connections = |router, peer| {
             world

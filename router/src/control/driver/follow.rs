@@ -21,7 +21,7 @@ use servers::clock;
 use servers::server::{Address, Listed, unpinned};
 use tracing::{info, warn};
 
-use super::state::Driver;
+use super::state::{Driver, Running};
 use crate::args::OwnZone;
 use crate::control::builder::{Records, expect_same_hashes};
 use crate::control::doubts::{Share, Shares, StaleKeys};
@@ -568,8 +568,16 @@ impl Driver {
         };
         let holds_up_switch =
             self.serving.pausing().is_some() && self.jobs.running.keys().any(|job| job.copies_in().is_some());
+        let is_stopping = |running: &Running| {
+            running
+                .copying
+                .as_ref()
+                .is_some_and(|copying| copying.is_stopped())
+        };
+        let uses_left_machine = self.sources.hosts.is_waiting && self.jobs.running.values().any(is_stopping);
         if !self.is_confirming
             || self.is_stale
+            || uses_left_machine
             || holds_up_switch
             || self.builder.all_moving().any(has_claims)
         {

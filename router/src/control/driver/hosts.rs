@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::transition::{Phase, addresses};
-use control::Pool;
+use control::{Decision, Job, Pool};
 use coordination::records::{KNOWS_MACHINES, PoolRecord, Want};
 use discovery::table::{Query, literal};
 use invalidation::Scope;
@@ -94,9 +94,7 @@ impl Driver {
                 .flat_map(|pool| addresses(&pool.servers)),
         );
         let keeps_names = self.keeps_names();
-        kept.retain(|address| {
-            keeps_names && has_name(address) && (!self.is_alone() || self.is_replaceable(address, records))
-        });
+        kept.retain(|address| keeps_names && has_name(address));
         kept
     }
 
@@ -135,7 +133,13 @@ impl Driver {
             let used = self.builder.machines.get(&address);
             let stays = used.is_some_and(|used| used.iter().any(|ip| ips.contains(ip)));
             let is_other_used = (of_others.get(&*address).into_iter().flatten()).any(|ip| !ips.contains(ip));
-            let is_unsure = used.is_some() && (has_unlisted || !self.serving.is_reachable());
+            let has_left = self
+                .sources
+                .hosts
+                .published
+                .get(&address)
+                .is_some_and(|ip| ips.contains(ip));
+            let is_unsure = used.is_some() && (!has_left || has_unlisted || !self.serving.is_reachable());
             if !stays && (is_other_used || is_unsure) {
                 machines.insert(address, Vec::new());
                 continue;
@@ -156,6 +160,13 @@ impl Driver {
         hosts.is_waiting = machines.values().any(Vec::is_empty);
         if *self.builder.machines != machines {
             note_left(&mut hosts.left, &self.builder.machines, &machines);
+            let is_left = |(address, ips): (&String, &Vec<IpAddr>)| {
+                ips.is_empty() != self.builder.machines.get(address).is_some_and(Vec::is_empty)
+            };
+            if machines.iter().any(is_left) {
+                // A job keeps its connections, and a copy from the former machine could bring an old value back.
+                self.run_jobs(&Decision::default());
+            }
             self.builder.machines = Arc::new(machines);
             self.file.is_unsaved = true;
             self.is_confirming = true;
@@ -167,7 +178,7 @@ impl Driver {
     /// ended.
     pub(super) fn publish_machines(&mut self) {
         let entries = &self.sources.entries;
-        let machines = self.builder.machines.iter().filter(|_| !self.is_alone());
+        let machines = self.builder.machines.iter();
         let next = machines.filter_map(|(address, used)| {
             let ips = if used.is_empty() {
                 &entries.machine(address)?.ips
@@ -255,6 +266,12 @@ impl Driver {
             .cloned()
             .chain(self.shared.invalidations.strangers());
         let mut names: BTreeSet<String> = addresses.map(|address| host_of(&address)).collect();
+        let probes = self.seen.outcomes.keys().filter(|job| self.has_failed(job));
+        names.extend(probes.filter_map(|job| match job {
+            Job::Probe { address, .. } => Some(host_of(address)),
+            Job::Clean(cleaning) => Some(host_of(&cleaning.address)),
+            _ => None,
+        }));
         names.extend(failing.iter().map(|(_, server)| server.address.host().to_owned()));
         if !names.is_empty() && !host::without(host::Rule::NamesAreAskedAgain) {
             self.shared.names.ask_again(|query| match query {
@@ -328,7 +345,7 @@ impl Driver {
                 Step::Switch { empties } => switch(empties),
                 Step::Replace { empties } if !replaceable.contains(address) => switch(empties),
                 Step::Replace { empties } => {
-                    drop(replaced.insert(address.clone(), (question.answer[0], empties)))
+                    replaced.insert(address.clone(), (question.answer[0], empties));
                 }
                 Step::Ask if is_waiting => {}
                 Step::Ask => hosts.undecided.push(MovedName {
@@ -353,6 +370,18 @@ impl Driver {
                 }));
             }
         }
+        // Names that swap their machines switch together. Otherwise two servers would be one for a while.
+        let port = |address: &str| address.rsplit_once(':').map(|(_, port)| port.to_owned());
+        let moving = BTreeSet::from_iter(hosts.proposed.keys().cloned());
+        hosts.proposed.retain(|address, machine| {
+            let mut staying = self
+                .builder
+                .machines
+                .iter()
+                .filter(|(other, _)| !moving.contains(*other));
+            hosts.questions[address].is_settled(now)
+                || !staying.any(|(other, ips)| port(other) == port(address) && *ips == machine.ips)
+        });
         self.replace_machines(&replaced);
     }
 

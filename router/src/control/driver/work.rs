@@ -9,6 +9,7 @@ use cluster::Spread;
 use cluster::transition::{Phase, addresses};
 use control::{Cleaning, Copies, Decision, Items, Job, Outcome};
 use coordination::link::{LinkError, expect_free};
+use coordination::records::{PoolRecord, Want};
 use invalidation::Gaps;
 use servers::clock;
 use servers::server::Server;
@@ -124,8 +125,33 @@ impl Driver {
         }
     }
 
+    /// Ends the copying of a single router that can no longer place keys as it did before the change. An edit of the
+    /// routes and of the tags at once can cause that.
+    fn give_up_unknown_placements(&mut self) {
+        let is_stuck = |(pool, record): &(&String, &PoolRecord)| {
+            record.phase == Phase::Pull
+                && self.builder.moving(pool).is_none()
+                && self.open_want(pool).is_none()
+        };
+        let stuck = self
+            .seen
+            .followed
+            .iter()
+            .filter(|_| self.is_alone())
+            .find(is_stuck);
+        if let Some((pool, record)) = stuck {
+            let want = Want {
+                cold: true,
+                unix_ms: self.seen.unix_ms,
+                ..Want::nothing_but(record.new.clone(), "unknown placement")
+            };
+            self.seen.wants.insert(pool.clone(), want);
+        }
+    }
+
     /// Moves the end of the copying later while it makes progress.
     pub(super) fn observe_copying(&mut self) {
+        self.give_up_unknown_placements();
         if self
             .seen
             .followed

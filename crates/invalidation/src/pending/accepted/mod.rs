@@ -139,7 +139,8 @@ impl Accepted {
         }
     }
 
-    /// Whether restarts that other routers have checked may explain the contents.
+    /// Whether restarts that other routers have checked may explain the contents. Routers of earlier releases have not
+    /// recorded what they checked.
     fn may_lead_to(&self, seen: &Sighting) -> bool {
         match (&self.identity, &seen.identity) {
             (
@@ -149,8 +150,8 @@ impl Accepted {
                     generation: now,
                     ..
                 },
-            ) => id != same || now > generation,
-            _ => true,
+            ) if id == same => now > generation,
+            _ => self.version == 0,
         }
     }
 }
