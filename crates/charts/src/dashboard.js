@@ -86,10 +86,10 @@ const dashboard = (nameOf, ready, path = "history") => {
       chart(byId(id), { ...common, label: `${title} in ${NAMES[view.range]}`, unit, compact: id !== "hits", series: lines.map((one, i) => line(one, i, one[field], id === "hits" ? {} : { filled: false })) });
     }
     const latencies = lines.flatMap((one, i) => [
-      line(one, i, one.p99_seconds, { filled: false, name: `${nameOf(one)}, 99 of 100` }),
-      line(one, i, one.p50_seconds, { filled: false, name: `${nameOf(one)}, half`, dashed: true }),
+      line(one, i, one.p99_seconds, { filled: false, name: `${nameOf(one)}, p99` }),
+      line(one, i, one.p50_seconds, { filled: false, name: `${nameOf(one)}, p50`, dashed: true }),
     ]);
-    chart(byId("latency"), { ...common, label: `Latency in ${NAMES[view.range]}: 99 of 100 requests, and half of them, were at most this slow`, unit: "seconds", compact: true, series: latencies });
+    chart(byId("latency"), { ...common, label: `Latency in ${NAMES[view.range]}: p99 and p50`, unit: "seconds", compact: true, series: latencies });
     const events = [...view.marks].reverse().slice(0, 12).map((mark) => [moment(mark.at, true, view.range !== "hour"), make("span", mark.times > 1 ? `${mark.text} (${mark.times} times)` : mark.text, mark.tone === "plain" ? "" : mark.tone)]);
     byId("events").replaceChildren(events.length ? tableOf(null, events) : make("p", `Nothing happened in ${NAMES[view.range]}.`, "dim"));
   };
@@ -105,7 +105,7 @@ const dashboard = (nameOf, ready, path = "history") => {
     put("hits-note", rate === null ? "There are no reads at the moment." : `${amount(1 - rate, "percent")} of the reads went to the database: ${amount(misses, "per second")}`);
     for (const [id, [, unit, field]] of Object.entries(MEASURES)) if (id !== "hits") put(`${id}-now`, amount(all(field), unit));
     put("latency-now", amount(all("p50_seconds"), "seconds"));
-    put("latency-note", all("p99_seconds") === null ? "" : `99 of 100 below ${amount(all("p99_seconds"), "seconds")}`);
+    put("latency-note", all("p99_seconds") === null ? "" : `p99: ${amount(all("p99_seconds"), "seconds")}`);
   };
 
   const load = (which) => fetch(`${path}?range=${which}`).then((reply) => { if (!reply.ok) throw new Error(`history: ${reply.status}`); return reply.json(); });

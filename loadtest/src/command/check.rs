@@ -54,7 +54,7 @@ fn summary(scenario: &Scenario) -> String {
         let _ = writeln!(out, "touches    {}", touches(scenario));
     }
     let pace = match scenario.load.mode {
-        Loop::Open => format!("{} requests/s, whatever the replies do", scenario.load.rate),
+        Loop::Open => format!("{} requests/s, even if replies are slow", scenario.load.rate),
         Loop::Closed => "as fast as replies come".to_owned(),
     };
     let _ = writeln!(out, "load       {pace}");

@@ -135,7 +135,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         false => String::new(),
     };
     if balance < 0.5 && costs::deepest_fall(outcome).is_some() {
-        gained += " That is the total: the hit rate did fall for a while.";
+        gained += " The hit rate fell for a while, and other hits made up for that.";
     }
     let cost = match (&changes[..], outcome.measured.measured_totals().hit_rate()) {
         _ if !outcome.probes.is_empty() || outcome.search_end.is_some() => capacity(outcome),
@@ -303,22 +303,19 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
         None => String::new(),
     };
     if all < 0.5 {
-        let fewer = match all <= -1.0 {
-            true => format!(
-                "The database got {} fewer requests than without a change.",
-                whole(-all)
-            ),
-            false => "The database got no extra requests.".to_owned(),
+        let total = match all <= -1.0 {
+            true => format!("{} fewer requests than without a change", whole(-all)),
+            false => "no extra requests".to_owned(),
         };
         let passing = event.cost() - event.after.effect.map_or(0.0, |effect| effect.spared.max(0.0));
         let within = long(outcome, event.after.extra_reads_within);
         let within = within.map_or_else(|| "for a while".to_owned(), |long| format!("within {long}"));
         return match passing >= 1.0 && event.after.reads_max != Some(0.0) {
             true => format!(
-                "{fewer} That is the total: it did get {} extra ones {within} after {when}.{peak}",
+                "The database got {} extra requests {within} after {when}. Over the whole run, it got {total}.{peak}",
                 whole(passing)
             ),
-            false => fewer,
+            false => format!("The database got {total}."),
         };
     }
     let by_reads = changes(outcome)

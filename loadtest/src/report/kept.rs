@@ -82,7 +82,7 @@ pub(crate) fn titled(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String 
     let misses = Misses::of([usual.1, ours.1]);
     let title = match misses {
         _ if line(usual.1, misses).iter().filter(|point| point.0 > 0).count() < 2 => return String::new(),
-        Misses::OfChanges => "Hit rate, without the misses that every cache has",
+        Misses::OfChanges => "Hit rate, counting only the misses that server changes cause",
         Misses::All => "Hit rate",
     };
     format!("{title}\n{}\n", text(usual, ours))

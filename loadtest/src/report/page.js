@@ -96,7 +96,7 @@ function compare(data) {
     /* The hit rate of a trace varies so much that it hides a dip. The picture in the terminal leaves out the same misses. */
     const lost = (row) => row.misses_by_reason.remapped + row.misses_by_reason.node_cold;
     const isHidden = data.is_replay && runs.some((run) => run.rows.some(lost));
-    if (isHidden) drawRate("Hit rate, without the misses that every cache has", (row) => (row.hits + lost(row) ? row.hits / (row.hits + lost(row)) : null));
+    if (isHidden) drawRate("Hit rate, counting only the misses that server changes cause", (row) => (row.hits + lost(row) ? row.hits / (row.hits + lost(row)) : null));
     drawRate("Hit rate", rateOf, isHidden && "closed");
   }
   const { heading, quiet, noise } = data.compared, note = words("p", noise);

@@ -132,7 +132,7 @@ const drawPools = (status, current) => {
       return [name, isFilling ? make("span", "filling", "state warn") : stateOf(server), amount(now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
         amount(now("errors_per_second"), "per second"), memory, server.share === null ? "all" : amount(server.share, "percent")];
     });
-    card.append(blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "99 of 100 below", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));
+    card.append(blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "p99 latency", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));
     return card;
   }));
 };
@@ -198,7 +198,7 @@ const drawDatabase = (changes, told) => {
   const rows = [], log = changes?.log, limit = told.get("router_misses_in_flight_limit");
   if (log) {
     rows.push(["Log read by", READERS[log.role] || log.role], ["Behind by", log.behind_seconds ? amount(log.behind_seconds, "seconds") : "nothing"], ["Log kept for it", amount(log.backlog_bytes, "bytes")]);
-    rows.push(["99 of 100 changes within", amount(log.delay_p99_ms / 1000, "seconds")]);
+    rows.push(["p99 delay of changes", amount(log.delay_p99_ms / 1000, "seconds")]);
     if (log.sampled_reads) rows.push(["Reads older than the database", percent(log.old_reads, log.sampled_reads)]);
   }
   if (changes) rows.push(["Rows that changed", amount(changes.changes)], ["Deletes that wait", amount(changes.waiting_deletes)]);
