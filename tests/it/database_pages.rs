@@ -59,9 +59,7 @@ const READY: &str = "until curl -fsS http://127.0.0.1:9311/readyz >/dev/null 2>&
 /// The code blocks of a manual page in one language. A block that begins with a comment such as
 /// `PostgreSQL 12 or newer` is left out for older versions.
 fn blocks(page: &str, language: &str, version: u32) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../docs/operate")
-        .join(page);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let text = fs::read_to_string(path).expect("a page");
     let (mut blocks, mut open) = (Vec::new(), None::<(String, usize)>);
     for line in text.lines() {
@@ -93,7 +91,10 @@ fn blocks(page: &str, language: &str, version: u32) -> Vec<String> {
 /// Runs the `sql` blocks of the pages about PostgreSQL, and checks that the steps refuse a table whose updates would
 /// fail.
 fn more_of_postgresql(version: u32) -> String {
-    let pages = ["database-postgresql.md", "database-postgresql-tables.md"];
+    let pages = [
+        "operate/database-postgresql.md",
+        "reference/database-postgresql-tables.md",
+    ];
     let sql = pages.map(|page| blocks(page, "sql", version).concat()).concat();
     let mut steps = blocks(pages[0], "bash", version);
     steps.retain(|block| block.contains("TABLE users"));
@@ -212,7 +213,7 @@ fn run_with_postgresql(version: u32, generated: &str) {
         change: r#"psql -q shop -c "$1""#,
         last: &more_of_postgresql(version),
     };
-    run("database-postgresql.md", version, &["psql"], &around);
+    run("operate/database-postgresql.md", version, &["psql"], &around);
 }
 
 #[test]
@@ -233,5 +234,5 @@ fn the_page_about_mariadb_does_what_it_says() {
         change: r#"mariadb shop -e "$1""#,
         last: "",
     };
-    run("database-mysql.md", 0, &["mariadbd", "mariadb"], &around);
+    run("operate/database-mysql.md", 0, &["mariadbd", "mariadb"], &around);
 }
