@@ -26,7 +26,7 @@
 //! - *mark*: a write that cannot reach a server leaves a mark in the store, and goes on when every registered router has heard
 //!   of it; nobody reads a marked server; whose invalidation it is deletes the key there and takes the mark away
 //!
-//! The data path (what a get, set and delete do in each phase) is that of handoff.py, which also checks linearizability.
+//! `docs/how-it-works/moving-keys.md` describes what a get, set and delete do in each phase.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};

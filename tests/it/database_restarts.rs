@@ -1,5 +1,6 @@
-//! Restarts routers, cache servers and the database at random, while applications read and write without ever
-//! deleting a key. Afterwards, no cached value may differ from the database.
+//! Restarts routers, cache servers and the database at random, while applications read and write.
+//! Writers delete no key. A reader deletes only its own fill, if that was slow or met a failure.
+//! Afterwards, no cached value may differ from the database.
 //!
 //! `HEARTH_RESTARTS` sets the number of restarts, and `HEARTH_RESTARTS_SEED` the seed that chooses them.
 
