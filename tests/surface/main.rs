@@ -1,4 +1,5 @@
-//! The public Rust items of earlier releases still exist. If one is removed, this test does not compile.
+//! The public Rust items of earlier releases still exist. If one is removed, or an exhaustive type gains a field or
+//! a variant, this test does not compile.
 
 #![expect(deprecated, reason = "deprecated items must keep working")]
 
