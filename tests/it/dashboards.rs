@@ -5,7 +5,7 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{BufRead, BufReader},
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::PathBuf,
     process::{Child, Command, Stdio},
     sync::mpsc,
@@ -33,9 +33,6 @@ const WITH_TLS_ONLY: [&str; 2] = [
     "cache_node_tls_certificate_expiry_timestamp_seconds",
     "router_tls_certificate_expiry_timestamp_seconds",
 ];
-
-/// Rules for the changes of a database. A router has some metrics only with them.
-const RULES: &str = "[[rule]]\ntable = \"users\"\nkeys = [\"user:{id}\"]\n";
 
 /// A running `loadtest` process and the address of its own metrics.
 struct Load {
@@ -432,79 +429,6 @@ fn grafana_the_page_and_status_agree_on_memory_hit_rate_and_failures() {
             }
         }
         Ok(())
-    });
-}
-
-/// The words of a page that look like the name of a metric, or like the beginning of one.
-fn metrics_of(page: &str) -> impl Iterator<Item = &str> {
-    let words = page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    words.filter(|word| {
-        ["cache_node_", "router_", "loadtest_"]
-            .iter()
-            .any(|start| word.starts_with(start))
-    })
-}
-
-#[test]
-fn every_metric_of_the_manual_is_served() {
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    let (rules, state) = (folder.path().join("rules.toml"), folder.path().join("state"));
-    fs::write(&rules, RULES).expect("the rules are written");
-    let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &[]));
-    let servers = format!("{}@a,{}@b", nodes[0].addr(), nodes[1].addr());
-    let [rules, state] = [rules, state].map(|path| path.display().to_string());
-    let args = [
-        "--sharded",
-        &servers,
-        "--copies",
-        "2",
-        "--zone",
-        "a",
-        "--coordinator",
-        "own",
-    ];
-    // The router has the metrics of a database's log even if this database never answers.
-    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let database = format!(
-        "postgres://cache@{}/shop",
-        silent.local_addr().expect("an address")
-    );
-    let files = ["--state", &state, "--invalidation-rules", &rules];
-    let router = Process::start(
-        Program::Router,
-        &[&args[..], &files, &["--database", &database]].concat(),
-    );
-    let root = ops().join("..");
-    let folders = [
-        "docs/start",
-        "docs/operate",
-        "docs/reference",
-        "docs/how-it-works",
-        "ops/runbook",
-    ];
-    let pages = folders
-        .iter()
-        .flat_map(|folder| fs::read_dir(root.join(folder)).expect("a folder"));
-    let pages = pages
-        .map(|entry| entry.expect("an entry").path())
-        .chain([root.join("README.md")]);
-    let mut named = BTreeSet::new();
-    for path in pages.filter(|path| path.extension().is_some_and(|extension| extension == "md")) {
-        let text = fs::read_to_string(&path).expect("a page");
-        named.extend(metrics_of(&text).map(|name| (name.to_owned(), path.clone())));
-    }
-    assert!(named.len() > 50, "{} metrics", named.len());
-    eventually(PATIENCE, "each metric is served", || {
-        let served = [&nodes[0], &router]
-            .map(|process| scrape::get(process.admin(), "/metrics").1)
-            .concat();
-        let served: Vec<&str> = metrics_of(&served).chain(WITH_TLS_ONLY).collect();
-        // A page may search for the beginning of a name with `grep`.
-        named.retain(|(name, _)| !served.iter().any(|known| known.starts_with(name)));
-        named
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| format!("not served: {named:#?}"))
     });
 }
 

@@ -59,6 +59,7 @@ mod packages;
 mod pipelining;
 mod read_your_writes;
 mod records;
+mod reference;
 mod regions;
 mod rejoining_servers;
 mod reload;

@@ -1,5 +1,5 @@
-//! Checks that every link in the manual has a target, and that the router accepts every example
-//! configuration.
+//! Checks that every link in the manual has a target, that every page is in the summary, and that the router
+//! accepts every example configuration.
 
 use std::{
     fs,
@@ -9,12 +9,12 @@ use std::{
 
 use tests::process::Program;
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// All Markdown files under `folder`.
-fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
+pub(crate) fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
@@ -94,6 +94,24 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert!(seen > 100, "{seen} links");
+}
+
+#[test]
+fn every_page_is_in_the_summary() {
+    let docs = root().join("docs");
+    let summary = fs::read_to_string(docs.join("SUMMARY.md")).expect("the summary");
+    let mut all = Vec::new();
+    pages(&docs, &mut all);
+    let names = all
+        .iter()
+        .filter_map(|page| page.strip_prefix(&docs).ok()?.to_str());
+    // Decisions and models are for contributors. ARCHITECTURE.md leads to them.
+    let others = ["SUMMARY.md", "decisions/", "model/"];
+    let missing: Vec<&str> = names
+        .filter(|name| !others.iter().any(|start| name.starts_with(start)))
+        .filter(|name| !summary.contains(&format!("]({name})")))
+        .collect();
+    assert!(missing.is_empty(), "not in SUMMARY.md: {missing:?}");
 }
 
 /// Validates a configuration with `router --check-config`, which opens no connections.

@@ -37,7 +37,7 @@ fn assert_kept(saved: impl IntoIterator<Item = String>, exists: impl Fn(&str) ->
 }
 
 /// Whether the program recognises `[SUBCOMMAND] FLAG`.
-fn has_flag(program: Program, line: &str) -> bool {
+pub(crate) fn has_flag(program: Program, line: &str) -> bool {
     let mut words: Vec<&str> = line.split(' ').collect();
     let rejected = format!("unexpected argument '{}'", words.last().expect("a flag"));
     words.extend([UNKNOWN; 4]);

@@ -1,0 +1,284 @@
+//! Compares the manual with the programs. The pages of options and metrics are written from the programs, and all
+//! other pages may name only what those have.
+//!
+//! With `HEARTH_WRITE_REFERENCE=1`, the tests write these pages. `just reference` does that.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    fmt::Write as _,
+    fs,
+    net::TcpListener,
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
+
+use tempfile::TempDir;
+use tests::{
+    client::Client,
+    eventually,
+    process::{Process, Program},
+    scrape,
+};
+
+use crate::{
+    manual::{pages, root},
+    surface::has_flag,
+};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
+const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
+/// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.
+const OF_OTHER_PROGRAMS: [&str; 5] = [
+    "--profile",
+    "--reuse-values",
+    "--set-gtid-purged",
+    "--shared-pool",
+    "--user",
+];
+/// Metrics that a process describes only when it has a sample. The test waits for them.
+const LATE_METRICS: [&str; 2] = ["cache_node_memory_by_prefix_ratio", "router_server_ejected"];
+
+/// Compares a page of the reference with `text`, or writes it.
+#[track_caller]
+fn assert_page(name: &str, text: &str) {
+    let path = root().join(format!("docs/reference/{name}.md"));
+    if env::var_os("HEARTH_WRITE_REFERENCE").is_some() {
+        return fs::write(path, text).expect("the page is written");
+    }
+    let page = fs::read_to_string(path).expect("a page");
+    let difference = page.lines().zip(text.lines()).find(|(page, text)| page != text);
+    assert!(
+        page == text,
+        "{name}.md differs from the programs, so run `just reference`: {difference:#?}"
+    );
+}
+
+/// The help of a command of `hearth`, such as `router`, `status` or `trace convert`.
+fn help(command: &str) -> String {
+    let program = Program::Loadtest.locate().expect("the program");
+    // A help text depends on the width of the terminal, and shows the values of environment variables.
+    let mut help = Command::new(program);
+    let output = help
+        .env_clear()
+        .args(command.split_whitespace())
+        .arg("--help")
+        .output();
+    let text = String::from_utf8(output.expect("it starts").stdout).expect("text");
+    text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
+}
+
+/// The commands of `loadtest` below `parent`, each followed by its own. The two servers are left out.
+fn commands_below(parent: &str) -> Vec<String> {
+    let help = help(parent);
+    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    lines
+        .take_while(|line| !line.is_empty())
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+        .filter(|name| !["", "help", "cache-node", "router"].contains(name))
+        .map(|name| format!("{parent} {name}").trim_start().to_owned())
+        .flat_map(|command| [vec![command.clone()], commands_below(&command)].concat())
+        .collect()
+}
+
+#[test]
+fn the_pages_of_options_are_the_help_texts() {
+    let page = |name: &str, help: &str| format!("# Options of {name}\n\n{WRITTEN}\n\n```text\n{help}```\n");
+    for server in ["cache-node", "router"] {
+        assert_page(server, &page(server, &help(server)));
+    }
+    let mut text = page("loadtest", &help(""));
+    for command in commands_below("") {
+        let _ = write!(text, "\n## {command}\n\n```text\n{}```\n", help(&command));
+    }
+    assert_page("loadtest", &text);
+}
+
+/// Starts a node and two routers that together have every metric.
+fn with_all_metrics(folder: &TempDir, database: &TcpListener) -> [Process; 3] {
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let mut client = Client::connect(node.addr());
+    for number in 0..1000 {
+        client.set(&format!("user:{number}"), "value");
+    }
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let rules = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
+    fs::write(path("rules.toml"), rules).expect("the rules are written");
+    let certificate = |name: &str| format!("{}/cache-node/tests/sockets/certs/{name}", root().display());
+    // The router has the metrics of a database's log even if this database never answers.
+    let silent = database.local_addr().expect("an address");
+    let options = [
+        ["--sharded", &format!("{}@a,{silent}@b", node.addr())],
+        ["--copies", "2"],
+        ["--zone", "a"],
+        ["--coordinator", "own"],
+        ["--state", &path("state")],
+        ["--invalidation-rules", &path("rules.toml")],
+        ["--database", &format!("postgres://cache@{silent}/shop")],
+        ["--tls-port", "0"],
+        ["--tls-cert", &certificate("first.pem")],
+        ["--tls-key", &certificate("first.key")],
+    ];
+    let router = Process::start(Program::Router, options.as_flattened());
+    let pool = format!(r#"{{"servers": ["{silent}"], "auto_eject_hosts": true}}"#);
+    let config = format!(r#"{{"pools": {{"main": {pool}}}, "route": "PoolRoute|main"}}"#);
+    [node, router, Process::start_router(folder.path(), &config, &[])]
+}
+
+/// A table of the metrics in Prometheus's text format, without their former names.
+fn table_of_metrics(served: &str) -> String {
+    let comments = |start: &str| -> BTreeMap<&str, &str> {
+        let lines = served.lines();
+        lines
+            .filter_map(|line| line.strip_prefix(start)?.split_once(' '))
+            .collect()
+    };
+    let kinds = comments("# TYPE ");
+    let mut table = "| metric | type | meaning |\n|---|---|---|\n".to_owned();
+    for (name, meaning) in comments("# HELP ") {
+        if !meaning.starts_with("Renamed to ") {
+            let _ = writeln!(
+                table,
+                "| `{name}` | {} | {} |",
+                kinds[name],
+                meaning.trim_end_matches('.')
+            );
+        }
+    }
+    table
+}
+
+#[test]
+fn the_page_of_metrics_has_those_that_are_served() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let database = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let processes = with_all_metrics(&folder, &database);
+    let [node, router, ejecting] = eventually(PATIENCE, "all metrics are served", || {
+        let served = processes
+            .each_ref()
+            .map(|process| scrape::get(process.admin(), "/metrics").1);
+        let is_missing = |name: &&str| !served.iter().any(|text| text.contains(name));
+        let missing = LATE_METRICS.into_iter().find(is_missing);
+        missing.map_or(Ok(served), |name| Err(format!("no {name}")))
+    });
+    let text = format!(
+        "# Metrics\n\n{WRITTEN}\n\nEach program serves its metrics at `/metrics` of its `--admin` address. Some \
+         appear only with the option that they describe. Some also have a [former name](former-names.md).\n\n\
+         ## cache-node\n\n{}\n## router\n\n{}",
+        table_of_metrics(&node),
+        table_of_metrics(&(router + &ejecting)),
+    );
+    assert_page("metrics", &text);
+}
+
+/// The pages for users that people write, with their text. The list of former names has tests of its own.
+fn written_pages() -> Vec<(PathBuf, String)> {
+    let mut all = vec![root().join("README.md"), root().join("CHANGELOG.md")];
+    for folder in ["start", "operate", "reference", "how-it-works", "../ops/runbook"] {
+        pages(&root().join("docs").join(folder), &mut all);
+    }
+    let texts = all.into_iter().map(|path| {
+        let text = fs::read_to_string(&path).expect("a page");
+        (path, text)
+    });
+    texts
+        .filter(|(_, text)| !text.contains(WRITTEN) && text != FORMER_NAMES)
+        .collect()
+}
+
+/// The words of a text that look like the name of a metric, or like the beginning of one.
+fn metrics_of(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.filter(|word| word.starts_with("cache_node_") || word.starts_with("router_"))
+}
+
+#[test]
+fn every_metric_of_the_manual_exists_under_that_name() {
+    let listed = fs::read_to_string(root().join("docs/reference/metrics.md")).expect("the page");
+    let listed: BTreeSet<&str> = metrics_of(&listed).collect();
+    let (mut wrong, mut seen) = (Vec::new(), 0);
+    for (page, text) in written_pages() {
+        for name in metrics_of(&text) {
+            seen += 1;
+            // A page may search for the beginning of a name with `grep`, or name a part of a histogram.
+            let family = ["_bucket", "_sum", "_count"]
+                .iter()
+                .find_map(|part| name.strip_suffix(part));
+            if !listed
+                .iter()
+                .any(|known| known.starts_with(name) || family == Some(known))
+            {
+                wrong.push(format!("{}: {name}", page.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "not in reference/metrics.md: {wrong:#?}");
+    assert!(seen > 50, "{seen} metrics");
+}
+
+/// The commands of a page's code blocks, and its pieces of code between backticks.
+fn code_of(page: &str) -> Vec<String> {
+    let page = page.replace("\\\n", " ");
+    let (mut code, mut is_block) = (Vec::new(), false);
+    for line in page.lines().map(str::trim) {
+        if line.starts_with("```") {
+            is_block = !is_block;
+        } else if !is_block {
+            code.extend(line.split('`').skip(1).step_by(2));
+        } else if !line.starts_with('-') {
+            code.push(line.trim_start_matches("$ "));
+        }
+    }
+    let commands = code.iter().flat_map(|line| line.split(['|', '&', ';', '#']));
+    commands.map(|command| command.trim().to_owned()).collect()
+}
+
+/// The words of a text that look like an option, such as `-m` or `--state`.
+fn options_of(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && !"-_…".contains(c));
+    words.filter(|word| match word.as_bytes() {
+        [b'-', letter] => letter.is_ascii_alphabetic(),
+        [b'-', b'-', first, .., last] => first.is_ascii_lowercase() && last.is_ascii_alphanumeric(),
+        _ => false,
+    })
+}
+
+#[test]
+fn every_option_of_the_manual_exists_under_that_name() {
+    let mut commands = commands_below("");
+    let others = "cache-node router status add remove replace wait confirm abort top key delete";
+    commands.extend(others.split(' ').map(str::to_owned));
+    let helps: BTreeMap<&str, String> = commands.iter().map(|name| (&**name, help(name))).collect();
+    let any_help: String = helps.values().map(String::as_str).collect();
+    let (mut wrong, mut seen) = (Vec::new(), 0);
+    for (page, text) in written_pages() {
+        for code in code_of(&text) {
+            let starts = ["hearth ", "loadtest ", "cargo run -- "];
+            let code = starts
+                .iter()
+                .find_map(|start| code.strip_prefix(start))
+                .unwrap_or(&code);
+            // A subcommand is sorted after its parent.
+            let mut commands = helps.iter().rev();
+            let help = match commands.find(|(command, _)| code.starts_with(&format!("{command} "))) {
+                Some((_, help)) => help,
+                None if code.starts_with('-') => &any_help,
+                None => continue,
+            };
+            for option in options_of(code) {
+                seen += 1;
+                let exists = options_of(help).any(|known| known == option)
+                    || (code.starts_with('-') && OF_OTHER_PROGRAMS.contains(&option))
+                    // The help hides most of mcrouter's options.
+                    || (page.ends_with("from-mcrouter.md") && has_flag(Program::Router, option));
+                if !exists {
+                    wrong.push(format!("{}: {option} in `{code}`", page.display()));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "not in the help: {wrong:#?}");
+    assert!(seen > 500, "{seen} options");
+}
