@@ -4,6 +4,11 @@
 default:
     @{{ just_executable() }} --list --unsorted
 
+# Check the crates that differ from main, and ten seeds
+[group('checks')]
+quick *base:
+    tests/quick {{ base }}
+
 # Run everything that must pass before a change lands
 [group('checks')]
 ci:
@@ -56,6 +61,12 @@ bench name *args:
 schema:
     cargo build -p router --bin router
     "${CARGO_TARGET_DIR:-target}/debug/router" --schema > ops/config/router.schema.json
+
+# Write the manual's pages of options and metrics
+[group('generators')]
+reference:
+    cargo build --workspace --bins
+    HEARTH_WRITE_REFERENCE=1 HEARTH_BIN_DIR="${CARGO_TARGET_DIR:-$PWD/target}/debug" cargo test -p tests --test it reference::the_page
 
 # Build the packages, the image and the chart, for example `just release --only chart`
 [group('generators')]
