@@ -462,7 +462,7 @@ mod tests {
             &[r#"at = "after+0s", do = "flush""#],
         ));
         assert!(
-            card.contains("got no extra requests.") && !card.contains("No hits"),
+            card.contains("The database got no extra requests.") && !card.contains("No hits"),
             "{card}"
         );
     }

@@ -312,7 +312,7 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
         let within = within.map_or_else(|| "for a while".to_owned(), |long| format!("within {long}"));
         return match passing >= 1.0 && event.after.reads_max != Some(0.0) {
             true => format!(
-                "The database got {} extra requests {within} after {when}. Over the whole run, it got {total}.{peak}",
+                "The database got {total} over the whole run. But it got {} extra requests {within} after {when}.{peak}",
                 whole(passing)
             ),
             false => format!("The database got {total}."),
