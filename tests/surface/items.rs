@@ -3558,7 +3558,6 @@ const _: () = { fn f() { let _ = <invalidation::Ledger>::enqueued; } };
 const _: () = { fn f() { let _ = <invalidation::Ledger>::disk; } };
 const _: () = { fn f() { let _ = <invalidation::Ledger>::waiting; } };
 const _: () = { fn f() { let _ = <invalidation::Ledger>::overdue; } };
-const _: () = { fn f() { let _ = <invalidation::Ledger>::agree_on; } };
 const _: () = { fn f() { let _ = <invalidation::Ledger>::origin; } };
 const _: () = { fn f() { let _ = <invalidation::Ledger>::greeting; } };
 const _: () = { fn f() { let _ = <invalidation::Ledger>::connect; } };
