@@ -1,5 +1,6 @@
 //! All routers take the same machine for a server, whatever DNS, their traffic or their history tells them.
 
+mod contents;
 mod names;
 mod records;
 mod start;

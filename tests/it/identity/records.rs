@@ -51,8 +51,31 @@ fn servers_keep_their_tls_when_the_list_changes() {
     }
     let plain = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let (code, text) = hearth(&first, &format!("add n4={} --yes", plain.addr()));
-    assert!(code != 0 && text.contains("with TLS"), "{text}");
+    assert_eq!((code, read(&second, "1")), (0, (KEYS, 0)), "{text}");
     assert_eq!(store(&second, "2"), KEYS);
+}
+
+#[test]
+fn a_server_that_no_file_lists_keeps_its_tls_over_a_restart() {
+    let (plain, secured) = (
+        Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]),
+        router_tls::node(""),
+    );
+    let (list, state) = (format!("a={}", plain.addr()), TempDir::new().unwrap());
+    let router = |more: &[&str]| {
+        let args = ["--sharded", &list, "--tls-insecure-skip-verify", "--coordinator"];
+        Process::start(Program::Router, &[&args[..], more, &PATIENT].concat())
+    };
+    let first = router(&["own"]);
+    let url = format!("http://{}", first.admin());
+    let follower = || router(&[&url, "--state", state.path().to_str().unwrap()]);
+    let mut second = follower();
+    stores(&first, "1");
+    let (code, text) = hearth(&second, &format!("add b={}:ascii:tls --yes", secured.addr()));
+    assert_eq!((code, read(&first, "1")), (0, (KEYS, 0)), "{text}");
+    second.kill();
+    let second = follower();
+    until("all keys hit", || read(&second, "1") == (KEYS, 0));
 }
 
 #[test]

@@ -256,8 +256,8 @@ impl Driver {
             .as_ref()
             .filter(|pool| !self.is_alone() && !pool.is_discovered)
         {
-            self.note_settings(name, &config.definition);
             self.expect_followable(name, pool, &config)?;
+            self.note_settings(name, &config.definition);
         }
         // In a cluster, a fixed server list goes into the pool's record, not into this router's configuration.
         // A discovered list is adopted only when most routers find it.

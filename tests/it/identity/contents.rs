@@ -1,0 +1,104 @@
+//! Routers judge a server's items by what their cluster has accepted.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tests::{
+    client::Client,
+    eventually,
+    process::{Process, Program},
+    scrape,
+};
+
+use super::{KEYS, PATIENCE, PATIENT, read, status_says, stores, until};
+use crate::operator::hearth;
+
+fn node(address: Option<SocketAddr>, items: &Path) -> Process {
+    let port = address.map_or(0, |address| address.port()).to_string();
+    let args = [
+        "-l",
+        "127.0.0.1",
+        "-p",
+        &port,
+        "-m",
+        "64",
+        "-t",
+        "1",
+        "--persist",
+        items.to_str().unwrap(),
+    ];
+    eventually(PATIENCE, "the port is free", || {
+        Process::try_start(Program::CacheNode, &args)
+    })
+}
+
+fn stop(mut process: Process) {
+    process.signal(Signal::TERM);
+    process.wait(PATIENCE);
+}
+
+fn router(server: SocketAddr, coordinator: &str) -> Process {
+    let args = ["--sharded", &format!("a={server}"), "--coordinator", coordinator];
+    Process::start(Program::Router, &[&args[..], &PATIENT].concat())
+}
+
+#[test]
+fn unknown_items_at_a_server_s_address_are_left_alone_until_the_operator_confirms() {
+    let [ours, theirs] = [(); 2].map(|()| TempDir::new().unwrap());
+    let stranger = node(None, theirs.path());
+    stores(&stranger, "theirs");
+    stop(stranger);
+    let own = node(None, ours.path());
+    let address = own.addr();
+    let first = router(address, "own");
+    let second = router(address, &format!("http://{}", first.admin()));
+    stores(&first, "ours");
+    stop(own);
+
+    let stranger = node(Some(address), theirs.path());
+    status_says(&second, 1, "hearth confirm");
+    assert_eq!([read(&first, "ours"), read(&second, "ours")], [(0, 0); 2]);
+    let _ = Client::connect(first.addr()).ask("delete k1");
+    assert_eq!(read(&stranger, "theirs"), (KEYS, 0));
+
+    let (code, text) = hearth(&second, "confirm --yes");
+    assert!(
+        code == 0 && text.contains("All items on a will be deleted"),
+        "{text}"
+    );
+    until("the server is emptied", || read(&stranger, "theirs").0 == 0);
+    stores(&first, "new");
+    status_says(&first, 0, "");
+}
+
+#[test]
+fn a_new_router_notices_a_snapshot_that_is_older_than_what_another_one_has_seen() {
+    let Ok(etcd) = tests::etcd::Etcd::start() else {
+        return crate::skipped("a snapshot", "etcd is not installed");
+    };
+    let [items, snapshot] = [(); 2].map(|()| TempDir::new().unwrap());
+    let server = node(None, items.path());
+    let address = server.addr();
+    stores(&server, "old");
+    stop(server);
+    for file in fs::read_dir(items.path()).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), snapshot.path().join(file.file_name())).unwrap();
+    }
+    let server = node(Some(address), items.path());
+    let first = router(address, &etcd.url());
+    stores(&first, "new");
+    status_says(&first, 0, "");
+    stop(first);
+    stop(server);
+
+    let _server = node(Some(address), snapshot.path());
+    let second = router(address, &etcd.url());
+    until("the router serves", || {
+        scrape::get(second.admin(), "/ready").0 == 200
+    });
+    assert_eq!(read(&second, "new"), (0, 0));
+    stores(&second, "later");
+}
