@@ -16,6 +16,9 @@ use coordination::records::{PoolRecord, View, Want};
 use crate::change::differs;
 use crate::observed::{Mode, Observed};
 
+/// The origin of a list that an abort has requested.
+pub const ABORT: &str = "POST /change/abort";
+
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Request {
@@ -143,7 +146,7 @@ impl<'r> Requests<'r> {
             hash: (self.mode == Mode::Alone).then(|| hash.clone()),
             spread: Some(spread.clone()),
             unix_ms: self.seen.unix_ms,
-            ..Want::nothing_but(servers.clone(), "POST /change/abort")
+            ..Want::nothing_but(servers.clone(), ABORT)
         }
     }
 }

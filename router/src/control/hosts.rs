@@ -88,8 +88,8 @@ pub(super) struct Question {
     pub answer: Vec<IpAddr>,
     since: Instant,
     pub look: Option<Look>,
-    /// Whether the replacement was requested. It is not repeated if an operator aborts it.
-    pub is_requested: bool,
+    /// Whether the replacement has begun, or was cancelled before. It is not repeated after an abort.
+    pub has_begun: bool,
 }
 
 impl Question {
@@ -99,7 +99,7 @@ impl Question {
             answer,
             since: now,
             look: None,
-            is_requested: false,
+            has_begun: false,
         }
     }
 
@@ -120,7 +120,7 @@ impl Question {
             }
             Candidate::Foreign | Candidate::New => Step::Ask,
             _ if !self.is_settled(now) => Step::Stay,
-            Candidate::Empty | Candidate::Own | Candidate::Left if !self.is_requested => Step::Replace {
+            Candidate::Empty | Candidate::Own | Candidate::Left if !self.has_begun => Step::Replace {
                 empties: new != Candidate::Empty,
             },
             _ => Step::Ask,

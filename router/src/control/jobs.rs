@@ -74,13 +74,21 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
     Ok(Outcome::Items { count, are_saved })
 }
 
+/// What the router knows of two machines without asking them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Past {
+    /// Whether it has used the new machine before.
+    pub was_left: bool,
+    /// Whether another server's name now leads to the old machine.
+    pub is_old_claimed: bool,
+}
+
 /// Looks at the machine that a server's host name stood for, and at the one with the addresses `answer`.
-/// `was_left` says whether the router has used that one before.
 pub(super) async fn compare_machines(
     shared: &Shared,
     server: &Server,
     answer: &[IpAddr],
-    was_left: bool,
+    past: Past,
 ) -> Look {
     let port = server.at.first().map_or(0, SocketAddr::port);
     let candidate = Server {
@@ -88,19 +96,17 @@ pub(super) async fn compare_machines(
         ..server.clone()
     };
     let (old, new) = tokio::join!(biased; stats_of(shared, server), stats_of(shared, &candidate));
-    // The IP address of a pod that has ended may already belong to another server of the configuration.
-    let (config, table) = (shared.config.load_full(), shared.names.table());
+    let config = shared.config.load_full();
     let others = || {
         config
             .servers()
             .map(|(_, other)| other)
             .filter(|other| other.address != server.address)
     };
-    let is_claimed = others().any(|other| table.addresses(other.address.host(), port) == server.at);
     let is_young = |stats: &Stats| number(stats, "uptime") < REUSED_WITHIN.as_secs();
-    let old = old.filter(|stats| !(is_claimed && is_young(stats)));
+    let old = old.filter(|stats| !(past.is_old_claimed && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
-    let was_left = was_left || is_taken;
+    let was_left = past.was_left || is_taken;
     let is_like_old = |stats: &Stats| {
         let run = |stats: &Stats| Run::of(|name| stats.get(name));
         old.as_ref().is_some_and(|old| run(old).is_same(&run(stats)))

@@ -886,3 +886,32 @@ fn the_name_of_a_server_that_cannot_join_is_looked_up_again() {
         &[(0, 0, list(Some(2))), (2000, 100, moves), (3000, 0, list(None))],
     );
 }
+
+#[test]
+fn a_server_does_not_join_at_the_machine_that_another_name_still_has() {
+    let cluster = Cluster {
+        names_ttl: Some(Duration::from_secs(1)),
+        server_kind: ServerKind::Memcached,
+        pool: Pool::Replicated,
+        ..cluster(Weather::Storm, 2)
+    };
+    keeps_the_promises(
+        cluster,
+        &[
+            (0, 0, list(Some(0))),
+            (500, 100, What::SwapMachines(0)),
+            (3000, 0, list(None)),
+        ],
+    );
+}
+
+#[test]
+fn two_running_machines_are_replaced_without_a_miss() {
+    let cluster = Cluster {
+        names_ttl: Some(Duration::from_secs(1)),
+        server_kind: ServerKind::Memcached,
+        ..cluster(Weather::Calm, 2)
+    };
+    let moves = |server| What::MoveName(server, OldMachine::Runs);
+    keeps_the_promises(cluster, &[(0, 100, moves(2)), (20, 8000, moves(1))]);
+}

@@ -104,6 +104,12 @@ impl Greeting {
         }
         let (ledger, number) = (Arc::clone(&connection.ledger), connection.gate.number);
         let mut state = ledger.state.lock();
+        let is_left = |now: &Arc<Server>| {
+            now.at != connection.server.at && !now.at.iter().any(|at| connection.server.at.contains(at))
+        };
+        if state.accounts[number].server.as_ref().is_some_and(is_left) {
+            return Err(io::Error::other("its name leads to another machine now"));
+        }
         let kind = Kind::of(&self.stats);
         let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
             // If a `cache-node` has newly taken this address, reconnect and send `hearth hello`. A node that

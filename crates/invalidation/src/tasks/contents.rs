@@ -205,7 +205,9 @@ impl Ledger {
             let _ = self
                 .open_connection(&server, server.server_timeout.min(SILENCE_MAX))
                 .await;
-            sleep(LOOK_AGAIN).await;
+            if self.state.lock().accounts[number].needs_look() {
+                sleep(LOOK_AGAIN).await;
+            }
         }
     }
 }

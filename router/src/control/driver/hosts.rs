@@ -18,14 +18,14 @@ use coordination::records::{KNOWS_MACHINES, PoolRecord, Want};
 use discovery::table::{Query, literal};
 use invalidation::Scope;
 use servers::health::ServerState;
-use servers::server::{Address, pinned, unpinned};
+use servers::server::{Address, Server, pinned, unpinned};
 use tracing::info;
 
 use super::state::Driver;
 use crate::control::builder::Records;
 use crate::control::entries::Machine;
 use crate::control::hosts::{Machines, Question, Step, note_left};
-use crate::control::jobs;
+use crate::control::jobs::{self, Past};
 use crate::shared::MovedName;
 
 /// The least time between two lookups of a name that is in question, and between two looks at its machines.
@@ -35,6 +35,10 @@ const CAUSE: &str = "DNS";
 
 fn host_of(address: &str) -> String {
     Address::written(address).host().to_owned()
+}
+
+fn port_of(address: &str) -> Option<&str> {
+    Some(address.rsplit_once(':')?.1)
 }
 
 /// The machines that take the place of others in `record`, by the address without the IP.
@@ -230,6 +234,33 @@ impl Driver {
         proposed
     }
 
+    /// Fails if `server` would join a pool at the machine of another server that stays in it. Their names may have
+    /// swapped, and the other one has not switched yet.
+    pub(super) fn expect_own_machine(&self, pool: &str, server: &Server) -> Result<(), String> {
+        let (address, config) = (server.address.to_string(), self.shared.config.load());
+        let wanted = self
+            .open_want(pool)
+            .map(|want| addresses(&want.servers))
+            .unwrap_or_default();
+        let members = || {
+            config
+                .servers()
+                .filter(|(of, _)| *of == pool)
+                .map(|(_, member)| member)
+        };
+        let is_there = |other: &&Arc<Server>| {
+            let other_address = other.address.to_string();
+            let stays = wanted.contains(&other_address) && self.builder.machines.contains_key(&other_address);
+            stays && !other.at.is_empty() && other.at == server.at
+        };
+        match members().find(is_there) {
+            Some(other) if members().all(|member| member.address != server.address) => {
+                Err(format!("{address} leads to the machine of {}", other.name))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn poll_hosts(&mut self, now: Instant) {
         // A router that joins keeps what it has until it follows the records.
         if self.serving.has_records() {
@@ -312,6 +343,11 @@ impl Driver {
                 questions.insert(address.clone(), question);
             }
         }
+        let mut wants = records.keys().filter_map(|pool| self.open_want(pool));
+        let is_aborted = wants.any(|want| want.from == control::requests::ABORT);
+        for (address, question) in &mut questions {
+            question.has_begun |= is_replaced(address) || is_aborted && question.is_settled(now);
+        }
         self.sources.hosts.questions = questions;
     }
 
@@ -321,6 +357,15 @@ impl Driver {
         let questions = self.sources.hosts.questions.keys();
         let replaceable =
             BTreeSet::from_iter(questions.filter(|it| self.is_replaceable(it, records)).cloned());
+        // The IP address of a pod that has ended may already belong to another server.
+        let mut claimed = BTreeSet::new();
+        for (address, question) in &self.sources.hosts.questions {
+            let is_other = |other: &String| other != address && port_of(other) == port_of(address);
+            let mut others = self.listed_addresses().into_iter().filter(is_other);
+            if others.any(|other| unpinned(&other).is_none() && self.answer_for(&other) == question.used) {
+                claimed.insert(address.clone());
+            }
+        }
         let (hosts, mut replaced) = (&mut self.sources.hosts, BTreeMap::new());
         hosts
             .looked_at
@@ -352,7 +397,7 @@ impl Driver {
                     server: server.name.clone(),
                     address: address.clone(),
                     found: question.answer[0],
-                    is_aborted: question.is_requested,
+                    is_aborted: question.has_begun,
                 }),
             }
             // The workers may not have the machine in use yet.
@@ -363,15 +408,18 @@ impl Driver {
                 let (shared, server) = (Arc::clone(&self.shared), Arc::clone(server));
                 let left = hosts.left.get(address);
                 let was_left = left.is_some_and(|left| question.answer.iter().any(|ip| left.contains(ip)));
+                let past = Past {
+                    was_left,
+                    is_old_claimed: claimed.contains(address),
+                };
                 let (address, answer) = (address.clone(), question.answer.clone());
                 hosts.looks.spawn_local(host::ordered(async move {
-                    let look = jobs::compare_machines(&shared, &server, &answer, was_left).await;
+                    let look = jobs::compare_machines(&shared, &server, &answer, past).await;
                     (address, answer, look)
                 }));
             }
         }
         // Names that swap their machines switch together. Otherwise two servers would be one for a while.
-        let port = |address: &str| address.rsplit_once(':').map(|(_, port)| port.to_owned());
         let moving = BTreeSet::from_iter(hosts.proposed.keys().cloned());
         hosts.proposed.retain(|address, machine| {
             let mut staying = self
@@ -380,7 +428,7 @@ impl Driver {
                 .iter()
                 .filter(|(other, _)| !moving.contains(*other));
             hosts.questions[address].is_settled(now)
-                || !staying.any(|(other, ips)| port(other) == port(address) && *ips == machine.ips)
+                || !staying.any(|(other, ips)| port_of(other) == port_of(address) && *ips == machine.ips)
         });
         self.replace_machines(&replaced);
     }
@@ -430,9 +478,6 @@ impl Driver {
             let mut want = self.want_addresses(&pool, &record, &new);
             want.force = own.iter().any(|(_, (_, empties))| *empties);
             want.leaving = new.keys().cloned().collect();
-            for (address, question) in &mut self.sources.hosts.questions {
-                question.is_requested |= new.contains_key(address);
-            }
             info!(
                 pool,
                 ?new,

@@ -289,11 +289,12 @@ impl Driver {
     /// Fails if routers with this configuration could not use the servers of `pool` as `wanted` has them. For a
     /// server that a router's file lists, that file's settings count.
     fn expect_followable(&self, name: &str, pool: &Pool, wanted: &Config) -> Result<(), ChangeError> {
-        let definition = Placement::wanted(pool).put_into(
-            self.own.config.definition.clone(),
-            name,
-            &self.builder.settings,
-        );
+        let written = wanted.definition.settings(name).into_iter();
+        let settings = written
+            .map(|(address, settings)| ((name.to_owned(), address), settings))
+            .collect();
+        let definition =
+            Placement::wanted(pool).put_into(self.own.config.definition.clone(), name, &settings);
         let followed = self.builder.check(&definition)?;
         let [wanted, followed] =
             [wanted, &followed].map(|config| config.servers().filter(|(of, _)| *of == name));

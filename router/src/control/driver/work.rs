@@ -282,6 +282,7 @@ impl Driver {
         match job {
             Job::Probe { pool, address } => {
                 let server = self.server(pool, address)?;
+                self.expect_own_machine(pool, &server)?;
                 let is_new = !self.is_alone() && self.moved.doubts().shares.at(address).is_empty();
                 let free = Vec::from_iter(is_new.then(|| address.clone()));
                 Ok(Box::pin(async move {

@@ -75,6 +75,7 @@ impl Accepted {
         if let Some(former) = former {
             former.origins().for_each(|origin| self.remember(origin));
         }
+        self.is_presumed = false;
         self.version = unix_ms.max(self.version.max(former.map_or(0, |former| former.version)) + 1);
         self
     }
