@@ -632,18 +632,8 @@ impl<S: Socket> Connection<'_, S> {
         kept: &mut ParkedBuffers,
     ) -> Poll<io::Result<()>> {
         while !kept.unsent.is_empty() {
-            let written = self.stream.poll_send(task, &kept.unsent);
-            if written.is_pending() {
-                self.turn_requests = 0;
-                self.client.set_state(State::Writing);
-            }
-            let written = ready!(written)?;
-            if written == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.counters.bytes_written.add(written as u64);
+            let written = ready!(self.send_some(task, &kept.unsent))?;
             kept.unsent.advance(written);
-            self.note_progress(written);
         }
         (kept.unsent, kept.unsent_allocated) = (BytesMut::new(), 0);
         Poll::Ready(Ok(()))
@@ -664,20 +654,11 @@ impl<S: Socket> Connection<'_, S> {
                 self.node.memory_kicks.fetch_add(1, Ordering::Relaxed);
                 return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
             }
-            let (written, offered) = (self.stream.poll_send(task, output), output.len());
+            let (written, offered) = (self.send_some(task, output), output.len());
             output.clear();
-            if written.is_pending() {
-                self.turn_requests = 0;
-                self.client.set_state(State::Writing);
-            }
             let written = ready!(written)?;
-            if written == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.counters.bytes_written.add(written as u64);
             long.note_sent(written);
             self.part.note_write(written, offered);
-            self.note_progress(written);
             bytes_max = if written < offered {
                 SMALL_STEP_BYTES
             } else {
@@ -686,6 +667,21 @@ impl<S: Socket> Connection<'_, S> {
         }
         scratch.kept.long = None;
         Poll::Ready(Ok(()))
+    }
+
+    /// Writes at least one of `bytes` and returns how many, or waits for the client to read.
+    fn send_some(&mut self, task: &mut task::Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let Poll::Ready(written) = self.stream.poll_send(task, bytes)? else {
+            self.turn_requests = 0;
+            self.client.set_state(State::Writing);
+            return Poll::Pending;
+        };
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        self.counters.bytes_written.add(written as u64);
+        self.note_progress(written);
+        Poll::Ready(Ok(written))
     }
 
     /// Restarts the idle timeout, because `bytes` of a long request or reply were transferred.
