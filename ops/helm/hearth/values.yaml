@@ -118,7 +118,7 @@ securityContext:
 # Name of a Secret with the key `token`. Changes through the admin ports need this token. Empty: Kubernetes creates one.
 adminSecret: ""
 
-# The pods listen on IPv6 and IPv4. false: only on IPv4, for machines whose kernel has no IPv6.
+# true: the pods listen on IPv4, and on IPv6 if the machine has it. false: only on IPv4.
 ipv6: true
 
 monitoring:
