@@ -9,7 +9,16 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 /// The lowest memory limit of this process's control group and its parents, or `None` if there is no limit.
 #[must_use]
 pub fn memory_limit_bytes() -> Option<u64> {
-    lowest_limit(|path| std::fs::read_to_string(path).ok())
+    limit_below(Path::new("/"))
+}
+
+/// The limit by the files of a system whose root folder is `root`.
+fn limit_below(root: &Path) -> Option<u64> {
+    lowest_limit(|path| {
+        // The name of an unrelated mount or group need not be UTF-8.
+        let bytes = std::fs::read(root.join(path.strip_prefix("/").ok()?)).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    })
 }
 
 fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
@@ -67,7 +76,7 @@ fn limit_in(text: &str) -> Option<u64> {
 mod tests {
     use std::path::Path;
 
-    use super::lowest_limit;
+    use super::{limit_below, lowest_limit};
 
     const V2: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate";
     const NO_LIMIT: &str = "9223372036854771712\n";
@@ -99,6 +108,96 @@ mod tests {
         ];
         assert_eq!(limit("0::/a/b/c\n", V2, &files), Some(500));
         assert_eq!(limit("0::/other\n", V2, &files), None);
+    }
+
+    /// Writes the files of a system with version 2 to a disk, and reads its limit. `mounted` is the group that is
+    /// mounted at `/sys/fs/cgroup`. Each limit has the path of its group below that one.
+    fn limit_on_disk(own_group: &str, mounted: &str, limits: &[(&str, &str)]) -> Option<u64> {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &Path, bytes: &[u8]| {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, bytes).unwrap();
+        };
+        let cgroup2 = format!(
+            "35 24 0:30 {mounted} /sys/fs/cgroup ro,nosuid,nodev,noexec,relatime shared:9 master:2 - cgroup2 cgroup rw,nsdelegate,memory_recursiveprot\n"
+        );
+        let mounts = [
+            &b"28 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw,errors=remount-ro\n"[..],
+            b"24 28 0:22 / /sys rw,nosuid,nodev,noexec,relatime shared:7 - sysfs sysfs rw\n",
+            b"51 28 8:17 / /media/caf\xe9\\040disk rw,relatime - vfat /dev/sdb1 rw\n",
+            cgroup2.as_bytes(),
+        ];
+        write(Path::new("proc/self/mountinfo"), &mounts.concat());
+        write(
+            Path::new("proc/self/cgroup"),
+            format!("0::{own_group}\n").as_bytes(),
+        );
+        for (group, limit) in limits {
+            let folder = Path::new("sys/fs/cgroup").join(group);
+            write(&folder.join("memory.max"), format!("{limit}\n").as_bytes());
+            write(&folder.join("memory.high"), b"max\n");
+            write(&folder.join("memory.current"), b"4096\n");
+            write(&folder.join("memory.swap.max"), b"0\n");
+        }
+        limit_below(root.path())
+    }
+
+    #[test]
+    fn version_2_is_found_in_the_layouts_of_systemd_and_of_containers() {
+        let unit = "system.slice/system-hearth\\x2dnode.slice/hearth-node@1.service";
+        let pod = "kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod7c1e.slice";
+        let container = format!("{pod}/cri-containerd:4f2a.scope");
+        let (own_unit, own_container) = (format!("/{unit}"), format!("/{container}"));
+        // The root group of a machine has no `memory.max`.
+        for (layout, own_group, mounted, limits, expected) in [
+            (
+                "a unit",
+                &*own_unit,
+                "/",
+                &[("system.slice", "max"), (unit, "300")][..],
+                Some(300),
+            ),
+            (
+                "a slice",
+                &own_unit,
+                "/",
+                &[("system.slice", "200"), (unit, "max")],
+                Some(200),
+            ),
+            (
+                "no limit",
+                &own_unit,
+                "/",
+                &[("system.slice", "max"), (unit, "max")],
+                None,
+            ),
+            ("no memory controller", &own_unit, "/", &[], None),
+            ("a namespace of groups", "/", "/", &[("", "300")], Some(300)),
+            (
+                "systemd in a container",
+                &own_unit,
+                "/",
+                &[("", "300"), (unit, "max")],
+                Some(300),
+            ),
+            (
+                "only the own group mounted",
+                &own_container,
+                &own_container,
+                &[("", "300")],
+                Some(300),
+            ),
+            (
+                "a privileged pod",
+                &own_container,
+                "/",
+                &[(pod, "400"), (&container, "max")],
+                Some(400),
+            ),
+        ] {
+            assert_eq!(limit_on_disk(own_group, mounted, limits), expected, "{layout}");
+        }
     }
 
     #[test]
