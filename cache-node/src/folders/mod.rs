@@ -229,6 +229,14 @@ fn check_substitutes<'f>(trust: Trust, folders: impl Iterator<Item = (&'f Folder
     marker.map_or(trust, |marker| Trust::Doubt(Doubt::Substituted(marker)))
 }
 
+/// Names the cause if a stamp file cannot be read. Such a folder looks used, so no saved items are trusted.
+fn check_stamps<'f>(trust: Trust, mut folders: impl Iterator<Item = &'f Folder>) -> Trust {
+    let unreadable = folders.find(|folder| Stamp::read(folder).is_err());
+    unreadable.map_or(trust, |folder| {
+        Trust::Doubt(Doubt::Unreadable(folder.stamp_path()))
+    })
+}
+
 /// Opens the node's folders, and takes over the saved items that are still valid. `start` starts a flash file.
 pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     config: &Config,
@@ -245,6 +253,7 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     let found: Vec<Found> = in_memory.iter().chain(&on_flash).map(Folder::look).collect();
     let trust = judge(config, persist.as_ref(), &found, moment);
     let trust = check_substitutes(trust, in_memory.iter().chain(&on_flash).zip(&found));
+    let trust = check_stamps(trust, in_memory.iter().chain(&on_flash));
     if let Trust::Doubt(why) = &trust {
         warn!(%why, "the saved items may be outdated: starting empty");
     }
@@ -258,6 +267,9 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         }
         Some(persist) if trust == Trust::Doubt(Doubt::Clock) => {
             persist.load(SavedItems::FromTheFuture, store_config, now)?
+        }
+        Some(persist) if matches!(trust, Trust::Doubt(Doubt::Unreadable(_))) => {
+            persist.load(SavedItems::Unidentified, store_config, now)?
         }
         Some(persist) => persist.load(SavedItems::Outdated, store_config, now)?,
         None => Store::new(store_config.clone(), now),

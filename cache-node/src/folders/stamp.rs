@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::away::Moment;
+use crate::persist::CONTENTS;
 
 const FORMAT: u32 = 1;
 /// Maximum number of bytes read from a stamp file. It is enough for the paths of all flash drives.
@@ -28,10 +29,10 @@ pub(super) enum Folder {
 }
 
 impl Folder {
-    fn stamp_path(&self) -> PathBuf {
+    pub(super) fn stamp_path(&self) -> PathBuf {
         match self {
-            Self::Persist(folder) => folder.join("contents"),
-            Self::Flash(file) => file.with_added_extension("contents"),
+            Self::Persist(folder) => folder.join(CONTENTS),
+            Self::Flash(file) => file.with_added_extension(CONTENTS),
         }
     }
 }

@@ -113,6 +113,8 @@ pub(super) enum Doubt {
     Optional,
     #[error("{} shows that a node has served from another folder at the same path since", .0.display())]
     Substituted(PathBuf),
+    #[error("{} is damaged, cannot be read, or is from a later release", .0.display())]
+    Unreadable(PathBuf),
 }
 
 impl Trust {

@@ -43,6 +43,8 @@ use shard_files::ShardFiles;
 use superblock::{BYTES_MAX, Superblock};
 
 pub(crate) const SUPERBLOCK: &str = "superblock";
+/// The name of the stamp file, which `folders` reads and writes.
+pub(crate) const CONTENTS: &str = "contents";
 const SUPERBLOCK_NEW: &str = "superblock.new";
 /// The name of the marker file that exists while a node is serving. If startup finds it without a superblock,
 /// the last stop was unclean.
@@ -173,6 +175,8 @@ pub(crate) enum Saved {
     FromTheFuture,
     /// A node may have served since the store was saved.
     Outdated,
+    /// A stamp file cannot be read, so nothing shows whether the store is outdated.
+    Unidentified,
 }
 
 /// Whether this is the first attempt to restore the saved files, or an earlier start was interrupted while
@@ -320,6 +324,7 @@ impl PersistDir {
             };
             match saved {
                 Saved::Outdated => return Err(Refusal::Outdated),
+                Saved::Unidentified => return Err(Refusal::Damaged(CONTENTS)),
                 Saved::FromTheFuture => {
                     let seconds = superblock.saved_at.0.saturating_sub(now.0);
                     return Err(Refusal::FromTheFuture { seconds });

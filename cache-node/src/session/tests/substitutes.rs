@@ -151,3 +151,21 @@ fn a_start_without_the_drive_outdates_the_items_of_an_earlier_release() {
         }
     }
 }
+
+#[test]
+fn a_damaged_stamp_file_is_reported_as_damage() {
+    for (saves, damages_flash) in [(Saves::Persist, false), (Saves::Both, false), (Saves::Both, true)] {
+        let machine = Machine::new(saves);
+        let ssd = machine.at("ssd");
+        let stamp = match damages_flash {
+            true => drive(&ssd).path.with_added_extension("contents"),
+            false => ssd.join("contents"),
+        };
+        assert!(stamp.exists());
+        fs::write(stamp, "{").unwrap();
+        let mut talk = machine.start(&ssd);
+        assert_eq!(talk.text("mg key v\r\n"), MISS);
+        let outcome = talk.node.folder.as_ref().map(|folder| folder.restored.outcome);
+        assert_eq!(outcome, Some("damaged"), "{saves:?}");
+    }
+}
