@@ -396,7 +396,11 @@ impl Node {
 
     /// Passes the room of stalled connections on. The control loop calls this ten times per second.
     pub(crate) fn tick_connection_memory(&self) {
-        self.connection_memory.room.tick();
+        let clients = self.workers.iter().map(|worker| &worker.clients);
+        let closed = self
+            .connection_memory
+            .tick(clients, self.store.seconds(self.now()));
+        self.memory_kicks.fetch_add(closed as u64, Ordering::Relaxed);
         // The store's copies of lent values can exceed the limit while all their borrowers wait.
         self.enforce_connection_memory();
     }

@@ -1,27 +1,31 @@
 //! One memory budget for the partial requests and unsent replies of all connections. A waiting connection
-//! parks its buffers here, so they can be freed immediately when the budget is exceeded. Three steps keep the
+//! parks its buffers here, so they can be freed immediately when the budget is exceeded. Four steps keep the
 //! budget:
 //!
 //! 1. Long requests and reads from flash wait for their share of it (`room.rs`).
 //! 2. When memory gets short, connections buffer less (`replies.rs`).
-//! 3. At the limit, the largest users are closed. By then these are clients that have stalled.
+//! 3. Clients that have stalled are closed if others wait for their memory.
+//! 4. At the limit, the largest users are closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 
+use super::long_buffers::LongBuffers;
 use super::replies::LongReply;
 use super::room::Room;
-use super::{Client, Clients, CloseReason, Input, State};
+use super::{Client, Clients, CloseReason, OwnInput, State};
 use crate::budget::Budget;
+use crate::store::Seconds;
 
 /// The buffers that a connection keeps while it waits.
 #[derive(Debug, Default)]
 pub(crate) struct ParkedBuffers {
     /// Received input that has not been processed yet.
-    pub(crate) rest: Input,
+    pub(crate) rest: OwnInput,
     /// The bytes that the last request in `rest` lacks at least.
     pub(crate) missing_bytes: usize,
     /// Replies not yet sent.
@@ -70,8 +74,13 @@ pub(super) struct Holding {
 impl Holding {
     /// The bytes that closing the client would free.
     fn freeable_bytes(&self) -> usize {
+        self.bytes + self.copied_bytes()
+    }
+
+    /// The size of the value that the client reads, if the store has had to copy it.
+    fn copied_bytes(&self) -> usize {
         let long = self.kept.as_ref().and_then(|kept| kept.long.as_deref());
-        self.bytes + long.map_or(0, LongReply::copied_bytes)
+        long.map_or(0, LongReply::copied_bytes)
     }
 }
 
@@ -83,6 +92,7 @@ pub(crate) struct ConnectionMemory {
     /// Memory is short when fewer bytes than this are left.
     short_below_bytes: isize,
     pub(crate) room: Room,
+    pub(crate) long_buffers: Arc<LongBuffers>,
     /// Counts usage changes of all clients. This logical clock measures how long a client holds memory. Wall
     /// time would penalise clients that are only delayed by a busy machine.
     changes: AtomicU64,
@@ -93,17 +103,22 @@ pub(crate) struct ConnectionMemory {
 /// When the connection memory limit is exceeded, clients are closed until the limit divided by this number is
 /// free, so that it is not hit again at once.
 const FREED_SHARE: usize = 8;
-/// The limit divided by this number can be reserved for long requests. Memory is short when as much is in use.
-const ROOM_SHARE: usize = 3;
+/// Memory is short when the limit divided by this number is in use.
+const SHORT_SHARE: usize = 4;
+/// The eighths of the limit up to which the buffers of long requests are reused.
+const REUSED_EIGHTHS: usize = 3;
+/// A reader has stalled if its socket accepts nothing for this long. The clock's whole seconds add up to one more.
+const READER_STALL: Duration = Duration::from_secs(5);
 
 impl ConnectionMemory {
     pub(crate) fn new(limit_bytes: u64) -> Self {
-        let budget = Budget::new(limit_bytes);
-        let room_bytes = budget.limit_bytes() / ROOM_SHARE;
+        let budget = Arc::new(Budget::new(limit_bytes));
+        let limit_bytes = budget.limit_bytes();
         Self {
-            short_below_bytes: (budget.limit_bytes() - room_bytes).cast_signed(),
-            budget: Arc::new(budget),
-            room: Room::new(room_bytes),
+            short_below_bytes: (limit_bytes - limit_bytes / SHORT_SHARE).cast_signed(),
+            room: Room::new(Arc::clone(&budget)),
+            long_buffers: Arc::new(LongBuffers::new(limit_bytes / 8 * REUSED_EIGHTHS)),
+            budget,
             changes: AtomicU64::new(0),
             making_room: Mutex::default(),
         }
@@ -146,6 +161,39 @@ impl ConnectionMemory {
         client.holding.lock().kept.take()
     }
 
+    /// Lets waiting connections go on, and closes the stalled clients whose memory they need. Returns how many were
+    /// closed. Call it ten times a second.
+    pub(crate) fn tick<'c>(&self, clients: impl Iterator<Item = &'c Clients>, now: Seconds) -> usize {
+        self.long_buffers.tick();
+        let Some(shortage) = self.room.tick() else {
+            return 0;
+        };
+        let is_in_the_way = |client: &Client| {
+            let has_stalled = shortage.stalled.contains(&client.number())
+                || client.is_silent_for(READER_STALL, now) && client.holding.lock().copied_bytes() > 0;
+            has_stalled && client.close_reason() == CloseReason::Normal
+        };
+        self.close(clients, is_in_the_way)
+    }
+
+    /// Closes the clients that `wanted` selects, frees their buffers, and returns their number.
+    fn close<'c>(
+        &self,
+        clients: impl Iterator<Item = &'c Clients>,
+        wanted: impl Fn(&Client) -> bool,
+    ) -> usize {
+        let free_if_wanted = |client: &Client| {
+            let is_wanted = wanted(client);
+            if is_wanted {
+                self.free(client);
+            }
+            is_wanted
+        };
+        clients
+            .map(|clients| clients.end(CloseReason::Memory, free_if_wanted))
+            .sum()
+    }
+
     /// If the budget is exceeded, closes the clients that have held the most memory for the longest and frees
     /// their buffers. Returns how many were closed. `clients` covers all workers.
     #[cold]
@@ -161,7 +209,12 @@ impl ConnectionMemory {
         for clients in clients.clone() {
             clients.for_each(|_slot, client| {
                 let holding = client.holding.lock();
-                let (held, since) = (holding.freeable_bytes(), holding.since);
+                let since = if holding.was_queued {
+                    changes
+                } else {
+                    holding.since
+                };
+                let held = holding.freeable_bytes();
                 if client.close_reason() == CloseReason::Normal {
                     let greed = (held as u64).saturating_mul(changes.saturating_sub(since));
                     holders.push((greed, held, client.number()));
@@ -178,16 +231,9 @@ impl ConnectionMemory {
             is_enough
         });
         holders.truncate(enough.unwrap_or(holders.len()));
-        let is_greedy = |client: &Client| {
-            let is_greedy = holders.iter().any(|(_, _, number)| *number == client.number());
-            if is_greedy {
-                self.free(client);
-            }
-            is_greedy
-        };
-        clients
-            .map(|clients| clients.end(CloseReason::Memory, is_greedy))
-            .sum()
+        self.close(clients, |client| {
+            holders.iter().any(|(_, _, number)| *number == client.number())
+        })
     }
 
     /// Frees the buffers that a waiting client has stored. Buffers in use are freed when the connection closes.
@@ -203,8 +249,7 @@ impl ConnectionMemory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::Peer;
-    use crate::store::Seconds;
+    use crate::clients::{Input, Peer};
 
     fn client(number: i32) -> Arc<Client> {
         let path = Arc::new("/s".into());
@@ -213,7 +258,7 @@ mod tests {
 
     fn kept(bytes: usize) -> Option<ParkedBuffers> {
         (bytes > 0).then(|| ParkedBuffers {
-            rest: Input::with_room(bytes),
+            rest: Input::with_room(bytes).into(),
             ..ParkedBuffers::default()
         })
     }

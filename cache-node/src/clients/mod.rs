@@ -2,6 +2,7 @@
 //! must not depend on tasks: each client has a plain callback that closes it.
 
 mod input;
+mod long_buffers;
 mod memory;
 mod replies;
 mod room;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub(crate) use self::input::Input;
+pub(crate) use self::input::{Input, OwnInput};
 use self::memory::Holding;
 pub(crate) use self::memory::{ConnectionMemory, ParkedBuffers};
 pub(crate) use self::replies::{PartSize, REPLIES_HIGH_BYTES, REPLIES_LOW_BYTES, ReplyLimit};
@@ -159,12 +160,17 @@ impl Client {
             State::Writing => timeout.max(STALLED_READER),
             State::Idle | State::Reading | State::Greeting => timeout,
         };
+        self.is_silent_for(timeout, now)
+    }
+
+    /// Whether no request and no part of a long request or reply was transferred for `time`.
+    fn is_silent_for(&self, time: Duration, now: Seconds) -> bool {
         let since_progress = now
             .0
             .saturating_sub(self.last_progress_at.load(Ordering::Relaxed));
         // The clock counts whole seconds, so up to a second less may have passed.
         let seconds = self.silence(now).min(since_progress).saturating_sub(1);
-        Duration::from_secs(seconds.into()) >= timeout
+        Duration::from_secs(seconds.into()) >= time
     }
 
     /// Records the client's index in its worker's registry, which [`Clients::insert`] returned.

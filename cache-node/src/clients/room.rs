@@ -1,7 +1,14 @@
 //! Lets connections wait for room before they fill a large buffer: with a long request, or with items from flash.
 //!
-//! A connection reserves all that it needs at once, so each admitted one can finish. One that stalls loses its
-//! reservation. Its buffer then only counts against the limit at which clients are closed.
+//! A connection reserves all that it needs at once, so each admitted one can finish.
+//!
+//! ```text
+//! waiting ──▶ moving ── slow for 1 s ──▶ slow ── slow for 5 s, and others wait for its memory ──▶ closed
+//! ```
+//!
+//! Moving connections share a small part of the memory. A slow one gives its turn to the next, but keeps its memory.
+//! Copies of lent values take from the same memory as reservations, so writers wait for the readers of what they
+//! have replaced or evicted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +17,28 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-/// A connection has stalled if it transfers less than `PROGRESS_BYTES` during this many calls of [`Room::tick`].
-const STALL_TICKS: u8 = 10;
+use crate::budget::Budget;
+
+/// A connection is slow if it transfers less than `PROGRESS_BYTES` during this many calls of [`Room::tick`].
+const SLOW_TICKS: u8 = 10;
+/// After this many, it has stalled.
+const STALL_TICKS: u8 = 50;
 const PROGRESS_BYTES: usize = 64 << 10;
+/// The budget divided by this number is for moving connections.
+const MOVING_SHARE: usize = 3;
+/// The eighths of the budget that all reservations and the copies of lent values may take.
+const RESERVED_EIGHTHS: usize = 5;
 
 /// The memory that connections can reserve, and the queue of those that wait for it.
 #[derive(Debug)]
 pub(crate) struct Room(Mutex<Queue>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Queue {
-    limit_bytes: usize,
+    budget: Arc<Budget>,
+    /// The sum of `turn_bytes` of the admitted claims.
+    moving_bytes: usize,
+    /// The sum of their `bytes`.
     reserved_bytes: usize,
     /// Both maps have the numbers of tickets as keys, so they are in the order of arrival.
     admitted: BTreeMap<u64, Claim>,
@@ -30,17 +48,29 @@ struct Queue {
 
 #[derive(Debug)]
 struct Claim {
+    /// The number of the client.
+    client: i32,
     bytes: usize,
+    /// What the claim takes of the share of moving connections. It is zero once the connection has been slow.
+    turn_bytes: usize,
     /// The bytes that the connection has transferred since it last made progress.
     transferred: Arc<AtomicUsize>,
     slow_ticks: u8,
     waker: Option<Waker>,
 }
 
+/// A connection waits for memory that only slow clients can free.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Shortage {
+    /// The numbers of the clients that have stalled with a reservation.
+    pub(super) stalled: Vec<i32>,
+}
+
 /// Which waiting connection gets free room first.
 #[derive(Clone, Copy)]
 enum First {
     Oldest,
+    /// Clients often stall together. A new client must not wait until each of them has had its turn.
     Newest,
 }
 
@@ -54,22 +84,28 @@ pub(crate) struct Ticket<'r> {
 }
 
 impl Room {
-    pub(crate) fn new(limit_bytes: usize) -> Self {
+    pub(crate) fn new(budget: Arc<Budget>) -> Self {
         Self(Mutex::new(Queue {
-            limit_bytes,
-            ..Queue::default()
+            budget,
+            moving_bytes: 0,
+            reserved_bytes: 0,
+            admitted: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            next_number: 0,
         }))
     }
 
-    /// Reserves `bytes`, or queues for them.
-    pub(crate) fn reserve(&self, bytes: usize) -> Ticket<'_> {
+    /// Reserves `bytes` for the client with this number, or queues for them.
+    pub(crate) fn reserve(&self, client: i32, bytes: usize) -> Ticket<'_> {
         let transferred = Arc::default();
         let mut queue = self.0.lock();
         let number = queue.next_number;
         queue.next_number += 1;
         let claim = Claim {
-            // A request that is larger than the room takes half of it, so that it does not block all others.
-            bytes: bytes.min(queue.limit_bytes / 2),
+            client,
+            // Every claim fits into an empty room, and no claim takes all turns.
+            bytes: bytes.min(queue.budget.limit_bytes() / 2),
+            turn_bytes: bytes.min(queue.moving_bytes_max() / 2),
             transferred: Arc::clone(&transferred),
             slow_ticks: 0,
             waker: None,
@@ -84,40 +120,59 @@ impl Room {
         }
     }
 
-    /// Ends the reservations of stalled connections. Call it ten times a second.
-    pub(crate) fn tick(&self) {
+    /// Passes on the turns of slow connections and the memory of freed copies. Call it ten times a second.
+    pub(super) fn tick(&self) -> Option<Shortage> {
         let mut queue = self.0.lock();
-        let mut freed_bytes = 0;
-        queue.admitted.retain(|_number, claim| {
-            claim.slow_ticks += 1;
+        let (mut freed_bytes, mut stalled) = (0, Vec::new());
+        for claim in queue.admitted.values_mut() {
+            claim.slow_ticks = claim.slow_ticks.saturating_add(1);
             if claim.transferred.load(Ordering::Relaxed) >= PROGRESS_BYTES {
                 claim.transferred.store(0, Ordering::Relaxed);
                 claim.slow_ticks = 0;
             }
-            let has_stalled = claim.slow_ticks >= STALL_TICKS;
-            freed_bytes += if has_stalled { claim.bytes } else { 0 };
-            !has_stalled
-        });
-        if freed_bytes > 0 {
-            queue.reserved_bytes -= freed_bytes;
-            // Clients often stall together. A new client must not wait until each of them has had its turn.
-            queue.admit(First::Newest);
+            if claim.slow_ticks >= SLOW_TICKS {
+                freed_bytes += std::mem::take(&mut claim.turn_bytes);
+            }
+            if claim.slow_ticks >= STALL_TICKS {
+                stalled.push(claim.client);
+            }
         }
+        queue.moving_bytes -= freed_bytes;
+        queue.admit(if freed_bytes > 0 {
+            First::Newest
+        } else {
+            First::Oldest
+        });
+        let (_number, next) = queue.waiting.first_key_value()?;
+        (!queue.has_memory_for(next)).then_some(Shortage { stalled })
     }
 }
 
 impl Queue {
+    fn moving_bytes_max(&self) -> usize {
+        self.budget.limit_bytes() / MOVING_SHARE
+    }
+
+    fn has_memory_for(&self, claim: &Claim) -> bool {
+        let taken_bytes = self.reserved_bytes + self.budget.copied_bytes();
+        taken_bytes + claim.bytes <= self.budget.limit_bytes() / 8 * RESERVED_EIGHTHS
+    }
+
     fn admit(&mut self, first: First) {
         loop {
             let next = match first {
-                First::Oldest => self.waiting.first_entry(),
-                First::Newest => self.waiting.last_entry(),
+                First::Oldest => self.waiting.first_key_value(),
+                First::Newest => self.waiting.last_key_value(),
             };
-            let Some(next) = next.filter(|next| self.reserved_bytes + next.get().bytes <= self.limit_bytes)
+            let fits = |claim: &Claim| {
+                self.moving_bytes + claim.turn_bytes <= self.moving_bytes_max() && self.has_memory_for(claim)
+            };
+            let number = next.and_then(|(number, claim)| fits(claim).then_some(*number));
+            let Some((number, mut claim)) = number.and_then(|number| self.waiting.remove_entry(&number))
             else {
                 return;
             };
-            let (number, mut claim) = next.remove_entry();
+            self.moving_bytes += claim.turn_bytes;
             self.reserved_bytes += claim.bytes;
             if let Some(waker) = claim.waker.take() {
                 waker.wake();
@@ -154,16 +209,27 @@ impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut queue = self.room.0.lock();
         queue.waiting.remove(&self.number);
+        let mut first = First::Oldest;
         if let Some(claim) = queue.admitted.remove(&self.number) {
+            queue.moving_bytes -= claim.turn_bytes;
             queue.reserved_bytes -= claim.bytes;
+            if claim.slow_ticks >= STALL_TICKS {
+                first = First::Newest;
+            }
         }
-        queue.admit(First::Oldest);
+        queue.admit(first);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A room with 100 bytes for moving connections, and 185 for all.
+    fn room() -> (Room, Arc<Budget>) {
+        let budget = Arc::new(Budget::new(300));
+        (Room::new(Arc::clone(&budget)), budget)
+    }
 
     fn admitted(tickets: &mut [Ticket<'_>]) -> Vec<bool> {
         let is_admitted = |ticket: &mut Ticket<'_>| ticket.poll_admitted(Waker::noop()).is_ready();
@@ -172,8 +238,8 @@ mod tests {
 
     #[test]
     fn room_goes_to_connections_in_the_order_of_their_arrival() {
-        let room = Room::new(100);
-        let mut tickets = Vec::from([5000, 40, 50, 10, 50].map(|bytes| room.reserve(bytes)));
+        let (room, _budget) = room();
+        let mut tickets = Vec::from([5000, 25, 50, 10, 50].map(|bytes| room.reserve(0, bytes)));
         assert_eq!(admitted(&mut tickets), [true, true, false, false, false]);
         // When a waiting ticket is dropped, the next one in the queue gets its turn.
         tickets.remove(2);
@@ -185,17 +251,30 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stalled_connection_loses_its_room_and_the_newest_one_gets_it() {
-        let room = Room::new(100);
-        let mut tickets = [50; 4].map(|bytes| room.reserve(bytes));
-        for _tick in 0..STALL_TICKS {
-            assert_eq!(admitted(&mut tickets), [true, true, false, false]);
+    fn a_slow_connection_gives_its_turn_to_the_newest_one_and_keeps_its_memory() {
+        let (room, _budget) = room();
+        let mut tickets = [0, 1, 2, 3].map(|client| room.reserve(client, 50));
+        for tick in 1..=STALL_TICKS {
             tickets[0].note_transfer(PROGRESS_BYTES / 2);
             tickets[1].note_transfer(1);
-            room.tick();
+            let stalled = if tick == STALL_TICKS { vec![1] } else { Vec::new() };
+            assert_eq!(room.tick(), (tick >= SLOW_TICKS).then_some(Shortage { stalled }));
+            assert_eq!(admitted(&mut tickets), [true, true, false, tick >= SLOW_TICKS]);
         }
-        assert_eq!(admitted(&mut tickets), [true, true, false, true]);
         drop(tickets);
-        assert_eq!(room.0.lock().reserved_bytes, 0);
+        let queue = room.0.lock();
+        assert_eq!((queue.moving_bytes, queue.reserved_bytes), (0, 0));
+    }
+
+    #[test]
+    fn connections_wait_for_the_memory_of_copied_values() {
+        let (room, budget) = room();
+        budget.draw_for_copy(150);
+        let mut tickets = [room.reserve(0, 50)];
+        assert!(room.tick().is_some());
+        assert_eq!(admitted(&mut tickets), [false]);
+        budget.return_copy(20);
+        assert!(room.tick().is_none());
+        assert_eq!(admitted(&mut tickets), [true]);
     }
 }

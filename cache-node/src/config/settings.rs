@@ -85,7 +85,7 @@ pub(super) struct Settings {
     /// most what fits into its memory limit.
     ///
     /// This memory holds requests that have partly arrived and replies that clients have not read yet. It comes on top
-    /// of -m. Long requests wait for room in it. If stalled clients fill it, the node closes those that use most of it.
+    /// of -m. Long requests wait for room in it. The node closes stalled clients if others need their memory.
     ///
     /// Example: --connection-memory 256MiB
     #[arg(long, value_name = "SIZE", help_heading = heading::MEMORY, hide_short_help = true)]

@@ -27,6 +27,8 @@ const TICK_ITEMS: usize = 256;
 const TICK_BITES: usize = 64;
 /// Interval of the check for idle clients.
 const SWEEP: Duration = Duration::from_secs(1);
+/// The least time between two log lines about clients that were closed to free memory.
+const MEMORY_REPORT: Duration = Duration::from_secs(10);
 
 /// How often a leaving node checks whether clients are still connected.
 const LEAVE_TICK: Duration = Duration::from_millis(100);
@@ -193,8 +195,19 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut sweeps = interval(SWEEP);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reports = interval(MEMORY_REPORT);
+    reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reported = node.memory_kicks.load(Ordering::Relaxed);
     loop {
         tokio::select! {
+            _ = reports.tick(), if node.memory_kicks.load(Ordering::Relaxed) > reported => {
+                let closed = node.memory_kicks.load(Ordering::Relaxed);
+                warn!(
+                    clients = closed - std::mem::replace(&mut reported, closed),
+                    limit_mib = node.connection_memory.limit_bytes() >> 20,
+                    "closed clients to free --connection-memory: look for clients that stop in a request or do not read, or raise the limit"
+                );
+            }
             _ = ticks.tick() => {
                 node.refresh_clock();
                 node.tick_connection_memory();

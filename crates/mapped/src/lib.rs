@@ -29,6 +29,17 @@ impl Region {
         Ok(Self { bytes, file: None })
     }
 
+    /// Like [`Self::anonymous`], but never with huge pages, so that a region that is partly used takes little memory.
+    ///
+    /// # Errors
+    /// If the system has no memory.
+    pub fn with_small_pages(len_bytes: usize) -> io::Result<Self> {
+        let region = Self::anonymous(len_bytes)?;
+        #[cfg(target_os = "linux")]
+        let _has_no_huge_pages = region.bytes.advise(memmap2::Advice::NoHugePage);
+        Ok(region)
+    }
+
     /// Returns the whole pages in `range` to the system. Their contents are then unspecified. For a region of a
     /// file, call [`MappedFile::reserve`] before they are used again.
     ///

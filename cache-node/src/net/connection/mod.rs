@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 
 use super::socket::Socket;
 use crate::clients::{
-    Client, CloseReason, ConnectionMemory, Input, ParkedBuffers, PartSize, REPLIES_HIGH_BYTES,
+    Client, CloseReason, ConnectionMemory, Input, OwnInput, ParkedBuffers, PartSize, REPLIES_HIGH_BYTES,
     REPLIES_LOW_BYTES, ReplyLimit, State, Ticket,
 };
 use crate::clock::Stopwatch;
@@ -92,8 +92,6 @@ const SMALL_STEP_BYTES: usize = 4 << 10;
 const UNRESERVED_FETCH_BYTES: usize = 16 << 10;
 /// A reply buffer that has grown beyond this size is freed instead of reused.
 const WRITE_KEEP_BYTES: usize = 512 << 10;
-/// Limit on how far an input buffer grows ahead of the received data, whatever length the client declared.
-const READ_AHEAD_BYTES: usize = 1 << 20;
 /// How often a connection yields before it closes at a stop. It exceeds tokio's `event_interval`, so requests that
 /// have arrived are noticed.
 const LAST_TURNS: u8 = 200;
@@ -314,7 +312,7 @@ impl<S: Socket> Connection<'_, S> {
             .reservation
             .as_ref()
             .is_some_and(|own| own.ticket.is_admitted());
-        if !has_room && self.node.connection_memory.is_short() {
+        if !has_room && (kept.rest.is_long() || self.node.connection_memory.is_short()) {
             kept.rest.shrink();
         }
         self.is_kept = kept.allocated_bytes() > 0;
@@ -449,7 +447,11 @@ impl<S: Socket> Connection<'_, S> {
     fn reserve(&mut self, task: &task::Context<'_>, bytes: usize) -> Poll<()> {
         let reservation = self.reservation.get_or_insert_with(|| {
             Box::new(Reservation {
-                ticket: self.node.connection_memory.room.reserve(bytes),
+                ticket: self
+                    .node
+                    .connection_memory
+                    .room
+                    .reserve(self.client.number(), bytes),
                 is_used: false,
             })
         });
@@ -469,8 +471,8 @@ impl<S: Socket> Connection<'_, S> {
     /// Otherwise all input goes to the thread's buffer.
     fn read(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
         let (rest, input) = (&mut scratch.kept.rest, &mut scratch.input);
-        if rest.len() > REST_COPY_BYTES {
-            return self.read_long(task, &mut scratch.kept);
+        if rest.len() >= REST_COPY_BYTES {
+            return self.read_long(task, scratch);
         }
         if !rest.is_empty() {
             input.append(rest.pending());
@@ -499,29 +501,32 @@ impl<S: Socket> Connection<'_, S> {
         self.is_bulky = input.len() >= ROUND_READ_BYTES;
         self.counters.bytes_read.add(read as u64);
         if !scratch.kept.rest.is_empty() {
-            scratch.kept.rest = Input::default();
+            scratch.kept.rest = OwnInput::default();
         }
         Poll::Ready(Ok(read))
     }
 
     /// Reads more of a long request, once there is room for all of it.
     #[cold]
-    fn read_long(
-        &mut self,
-        task: &mut task::Context<'_>,
-        kept: &mut ParkedBuffers,
-    ) -> Poll<io::Result<usize>> {
-        let (rest, missing) = (&mut kept.rest, kept.missing_bytes);
-        ready!(self.reserve(task, rest.len() + missing.max(READ_BYTES)));
-        // Grow by at most a factor of two, because the declared length may never arrive.
-        let ahead = rest.len().clamp(READ_BYTES, READ_AHEAD_BYTES);
-        rest.make_room(missing.clamp(READ_BYTES, ahead));
-        let mut room = rest.room();
-        if self.node.connection_memory.is_short() {
-            // Leave the next request in the socket, because it may have to wait.
-            let len = room.len().min(missing + SMALL_STEP_BYTES);
-            room = &mut room[..len];
+    fn read_long(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
+        let (rest, missing) = (&mut scratch.kept.rest, scratch.kept.missing_bytes);
+        let (memory, least) = (&self.node.connection_memory, missing + SMALL_STEP_BYTES);
+        let wanted = least.max(READ_BYTES);
+        ready!(self.reserve(task, rest.len() + wanted));
+        if rest.room().len() < wanted {
+            rest.compact();
         }
+        if rest.room().len() < least
+            && let Some(former) = rest.grow(rest.len() + wanted, &memory.long_buffers)?
+            && former.allocated_bytes() > scratch.input.allocated_bytes()
+        {
+            // The thread gets back the buffer that the request began in.
+            scratch.input = former;
+        }
+        // Leave most of the next request in the socket, because it may have to wait.
+        let bytes_max = if memory.is_short() { least } else { wanted };
+        let len = rest.room().len().min(bytes_max);
+        let room = &mut rest.room()[..len];
         let Poll::Ready(read) = self.stream.poll_receive(task, room) else {
             self.turn_requests = 0;
             self.client.set_state(State::Reading);
@@ -552,7 +557,7 @@ impl<S: Socket> Connection<'_, S> {
     fn serve_timed(&mut self, scratch: &mut Buffers) -> ServeOutcome {
         let (batches, since) = scratch.last_sample;
         scratch.until_sample = batches_until_sample(batches, since.elapsed());
-        let kind = Kind::of(scratch.pending().pending());
+        let kind = Kind::of(scratch.pending());
         let watch = Stopwatch::start();
         scratch.last_sample = (scratch.until_sample, watch);
         let served = self.serve_up_to(1, scratch);
@@ -592,8 +597,13 @@ impl<S: Socket> Connection<'_, S> {
             fetches: self.fetches.as_deref(),
             replies,
         };
-        let input = if rest.is_empty() { input } else { rest };
-        let served = self.session.serve(&mut cx, input.pending(), requests_max, output);
+        let is_shared = rest.is_empty();
+        let pending = if is_shared {
+            input.pending()
+        } else {
+            rest.pending()
+        };
+        let served = self.session.serve(&mut cx, pending, requests_max, output);
         if served.requests > 0 {
             self.client.requested_at(at);
         } else {
@@ -602,7 +612,11 @@ impl<S: Socket> Connection<'_, S> {
         if let Some(fetches) = &mut self.fetches {
             fetches.forget();
         }
-        input.consume(served.consumed);
+        if is_shared {
+            input.consume(served.consumed);
+        } else {
+            rest.consume(served.consumed);
+        }
         served
     }
 
@@ -815,12 +829,12 @@ impl Buffers {
         })
     }
 
-    /// The buffer that holds the next input to execute.
-    fn pending(&self) -> &Input {
+    /// The next input to execute.
+    fn pending(&self) -> &[u8] {
         if self.kept.rest.is_empty() {
-            &self.input
+            self.input.pending()
         } else {
-            &self.kept.rest
+            self.kept.rest.pending()
         }
     }
 
@@ -840,13 +854,13 @@ impl Buffers {
         if rest.is_empty() {
             if input.is_empty() {
                 // The request that needed its own buffer has been served, so free that buffer.
-                *rest = Input::default();
+                *rest = OwnInput::default();
                 return;
             }
             *rest = if input.len() <= REST_COPY_BYTES {
-                Input::copy_of(input.pending())
+                OwnInput::copy_of(input.pending())
             } else {
-                std::mem::take(input)
+                std::mem::take(input).into()
             };
             input.clear();
         }

@@ -240,7 +240,12 @@ impl ServeOutcome {
 
     /// Opens another connection over a narrow pipe, and sends a request whose replies it does not read yet.
     async fn ask_without_reading(&self, number: i32, request: &[u8]) -> Self {
-        let mut reader = connect_to(&self.node, 5000, number);
+        self.ask_over(5000, number, request).await
+    }
+
+    /// Opens and registers another connection over a pipe of `width` bytes, and sends `request`.
+    async fn ask_over(&self, width: usize, number: i32, request: &[u8]) -> Self {
+        let mut reader = connect_to(&self.node, width, number);
         let clients = &self.node.workers[0].clients;
         clients.insert(Arc::clone(&reader.client), Box::new(|| {}));
         reader.pipe.write_all(request).await.unwrap();
@@ -304,74 +309,142 @@ async fn many_waiting_readers_of_shorter_values_fit_into_little_memory() {
     }
 }
 
+fn get_reply(key: &str, value: &[u8]) -> Vec<u8> {
+    let header = format!("VALUE {key} 0 {}\r\n", value.len());
+    [header.as_bytes(), value, b"\r\nEND\r\n"].concat()
+}
+
+/// Replaces one key again and again, with a waiting reader for each version, until a write must wait. Returns the
+/// writer and the readers.
+async fn replace_until_the_writer_waits() -> (ServeOutcome, Vec<ServeOutcome>) {
+    let mut writer = connect(1 << 20, |config| {
+        config.memory_limit_bytes = 4 << 20;
+        config.connection_memory_bytes = 3 << 20;
+    });
+    let mut readers = Vec::new();
+    for (version, number) in (10..40).enumerate() {
+        let request = set_request("k", &numbered(400_000, version));
+        writer.pipe.write_all(&request).await.unwrap();
+        writer.settle().await;
+        if writer.client.state() == State::Queued {
+            return (writer, readers);
+        }
+        writer.expect(b"STORED\r\n").await;
+        readers.push(writer.ask_without_reading(number, b"get k\r\n").await);
+    }
+    panic!("the writer never waits");
+}
+
 #[tokio::test]
-async fn readers_get_the_value_that_they_asked_for_while_it_is_replaced_and_evicted() {
-    // The old values are too many for the store, and the second limit is too low for their copies.
-    for (connection_bytes, are_all_served) in [(64 << 20, true), (2 << 20, false)] {
-        let mut writer = connect(1 << 16, |config| {
-            config.memory_limit_bytes = 4 << 20;
-            config.connection_memory_bytes = connection_bytes;
-        });
-        let mut readers = Vec::new();
-        for (version, number) in (10..26).enumerate() {
-            writer.set("k", &numbered(400_000, version)).await;
-            readers.push(writer.ask_without_reading(number, b"get k\r\n").await);
-        }
-        for number in 0..20 {
-            writer.set(&format!("other{number}"), &[0; 400_000]).await;
-        }
+async fn a_writer_waits_for_the_readers_of_the_values_that_it_has_replaced() {
+    let (mut writer, readers) = replace_until_the_writer_waits().await;
+    writer.node.advance_clock(4);
+    writer.node.tick_connection_memory();
+    for (version, reader) in readers.into_iter().enumerate() {
+        assert!(reader.rest().await == get_reply("k", &numbered(400_000, version)));
+    }
+    writer.node.tick_connection_memory();
+    writer.expect(b"STORED\r\n").await;
+    let store = &writer.node.store;
+    let now = store.seconds(writer.node.now());
+    store.flush(now, now);
+    while store.tick(now, 256) {}
+    let held = writer.node.connection_memory.held_bytes();
+    assert_eq!((store.counters().large_bytes, held), (0, 0));
+}
+
+#[tokio::test]
+async fn stalled_readers_are_closed_if_a_writer_waits_for_their_memory() {
+    let (mut writer, readers) = replace_until_the_writer_waits().await;
+    writer.node.advance_clock(6);
+    for _tick in 0..2 {
         writer.node.tick_connection_memory();
-        assert!(writer.node.connection_memory.held_bytes() as u64 <= connection_bytes);
-        let mut served = Vec::new();
-        for (version, reader) in readers.into_iter().enumerate() {
-            let whole = [
-                b"VALUE k 0 400000\r\n",
-                &numbered(400_000, version)[..],
-                b"\r\nEND\r\n",
-            ]
-            .concat();
-            let received = reader.rest().await;
-            assert!(whole.starts_with(&received), "version {version}");
-            served.push(received == whole);
-        }
-        assert_eq!((served[0], served[15]), (are_all_served, true));
-        assert_eq!(served.iter().all(|is_served| *is_served), are_all_served);
-        let store = &writer.node.store;
-        let now = store.seconds(writer.node.now());
-        store.flush(now, now);
-        while store.tick(now, 256) {}
-        let held = writer.node.connection_memory.held_bytes();
-        assert_eq!((store.counters().large_bytes, held), (0, 0));
+    }
+    writer.expect(b"STORED\r\n").await;
+    let reasons: Vec<_> = readers
+        .iter()
+        .map(|reader| reader.client.close_reason())
+        .collect();
+    assert_eq!(reasons.first(), Some(&CloseReason::Memory));
+    assert_eq!(reasons.last(), Some(&CloseReason::Normal));
+}
+
+#[tokio::test]
+async fn readers_get_their_values_although_all_items_are_deleted() {
+    let mut writer = connect(1 << 16, |config| {
+        config.memory_limit_bytes = 16 << 20;
+        config.connection_memory_bytes = 2 << 20;
+    });
+    let mut readers = Vec::new();
+    for (version, number) in (10..35).enumerate() {
+        writer.set("k", &numbered(400_000, version)).await;
+        readers.push(writer.ask_without_reading(number, b"get k\r\n").await);
+        writer.pipe.write_all(b"delete k\r\n").await.unwrap();
+        writer.expect(b"DELETED\r\n").await;
+    }
+    for (version, reader) in readers.into_iter().enumerate() {
+        assert!(reader.rest().await == get_reply("k", &numbered(400_000, version)));
     }
 }
 
 #[tokio::test]
-async fn long_requests_wait_for_room_and_a_stalled_one_gives_way() {
-    let first = connect(1 << 16, |config| config.connection_memory_bytes = 3 << 20);
-    let request = set_request("k", &numbered(500_000, 0));
-    let (begin, end) = request.split_at(400_000);
-    let mut writers: Vec<_> = (10..30)
-        .map(|number| connect_to(&first.node, 1 << 20, number))
-        .collect();
-    for writer in &mut writers {
-        writer.pipe.write_all(begin).await.unwrap();
-        writer.settle().await;
+async fn short_writes_never_wait_and_no_reader_gets_wrong_bytes_for_it() {
+    let (writer, readers) = replace_until_the_writer_waits().await;
+    let mut other = connect_to(&writer.node, 1 << 16, 8);
+    for number in 0..4000 {
+        other.set(&format!("other{number}"), &[0; 2000]).await;
     }
-    assert!(first.node.connection_memory.held_bytes() < 3 << 20);
+    writer.node.tick_connection_memory();
+    assert!(writer.node.connection_memory.held_bytes() <= 3 << 20);
+    for (version, reader) in readers.into_iter().enumerate() {
+        let whole = get_reply("k", &numbered(400_000, version));
+        assert!(whole.starts_with(&reader.rest().await), "version {version}");
+    }
+}
+
+/// Opens 20 connections that have each sent most of a long request. Returns them and the end of the request.
+async fn slow_writers() -> (Vec<ServeOutcome>, Vec<u8>) {
+    let first = connect(1 << 16, |config| config.connection_memory_bytes = 3 << 20);
+    let mut request = set_request("k", &numbered(500_000, 0));
+    let end = request.split_off(400_000);
+    let mut writers = Vec::new();
+    for number in 10..30 {
+        writers.push(first.ask_over(1 << 20, number, &request).await);
+    }
+    (writers, end)
+}
+
+#[tokio::test]
+async fn long_requests_wait_for_room_and_a_slow_one_gives_way() {
+    let (mut writers, end) = slow_writers().await;
     let mut last = writers.pop().unwrap();
-    last.pipe.write_all(end).await.unwrap();
+    last.pipe.write_all(&end).await.unwrap();
     assert!(!last.is_idle_after(1000).await);
     assert_eq!(last.client.state(), State::Queued);
-    for _tick in 0..11 {
-        first.node.tick_connection_memory();
+    for _tick in 0..49 {
+        last.node.tick_connection_memory();
+        last.settle().await;
     }
     last.expect(b"STORED\r\n").await;
     for writer in &mut writers {
-        writer.pipe.write_all(end).await.unwrap();
+        writer.pipe.write_all(&end).await.unwrap();
     }
     for writer in &mut writers {
         writer.expect(b"STORED\r\n").await;
     }
+}
+
+#[tokio::test]
+async fn stalled_writers_are_closed_if_others_wait_for_their_memory() {
+    let (writers, _end) = slow_writers().await;
+    for _tick in 0..51 {
+        writers[0].node.tick_connection_memory();
+        writers[0].settle().await;
+    }
+    let closed = writers
+        .iter()
+        .map(|writer| writer.client.close_reason() == CloseReason::Memory);
+    assert!(closed.eq((0..20).map(|number| number < 2)));
 }
 
 #[tokio::test]

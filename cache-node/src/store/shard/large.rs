@@ -153,10 +153,8 @@ impl Shard {
             self.counters.too_large += 1;
             return Err(StoreError::TooLarge);
         }
-        if self.large.pinned_bytes + len > self.eighths(PINNED_EIGHTHS) {
-            self.limit_orphans(0);
-        }
-        if self.large.pinned_bytes + len > self.eighths(PINNED_EIGHTHS) {
+        // Orphans leave when the pieces need their memory.
+        if self.large.pinned_bytes - self.orphan_bytes() + len > self.eighths(PINNED_EIGHTHS) {
             self.counters.out_of_memory += 1;
             return Err(StoreError::OutOfMemory);
         }

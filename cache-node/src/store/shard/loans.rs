@@ -3,21 +3,24 @@
 //! A loan can outlive its item. The value is then an orphan, and must not take the memory of other items for long:
 //!
 //! ```text
-//! item ── removed ──▶ orphan in the shard ── too many orphans ──▶ one copy for all borrowers, in their budget
-//!                                                              └▶ lost, if that budget is used up
+//! item ── removed ──▶ orphan ── too many, and the shard is full ──▶ one copy for all borrowers, in their budget
+//!                                                                 └▶ lost, if that budget is used up
 //! ```
+//!
+//! Long requests wait while there are many copies (`clients/room.rs`), so large writes do not use the budget up.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 
 use ahash::AHashMap;
+use mapped::Region;
 // A real mutex, because only the holder of the shard's lock takes it.
 use parking_lot::Mutex;
 
 use super::Shard;
 use crate::budget::Budget;
 
-/// Limit on the orphans that stay in a shard, in eighths of its memory.
+/// Limit on the orphans that stay in a full shard, in eighths of its memory.
 const ORPHAN_EIGHTHS: usize = 2;
 
 /// A large value that connections are sending. It stays readable while a connection has this.
@@ -26,21 +29,25 @@ pub(in crate::store) struct LentValue {
     pub(in crate::store) hash: u64,
     pub(in crate::store) row: u32,
     pub(in crate::store) len: usize,
-    /// Set under the shard's lock when the value leaves the shard: its copy, or `None` if it is lost.
-    pub(in crate::store) moved: OnceLock<Option<Vec<u8>>>,
+    /// Set under the shard's lock when the value leaves the shard: its copy, or `None` if it is lost. A copy
+    /// is not on the heap, which would keep its memory after the budget has got it back.
+    pub(in crate::store) moved: OnceLock<Option<Region>>,
     budget: Arc<Budget>,
 }
 
 impl LentValue {
     /// The memory that the value takes outside the store.
     pub(in crate::store) fn copied_bytes(&self) -> usize {
-        self.moved.get().and_then(Option::as_ref).map_or(0, Vec::len)
+        self.moved
+            .get()
+            .and_then(Option::as_ref)
+            .map_or(0, |_copy| self.len)
     }
 }
 
 impl Drop for LentValue {
     fn drop(&mut self) {
-        self.budget.draw(-self.copied_bytes().cast_signed());
+        self.budget.return_copy(self.copied_bytes());
     }
 }
 
@@ -83,13 +90,25 @@ impl Shard {
         loans.orphans.push_back(row);
         loans.orphan_bytes += value.len;
         self.pin(row);
-        self.limit_orphans(self.eighths(ORPHAN_EIGHTHS));
+        self.free_returned_orphans();
     }
 
-    /// Moves the oldest orphans out of the shard until the others take at most `bytes_max`.
-    pub(super) fn limit_orphans(&mut self, bytes_max: usize) {
+    pub(super) fn orphan_bytes(&self) -> usize {
+        self.loans.orphan_bytes
+    }
+
+    /// Whether orphans must leave before items do, if the shard needs memory.
+    #[inline]
+    pub(super) fn has_too_many_orphans(&self) -> bool {
+        self.loans.orphan_bytes > 0 && self.loans.orphan_bytes > self.eighths(ORPHAN_EIGHTHS)
+    }
+
+    /// Frees the orphans whose loans have ended. If there are none, moves the oldest one out of the shard.
+    #[cold]
+    pub(super) fn free_some_orphans(&mut self) {
+        let before = self.loans.orphan_bytes;
         self.free_returned_orphans();
-        while self.loans.orphan_bytes > bytes_max
+        if self.loans.orphan_bytes == before
             && let Some(row) = self.loans.orphans.pop_front()
         {
             if let Some(lent) = self.loans.by_row.get_mut().get(&row).and_then(Weak::upgrade) {
@@ -100,15 +119,17 @@ impl Shard {
     }
 
     /// Copies a value unless its borrowers' budget is overdrawn.
-    fn copy_of(&self, lent: &LentValue) -> Option<Vec<u8>> {
+    fn copy_of(&self, lent: &LentValue) -> Option<Region> {
         if lent.budget.left_bytes() < 0 {
             return None;
         }
-        lent.budget.draw(lent.len.cast_signed());
-        let mut copy = Vec::with_capacity(lent.len);
-        (0..)
-            .map_while(|number| self.piece(lent.row, number))
-            .for_each(|piece| copy.extend_from_slice(piece));
+        let mut copy = Region::with_small_pages(lent.len).ok()?;
+        lent.budget.draw_for_copy(lent.len);
+        let mut at = 0;
+        for piece in (0..).map_while(|number| self.piece(lent.row, number)) {
+            copy[at..at + piece.len()].copy_from_slice(piece);
+            at += piece.len();
+        }
         Some(copy)
     }
 

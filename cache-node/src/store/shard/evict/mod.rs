@@ -115,6 +115,9 @@ impl Shard {
                 break;
             }
         }
+        while self.arena.available() == 0 && self.orphan_bytes() > 0 {
+            self.free_some_orphans();
+        }
         self.arena.available() > 0
     }
 
@@ -188,6 +191,9 @@ impl Shard {
     /// nothing to empty.
     fn reclaim(&mut self, now: u32, mut cells: usize, mut bytes: usize) -> bool {
         while cells > 0 && bytes > 0 {
+            while self.has_too_many_orphans() && self.arena.available() < self.reclaim.reserve {
+                self.free_some_orphans();
+            }
             let Some(cursor) = self.reclaim.cursor.or_else(|| self.choose(now)) else {
                 return false;
             };
