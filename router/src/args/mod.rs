@@ -691,8 +691,8 @@ pub struct Options {
     /// Memory limit for client connections
     ///
     /// This memory holds requests that have partly arrived and replies that clients have not read yet. Each thread has an
-    /// equal part of it. At the limit, the router closes the clients that use most of it. In a container, the default is at
-    /// most half of its memory limit.
+    /// equal part of it. When it gets short, clients with large values wait, and those that have stalled are closed. In a
+    /// container, the default is at most half of its memory limit.
     ///
     /// Example: --client-memory 256MiB
     #[arg(long, default_value = "1GiB", value_parser = bytes, value_name = "SIZE")]

@@ -7,7 +7,6 @@ use std::task::Context;
 
 use bytes::{Buf, BytesMut};
 use protocol::RequestDecoder;
-use servers::clock::Micros;
 use tracing::debug;
 
 use super::SCRATCH_BYTES;
@@ -19,10 +18,10 @@ use crate::wire::request::FROM_ROUTER;
 use crate::worker::dispatch::{ReadOutcome, multiget_send};
 use crate::worker::sessions::Client;
 use crate::worker::sessions::session::ClientProtocol;
+use crate::worker::sessions::uploads::Upload;
 
-/// From this many buffered bytes on, the worker records how long a client holds them. That time decides which
-/// client is disconnected when memory is short.
-const HOLDS_MUCH_BYTES: usize = 64 * 1024;
+/// The size of a read while long requests wait for memory. A client that must wait too keeps that much.
+const SHORT_READ_BYTES: usize = 16 * 1024;
 /// Maximum reads from one client in one event loop iteration, so that other clients are not starved.
 const READS_PER_TURN: usize = 4;
 
@@ -81,6 +80,10 @@ impl Core {
         if relays {
             return self.relay_ready(id, scratch);
         }
+        let scratch = match self.sessions.uploads.has_waiting() {
+            true => &mut scratch[..SHORT_READ_BYTES],
+            false => scratch,
+        };
         for _ in 0..READS_PER_TURN {
             let Some(client) = self.sessions.clients.get_mut(id) else {
                 return;
@@ -110,10 +113,12 @@ impl Core {
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Input)) => {
+                    client.note_transfer(length, self.now);
                     self.sessions.counters.bytes_read.add(length as u64);
                     self.take_input(id);
                 }
                 Ok((Read::Drained(length), BufferOwner::Input)) => {
+                    client.note_transfer(length, self.now);
                     self.sessions.counters.bytes_read.add(length as u64);
                     self.take_input(id);
                     return;
@@ -169,11 +174,7 @@ impl Core {
         match consumed {
             ReadOutcome::Waiting { used, additional } => {
                 if used < bytes.len() {
-                    client
-                        .input
-                        .reserve(bytes.len() - used + additional.min(SCRATCH_BYTES));
-                    client.input.extend_from_slice(&bytes[used..]);
-                    self.enforce_client_memory(id);
+                    self.await_rest(id, &bytes[used..], additional);
                 }
             }
             ReadOutcome::Paused { used } => {
@@ -193,21 +194,26 @@ impl Core {
             return;
         };
         let mut input = std::mem::take(&mut client.input);
+        let is_upload = client.upload != Upload::None;
         let consumed = self.requests(id, &input);
+        let used = match consumed {
+            ReadOutcome::Waiting { used, .. } | ReadOutcome::Paused { used } => used,
+            ReadOutcome::Closing => input.len(),
+        };
+        input.advance(used);
+        if is_upload && used > 0 {
+            self.end_upload(id, &mut input);
+        }
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         match consumed {
-            ReadOutcome::Waiting { used, additional } => {
-                if used < input.len() {
-                    input.advance(used);
-                    input.reserve(additional.clamp(4096, 1024 * 1024));
-                    client.input = input;
-                    self.enforce_client_memory(id);
-                }
+            ReadOutcome::Waiting { .. } if input.is_empty() => self.enforce_client_memory(id),
+            ReadOutcome::Waiting { additional, .. } => {
+                client.input = input;
+                self.await_rest(id, &[], additional);
             }
-            ReadOutcome::Paused { used } => {
-                input.advance(used);
+            ReadOutcome::Paused { .. } => {
                 client.input = input;
                 self.pause(id);
             }
@@ -218,7 +224,7 @@ impl Core {
         }
     }
 
-    fn pause(&mut self, id: ClientId) {
+    pub(super) fn pause(&mut self, id: ClientId) {
         if let Some(client) = self.sessions.clients.get_mut(id)
             && !client.paused
         {
@@ -260,7 +266,8 @@ impl Core {
         }
         let written = client.flush(&mut self.sessions.buffers);
         self.sessions.counters.bytes_written.add(written as u64);
-        if client.holds() != client.counted {
+        if client.holds() != 0 || client.counted != 0 {
+            client.note_transfer(written, self.now);
             self.enforce_client_memory(id);
         }
         let Some(client) = self.sessions.clients.get_mut(id) else {
@@ -287,6 +294,10 @@ impl Core {
             return;
         };
         client.paused = false;
+        if client.counted_replies == 0 {
+            // The client has waited for the router.
+            client.holds_since = client.holds_since.and(Some(self.now));
+        }
         if !client.input.is_empty() {
             self.take_input(id);
         }
@@ -295,45 +306,9 @@ impl Core {
         }
     }
 
-    /// Updates a client's memory count. While the total is over the limit, closes the client that has held
-    /// the most memory for the longest time. Such clients do not read their replies or do not finish their
-    /// requests.
-    fn enforce_client_memory(&mut self, id: ClientId) {
-        let Some(client) = self.sessions.clients.get_mut(id) else {
-            return;
-        };
-        let holds = client.holds();
-        if holds == client.counted {
-            return;
-        }
-        let memory = &self.sessions.counters.client_memory;
-        memory.set(memory.get() + holds as u64 - client.counted as u64);
-        client.counted = holds;
-        if holds < HOLDS_MUCH_BYTES {
-            client.holds_since = None;
-        } else if client.holds_since.is_none() {
-            client.holds_since = Some(self.now);
-        }
-        while self.sessions.counters.client_memory.get() > self.settings.client_memory {
-            let clients = self.sessions.clients.iter();
-            let Some((greediest, counted)) = clients
-                .max_by_key(|(_, client)| greed(client.counted, client.holds_since, self.now))
-                .map(|(id, client)| (id, client.counted))
-            else {
-                return;
-            };
-            debug!(
-                bytes = counted,
-                "client closed: it uses the most of the memory for clients (--client-memory)"
-            );
-            self.sessions.counters.connections_over_memory.add(1);
-            self.disconnect(greediest);
-        }
-    }
-
     pub(super) fn disconnect(&mut self, id: ClientId) {
         if let Some(client) = self.sessions.clients.remove(id) {
-            self.sessions.counters.client_memory.sub(client.counted as u64);
+            self.release_client_memory(&client);
             self.sessions.flight.end(client.queue.expected());
             self.sessions.counters.connections_open.sub(1);
             self.common.clients.fetch_sub(1, Ordering::Relaxed);
@@ -356,13 +331,6 @@ impl Core {
             self.sessions.mark(id);
         }
     }
-}
-
-/// Scores a client for disconnection when memory is short: bytes held times duration. A client that reads its
-/// replies holds memory only briefly.
-fn greed(holds: usize, since: Option<Micros>, now: Micros) -> u128 {
-    let held_us = since.map_or(0, |since| now.0.saturating_sub(since.0));
-    holds as u128 * u128::from(held_us + 1)
 }
 
 /// Whether a client's bytes were read into the worker's shared buffer or into the client's own.

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
+use super::client_memory::ClientMemory;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
@@ -59,6 +60,7 @@ pub(crate) struct Core {
     pub lines: Vec<ServerId>,
     /// Backpressure state for servers that cannot keep up.
     pub(crate) crowding: Crowding,
+    pub(super) client_memory: ClientMemory,
     /// The server connection into whose send buffer a request is currently being written.
     pub(super) writing: Option<ServerId>,
     /// The client whose `noreply` request is being routed.
@@ -128,6 +130,7 @@ impl Core {
             batch: None,
             lines: Vec::new(),
             crowding: Crowding::default(),
+            client_memory: ClientMemory::default(),
             writing: None,
             serving: None,
             writers: ahash::AHashMap::new(),
@@ -343,6 +346,7 @@ impl Core {
         // would wake the worker.
         self.end_crowding();
         self.flush_clients();
+        self.share_client_memory();
         self.nearest = nearer(self.nearest, self.calls.worker.next_timer());
         if self.has_work() {
             self.ready.requeue(Token::Unfinished);
@@ -420,14 +424,17 @@ impl Core {
         self.servers.iter().any(|(_, upstream)| upstream.awaits_replies())
     }
 
-    /// Returns the earliest deadline of any server connection or task.
+    /// Returns the earliest deadline of any server connection, task or client.
     pub(super) fn deadline(&self) -> Option<Micros> {
         let servers = self
             .servers
             .iter()
             .filter_map(|(_, upstream)| upstream.deadline())
             .min();
-        nearer(servers, self.calls.worker.next_timer())
+        nearer(
+            nearer(servers, self.client_memory.check_at),
+            self.calls.worker.next_timer(),
+        )
     }
 }
 

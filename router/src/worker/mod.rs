@@ -9,6 +9,7 @@ mod acks;
 mod attempts;
 mod backpressure;
 mod batch_delay;
+mod client_memory;
 mod clients;
 pub(crate) mod common;
 pub(crate) mod config_barrier;

@@ -25,7 +25,6 @@ use crate::worker::sessions::Client;
 use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
 use crate::worker::sessions::binary::reply;
 use crate::worker::sessions::binary::request::Spelling;
-use crate::worker::sessions::flight::is_large;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -50,17 +49,14 @@ impl Core {
                 self.hold_up(id);
                 break ReadOutcome::Paused { used };
             }
-            if self.sessions.clients.get(id).is_some_and(|client| {
-                !client.has_turn && is_large(client.next_reply(self.sessions.first_reply))
-            }) && !self.sessions.is_its_turn(id)
-            {
-                break ReadOutcome::Paused { used };
-            }
             let step = talk.session.next(&input[used..]);
             if let Step::Request { request, consumed } = &step
                 && talk.session.admits(request.tag)
             {
                 if !self.writers.is_empty() && self.overtakes(id, &request.command) {
+                    break ReadOutcome::Paused { used };
+                }
+                if reply::reads(request.tag) && self.expects_large(id) && !self.has_turn(id) {
                     break ReadOutcome::Paused { used };
                 }
                 used += consumed;
@@ -261,14 +257,28 @@ impl Core {
         walk::begin(self, &root, &request, to, false);
     }
 
+    /// Whether a value for this client would probably count as a large reply.
+    fn expects_large(&self, id: ClientId) -> bool {
+        let sessions = &self.sessions;
+        let client = sessions.clients.get(id);
+        client.is_some_and(|client| sessions.flight.is_large(client.next_reply(sessions.first_reply)))
+    }
+
+    /// Whether the client may request a large reply now. Otherwise it is queued.
+    fn has_turn(&mut self, id: ClientId) -> bool {
+        self.sessions
+            .clients
+            .get(id)
+            .is_some_and(|client| client.has_turn)
+            || self.sessions.is_its_turn(id)
+    }
+
     /// Reserves a reply slot for a request of `cost` bytes.
     fn awaited(&mut self, client: ClientId, tag: Tag, key: &[u8], cost: usize) -> ReplyTo {
         let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
             return ReplyTo::Discard;
         };
-        let first_reply = self.sessions.first_reply;
-        let client_waits = self.sessions.clients.get(client);
-        if client_waits.is_some_and(|client| is_large(client.next_reply(first_reply))) {
+        if self.expects_large(client) && reply::reads(tag) {
             self.sessions.expect_reply(client);
         }
         let key = if tag.wants_key() {

@@ -24,7 +24,6 @@ use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, RequestRef, one_key};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
-use crate::worker::sessions::flight::is_large;
 use crate::worker::sessions::session::ClientProtocol;
 
 /// The result of parsing a client's input.
@@ -52,7 +51,8 @@ impl Core {
                 return ReadOutcome::Waiting { used, additional: 0 };
             }
             let is_ahead = client.is_ahead();
-            let needs_turn = !client.has_turn && is_large(client.next_reply(self.sessions.first_reply));
+            let reply_bytes = client.next_reply(self.sessions.first_reply);
+            let needs_turn = !client.has_turn && self.sessions.flight.is_large(reply_bytes);
             let ClientProtocol::Text(decoder) = &mut client.speaks else {
                 return self.other_requests(id, input);
             };
@@ -63,16 +63,16 @@ impl Core {
                 self.hold_up(id);
                 return ReadOutcome::Paused { used };
             }
-            if needs_turn {
-                match self.sessions.is_its_turn(id) {
-                    true => continue,
-                    false => return ReadOutcome::Paused { used },
-                }
-            }
             // Match by reference to avoid copying the large request struct.
             match &decoder.next(&input[used..]) {
                 Step::Request { request, consumed } => {
                     if !self.writers.is_empty() && self.has_to_wait(id, request) {
+                        return ReadOutcome::Paused { used };
+                    }
+                    if needs_turn
+                        && matches!(request, Request::Get(_) | Request::MetaGet(_))
+                        && !self.sessions.is_its_turn(id)
+                    {
                         return ReadOutcome::Paused { used };
                     }
                     used += consumed;
@@ -204,7 +204,10 @@ impl Core {
             ReplyTo::Discard
         } else {
             let seq = client.queue.reserve_reply_slot(raw.len());
-            if is_large(client.next_reply(self.sessions.first_reply)) {
+            let reply_bytes = client.next_reply(self.sessions.first_reply);
+            if self.sessions.flight.is_large(reply_bytes)
+                && matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_))
+            {
                 self.sessions.expect_reply(id);
             }
             ReplyTo::Client { id, seq }

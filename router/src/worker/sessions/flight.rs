@@ -13,10 +13,18 @@ const EXPECTED_MAX_BYTES: usize = 2 * 1024 * 1024;
 /// Replies below this size do not count against the limit on reply bytes in flight, and their requests never
 /// wait for it.
 const COUNTED_MIN_BYTES: usize = 256 * 1024;
+/// The same size while many replies are unread.
+const COUNTED_MIN_SHORT_BYTES: usize = 16 * 1024;
 
-/// Whether a reply is large enough to count against the worker's limit on reply bytes in flight.
-pub(crate) const fn is_large(len_bytes: usize) -> bool {
-    len_bytes >= COUNTED_MIN_BYTES
+/// How much of the memory for clients is taken by replies that they have not read.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unread {
+    #[default]
+    Few,
+    /// Replies of a medium size count as large.
+    Many,
+    /// No large reply is requested.
+    TooMany,
 }
 
 /// The large replies in flight, and the clients that wait to request one.
@@ -25,23 +33,46 @@ pub(crate) struct Flight {
     /// Estimated total size of the large replies in flight, in bytes.
     expected: usize,
     waiting: VecDeque<(ClientId, usize)>,
+    unread: Unread,
 }
 
 impl Flight {
+    /// Whether a reply is large enough to count against the worker's limit on reply bytes in flight.
+    #[inline]
+    pub(crate) fn is_large(&self, len_bytes: usize) -> bool {
+        len_bytes >= COUNTED_MIN_SHORT_BYTES && (len_bytes >= COUNTED_MIN_BYTES || self.unread != Unread::Few)
+    }
+
+    pub(crate) fn note_unread(&mut self, unread: Unread) {
+        self.unread = unread;
+    }
+
+    /// Whether clients wait until others have read their replies.
+    #[inline]
+    pub(crate) fn awaits_readers(&self) -> bool {
+        self.unread == Unread::TooMany && !self.waiting.is_empty()
+    }
+
+    /// Moves the `count` newest clients to the front of the queue.
+    pub(crate) fn prefer_newest(&mut self, count: usize) {
+        self.waiting.rotate_right(count.min(self.waiting.len()));
+    }
+
     /// Whether a reply of about `len_bytes` may be requested now. A large one must also wait behind clients
     /// that are already queued.
     pub(crate) fn takes(&self, len_bytes: usize) -> bool {
-        !is_large(len_bytes) || self.waiting.is_empty() && self.has_room(len_bytes)
+        !self.is_large(len_bytes) || self.waiting.is_empty() && self.has_room(len_bytes)
     }
 
     fn has_room(&self, len_bytes: usize) -> bool {
-        self.expected == 0 || self.expected + len_bytes <= EXPECTED_MAX_BYTES
+        self.unread != Unread::TooMany
+            && (self.expected == 0 || self.expected + len_bytes <= EXPECTED_MAX_BYTES)
     }
 
     /// Counts a requested reply against the limit on reply bytes in flight. Pass the result to
     /// [`Flight::end`] when the reply has arrived.
     pub(crate) fn begin(&mut self, len_bytes: usize) -> usize {
-        let counted = if is_large(len_bytes) { len_bytes } else { 0 };
+        let counted = if self.is_large(len_bytes) { len_bytes } else { 0 };
         self.expected += counted;
         counted
     }
@@ -74,9 +105,20 @@ impl Flight {
 
 #[cfg(test)]
 mod tests {
-    use super::{EXPECTED_MAX_BYTES, Flight};
+    use super::{EXPECTED_MAX_BYTES, Flight, Unread};
     use crate::wire::arena::Arena;
     use crate::wire::ids::ClientTag;
+
+    #[test]
+    fn the_more_replies_are_unread_the_more_requests_wait() {
+        let sizes = [1000, 100_000, 1_000_000];
+        let mut flight = Flight::default();
+        flight.note_unread(Unread::Many);
+        assert_eq!(sizes.map(|bytes| flight.begin(bytes)), [0, 100_000, 1_000_000]);
+        flight.end(1_100_000);
+        flight.note_unread(Unread::TooMany);
+        assert_eq!(sizes.map(|bytes| flight.takes(bytes)), [true, false, false]);
+    }
 
     #[test]
     fn large_portions_take_turns_and_small_ones_never_wait() {

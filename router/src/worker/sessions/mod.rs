@@ -10,6 +10,7 @@ pub(crate) mod multiget_reply;
 pub(crate) mod replies;
 pub(crate) mod samples;
 pub(crate) mod session;
+pub(crate) mod uploads;
 mod writes;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use flight::Flight;
 use multiget_keys::Earlier;
 use samples::{Got, Tally};
 use session::{Buffers, Sample, TypicalSize};
+use uploads::Uploads;
 
 /// One worker's clients and their outstanding replies.
 pub(crate) struct Sessions {
@@ -53,6 +55,8 @@ pub(crate) struct Sessions {
     pub first_reply: TypicalSize,
     /// Limits the large replies in flight.
     pub flight: Flight,
+    /// Limits the long requests that have partly arrived.
+    pub uploads: Uploads,
     pub counters: Arc<WorkerCounters>,
     tally: Tally,
     /// The ledger of pending deletes, and the queue through which it reports that it has saved one. `None` if
@@ -87,6 +91,7 @@ impl Sessions {
             usual_value: TypicalSize::UNKNOWN,
             first_reply: TypicalSize::UNKNOWN,
             flight: Flight::default(),
+            uploads: Uploads::default(),
             counters,
             tally,
             keeps: invalidations.survive().then(keeps),

@@ -12,6 +12,7 @@ use tracing::debug;
 use super::binary::conversation::Conversation;
 use super::multiget_keys::Rest;
 use super::replies::ReplyQueue;
+use super::uploads::Upload;
 use super::writes::Writes;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
@@ -31,6 +32,8 @@ const COST_MAX_BYTES: usize = 8 * 1024 * 1024;
 const BUFFER_KEPT_BYTES: usize = 64 * 1024;
 /// Maximum number of spare output buffers.
 const BUFFERS_KEPT: usize = 256;
+/// A client makes progress each time that it has sent or read this much.
+const PROGRESS_BYTES: usize = 64 * 1024;
 
 /// A client's protocol. Its first byte decides this for the whole connection.
 #[derive(Debug, Default)]
@@ -57,8 +60,11 @@ pub(crate) struct Client {
     pub writes: Writes,
     /// The key whose in-flight writes block the client's next request. An empty key means all writes.
     pub waits_for: Option<Bytes>,
-    /// Since when the client has held a large amount of memory.
+    pub upload: Upload,
+    /// Since when the client has held memory without progress.
     pub holds_since: Option<Micros>,
+    /// The bytes that the client has sent or read towards its next progress.
+    transferred: usize,
     /// The remaining keys of a multiget that is sent in portions. Later requests wait until it ends.
     pub rest: Option<Rest>,
     /// The streamed reply that the client is receiving. Later requests wait until it ends.
@@ -106,6 +112,8 @@ pub(crate) struct Client {
     pub gathered: usize,
     /// The client's memory use as last added to the worker's total, in bytes.
     pub counted: usize,
+    /// The part of `counted` that holds replies.
+    pub counted_replies: usize,
 }
 
 impl Client {
@@ -119,7 +127,9 @@ impl Client {
             input: BytesMut::new(),
             writes: Writes::default(),
             waits_for: None,
+            upload: Upload::None,
             holds_since: None,
+            transferred: 0,
             rest: None,
             relay: None,
             queue: ReplyQueue::default(),
@@ -142,6 +152,7 @@ impl Client {
             is_held_up: false,
             gathered: 0,
             counted: 0,
+            counted_replies: 0,
         }
     }
 
@@ -154,7 +165,22 @@ impl Client {
     #[inline]
     pub(crate) fn holds(&self) -> usize {
         let rest = self.rest.as_ref().map_or(0, Rest::len_bytes);
-        self.input.capacity() + self.out.capacity() + self.queue.stashed() + self.gathered + rest
+        self.input.capacity() + self.reply_bytes() + rest
+    }
+
+    /// The memory of the replies that the client has not read, in bytes.
+    #[inline]
+    pub(crate) fn reply_bytes(&self) -> usize {
+        self.out.capacity() + self.queue.stashed() + self.gathered
+    }
+
+    /// Records that `bytes` of a long request or reply were transferred.
+    pub(crate) fn note_transfer(&mut self, bytes: usize, now: Micros) {
+        self.transferred += bytes;
+        if self.transferred >= PROGRESS_BYTES {
+            self.transferred = 0;
+            self.holds_since = Some(now);
+        }
     }
 
     /// The expected size of the client's next reply in bytes. `first` is the estimate for a client that has
@@ -188,6 +214,9 @@ impl Client {
     /// again immediately.
     pub(crate) fn may_go_on(&self) -> bool {
         if self.is_held_up || self.waits_for.is_some() || self.awaits_turn || self.relay.is_some() {
+            return false;
+        }
+        if self.upload == Upload::Waiting {
             return false;
         }
         let places = self.places_max() / 2;
