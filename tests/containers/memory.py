@@ -1,14 +1,27 @@
 """The programs under the memory limit of a container."""
 
 import os
+import random
 import re
+import resource
+import socket
 import threading
+import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from engine import IMAGE, LOCKED_DOWN, Client, Engine
+from engine import IMAGE, LOCKED_DOWN, Client, Container, Engine
 
 CLIENTS = 100
+CROWD = 1000
+CROWD_SECONDS = float(os.environ.get("HEARTH_CONTAINER_SECONDS", "5"))
+
+
+def peak_mib(container: Container) -> float:
+    """The most memory that the container's program has had, without the pages of its file, which the kernel can drop."""
+    status = dict(re.findall(r"(\w+):\s+(\d+) kB", Path(f"/proc/{container.state()['Pid']}/status").read_text()))
+    return (int(status["VmHWM"]) - int(status["RssFile"])) / 1024
 
 
 def a_full_node_serves_large_values_within_the_limit_of_lokis_chart(engine: Engine) -> None:
@@ -34,12 +47,59 @@ def serve_large_values(engine: Engine, memory: int) -> None:
 
         with ThreadPoolExecutor(CLIENTS) as threads:
             assert set(threads.map(store, range(CLIENTS))) == {b"STORED"}
-        status = dict(re.findall(r"(\w+):\s+(\d+) kB", Path(f"/proc/{node.state()['Pid']}/status").read_text()))
-        # The kernel can drop the pages of the program's file.
-        peak = (int(status["VmHWM"]) - int(status["RssFile"])) / 1024
+        peak = peak_mib(node)
         print(f"       -m {memory}: at most {peak:.0f} MiB")
         assert peak <= 1.1 * memory + 16
         assert "does not fit" not in node.log()
+
+
+def crowd(host: str, port: int = 11211, keys: int = 400) -> Counter[str]:
+    """Lets many clients get and set values of 0.5 to 1 MB, with a pause before each reply. Counts the outcomes."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    noise, first = os.urandom(1_000_000), Client(host, port)
+    for number in range(keys):
+        assert first.set(f"key{number}", noise[: 1_000_000 - number]) == b"STORED"
+    together = threading.Barrier(CROWD)
+
+    def work(client: Client) -> Counter[str]:
+        outcomes: Counter[str] = Counter()
+        # Between two machines, sockets take much less of a value than on one.
+        for buffer in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+            client.socket.setsockopt(socket.SOL_SOCKET, buffer, 64 << 10)
+        together.wait()
+        end = time.monotonic() + CROWD_SECONDS
+        try:
+            while outcomes.total() < 2 or time.monotonic() < end:
+                key = f"key{random.randrange(keys)}"
+                if random.random() < 0.5:
+                    outcomes[client.set(key, noise[: random.randint(500_000, 1_000_000)]).decode() or "closed"] += 1
+                else:
+                    client.ask_for([key])
+                    time.sleep(2 * random.random())
+                    outcomes["read" if all(map(noise.startswith, client.values())) else "wrong value"] += 1
+        except (OSError, AssertionError) as error:
+            outcomes[str(error)] += 1
+        return outcomes
+
+    with ThreadPoolExecutor(CROWD) as threads:
+        return sum(threads.map(work, [Client(host, port) for _ in range(CROWD)]), Counter())
+
+
+def a_full_node_lets_a_thousand_clients_with_large_values_wait(engine: Engine) -> None:
+    with engine.server(*LOCKED_DOWN, "--memory=307m", "--memory-swap=307m", IMAGE, "-m 256", "-c 2000", "-t 4") as node:
+        outcomes = crowd(node.address)
+        assert outcomes.keys() == {"STORED", "read"}, f"{outcomes}: {node.log()}"
+        print(f"       {outcomes.total()} requests: at most {peak_mib(node):.0f} MiB")
+        assert peak_mib(node) <= 1.1 * 256 + 16
+
+
+def a_router_lets_a_thousand_clients_with_large_values_wait(engine: Engine) -> None:
+    with engine.server(IMAGE, "-m 512", "-t 1") as node:
+        command = ["router", "--listen=0.0.0.0", "--port=11211", "--threads=2", "--server-timeout=60s", f"--sharded={node.address}:11211"]
+        with engine.server(*LOCKED_DOWN, "--memory=512m", "--memory-swap=512m", IMAGE, *command) as router:
+            outcomes = crowd(router.address)
+            assert outcomes.keys() == {"STORED", "read"}, f"{outcomes}: {router.log()}"
+            print(f"       {outcomes.total()} requests: at most {peak_mib(router):.0f} MiB")
 
 
 def the_programs_fit_their_buffers_to_the_container_or_warn(engine: Engine) -> None:
@@ -55,4 +115,9 @@ def the_programs_fit_their_buffers_to_the_container_or_warn(engine: Engine) -> N
             assert ("does not fit" not in server.log()) == fits, f"{command}: {server.log()}"
 
 
-TESTS = [a_full_node_serves_large_values_within_the_limit_of_lokis_chart, the_programs_fit_their_buffers_to_the_container_or_warn]
+TESTS = [
+    a_full_node_serves_large_values_within_the_limit_of_lokis_chart,
+    a_full_node_lets_a_thousand_clients_with_large_values_wait,
+    a_router_lets_a_thousand_clients_with_large_values_wait,
+    the_programs_fit_their_buffers_to_the_container_or_warn,
+]

@@ -39,47 +39,123 @@ fn a_gigabyte_multiget_is_paced_by_its_reader_and_blocks_no_other_client() {
     greedy.expect("END\r\nVALUE small 0 4\r\nhere\r\nEND\r\n");
 }
 
+/// Starts a server, and a router that has 16 MiB for its clients.
+fn router_with_little_memory() -> (Process, Process) {
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let options = format!(
+        "-t 1 -I 1m --client-memory 16MiB --server-timeout 60s --sharded {}",
+        node.addr()
+    );
+    let router = Process::start(Program::Router, &options.split(' ').collect::<Vec<_>>());
+    (node, router)
+}
+
+fn await_warning(process: &Process, option: &str) {
+    eventually(Duration::from_secs(10), "the log names the limit", || {
+        let log = process.stderr();
+        let is_warning = |line: &str| line.contains("WARN") && line.contains(option);
+        log.lines().any(is_warning).then_some(()).ok_or(log)
+    });
+}
+
+fn closed_for_memory(router: &Process) -> f64 {
+    scrape::metrics(router.admin())["router_client_connections_over_memory_total"]
+}
+
+#[test]
+fn a_router_lets_writers_of_large_values_wait_for_memory() {
+    let (_node, router) = router_with_little_memory();
+    let request = [&b"set k 0 0 1000000\r\n"[..], &vec![b'x'; 1_000_000], b"\r\n"].concat();
+    let (begin, end) = request.split_at(70_000);
+    let mut writers: Vec<Client> = (0..100).map(|_| Client::connect(router.addr())).collect();
+    for writer in &mut writers {
+        writer.send(begin);
+    }
+    for writer in &mut writers {
+        writer.send(end);
+        writer.expect("STORED\r\n");
+    }
+    assert_eq!(closed_for_memory(&router), 0.0);
+}
+
+/// Connects 100 clients that each ask for a value of a megabyte, and do not read it yet.
+fn waiting_readers(router: &Process, value: &[u8]) -> Vec<Client> {
+    Client::connect(router.addr()).set("big", value);
+    let mut readers: Vec<Client> = (0..100).map(|_| Client::connect(router.addr())).collect();
+    for reader in &mut readers {
+        reader.send("get big\r\n");
+    }
+    eventually(
+        Duration::from_secs(10),
+        "replies take much of the memory",
+        || match scrape::metrics(router.admin())["router_client_memory_bytes"] {
+            10e6.. => Ok(()),
+            held => Err(format!("{held}")),
+        },
+    );
+    readers
+}
+
+#[test]
+fn a_router_lets_readers_of_large_values_wait_for_memory() {
+    let (_node, router) = router_with_little_memory();
+    let value = vec![b'x'; 1_000_000];
+    let readers = waiting_readers(&router, &value);
+    // A new client needs no memory for these.
+    let mut bystander = Client::connect(router.addr());
+    bystander.set("small", "here");
+    assert_eq!(bystander.get("small"), Some(b"here".to_vec()));
+    let reply = [&b"VALUE big 0 1000000\r\n"[..], &value, b"\r\nEND\r\n"].concat();
+    thread::scope(|threads| {
+        for mut reader in readers {
+            let reply = &reply;
+            threads.spawn(move || {
+                assert!(
+                    reader
+                        .try_read_exact(reply.len())
+                        .is_ok_and(|read| read == *reply)
+                )
+            });
+        }
+    });
+    assert_eq!(closed_for_memory(&router), 0.0);
+}
+
+#[test]
+fn a_router_closes_stalled_readers_if_others_wait_for_their_memory() {
+    let (_node, router) = router_with_little_memory();
+    let value = vec![b'x'; 1_000_000];
+    let _stalled = waiting_readers(&router, &value);
+    assert!(Client::connect(router.addr()).get("big") == Some(value));
+    assert!(closed_for_memory(&router) > 0.0);
+    await_warning(&router, "--client-memory");
+}
+
 #[test]
 fn clients_that_do_not_finish_share_a_bounded_memory_and_others_are_served() {
     const VALUE: usize = 1_000_000;
-    let node = Process::start(Program::CacheNode, &["-t", "1"]);
-    let servers = node.addr().to_string();
-    let args = [
-        "-t",
-        "1",
-        "-I",
-        "1m",
-        "--client-memory",
-        "16MiB",
-        "--sharded",
-        &servers,
-    ];
-    let router = Process::start(Program::Router, &args);
+    let (_node, router) = router_with_little_memory();
     let mut honest = Client::connect(router.addr());
     let before = router.rss();
-    let half = [
-        format!("set k 0 0 {VALUE}\r\n").into_bytes(),
-        vec![b'x'; VALUE / 2],
-    ]
-    .concat();
+    let begin = [format!("set k 0 0 {VALUE}\r\n").into_bytes(), vec![b'x'; 70_000]].concat();
     let unfinished: Vec<Client> = (0..100)
         .map(|number| {
             let mut client = Client::connect(router.addr());
-            // Ignore send errors, because the router may disconnect this client for exceeding the memory
-            // limit.
-            let _ = client.try_send(&half);
+            client.send(&begin);
             honest.set("mine", format!("{number}"));
             assert_eq!(honest.get("mine"), Some(format!("{number}").into_bytes()));
             client
         })
         .collect();
+    // A long request waits for the first stalled clients to be closed, but not for all of them.
+    honest.set("mine", vec![b'm'; VALUE]);
     let scraped = scrape::metrics(router.admin());
     let held = scraped["router_client_memory_bytes"];
     assert!(
         held > 0.0 && held <= scraped["router_client_memory_limit_bytes"],
         "{held}"
     );
-    assert!(scraped["router_client_connections_over_memory_total"] >= 50.0);
+    assert!(closed_for_memory(&router) > 0.0);
     let grown = router.rss().saturating_sub(before) / MIB as u64;
     assert!(grown < 64, "{grown} MiB");
     drop(unfinished);
@@ -180,6 +256,7 @@ fn clients_that_stop_halfway_or_do_not_read_share_a_bounded_memory_of_a_node() {
         .into_iter()
         .map(|sender| sender.join().expect("a client"))
         .collect();
+    await_warning(&node, "--connection-memory");
     let scraped = scrape::metrics(node.admin());
     let held = scraped["cache_node_connection_memory_bytes"];
     assert!(
