@@ -32,6 +32,7 @@ use tracing::{debug, warn};
 
 use super::greet::greet;
 use super::open::open;
+use super::value_sizes::ValueSizes;
 use super::{Entry, PendingRequest, closing};
 use crate::counters::ServerCounters;
 use crate::counters::closed::ClosedConnections;
@@ -163,6 +164,7 @@ pub(crate) struct ServerConnection {
     /// The number of the worker's server connections that have closed so far.
     pub ended: Rc<ClosedConnections>,
     pub open_line: Option<OpenLine>,
+    pub value_sizes: ValueSizes,
 }
 
 /// An unfinished retrieval line at the end of the send buffer, to which more keys can be added.
@@ -225,6 +227,7 @@ impl ServerConnection {
             named: None,
             ended: Rc::default(),
             open_line: None,
+            value_sizes: ValueSizes::default(),
         }
     }
 

@@ -8,6 +8,7 @@ mod late;
 mod open;
 mod receive;
 mod timeouts;
+mod value_sizes;
 
 pub(crate) use connection::ServerConnection;
 pub(crate) use receive::Received;

@@ -162,7 +162,7 @@ impl ServerConnection {
             entry,
             given_up,
             kind,
-            ..
+            body,
         } = &matched
         {
             self.answered(entry.tag.to, *given_up, *kind);
@@ -172,9 +172,13 @@ impl ServerConnection {
                 }
             } else if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.replies.count(*kind);
-                if entry.tag.keys > 1 && matches!(kind, Kind::Hit | Kind::Miss) {
-                    self.counters
-                        .count_keys(usize::from(entry.tag.keys), self.flight.found());
+                let is_multiget = entry.tag.keys > 1 || matches!(entry.tag.to, ReplyTo::Line { .. });
+                if is_multiget && matches!(kind, Kind::Hit | Kind::Miss) {
+                    self.value_sizes.read(body.len(), self.flight.found());
+                    if entry.tag.keys > 1 {
+                        self.counters
+                            .count_keys(usize::from(entry.tag.keys), self.flight.found());
+                    }
                 }
                 let micros = now.0.saturating_sub(entry.sent_at.0);
                 self.round_trip_us = Some(micros);

@@ -83,7 +83,12 @@ impl RequestSink for Core {
             return self.send(server, request, to, quiet);
         }
         self.writing = Some(server);
+        let start = upstream.out().len();
         request.encode(upstream.out());
+        if request.op == Op::Set {
+            let len_bytes = upstream.out().len() - start;
+            upstream.value_sizes.stored(len_bytes);
+        }
         request.note(upstream.note());
         let asked = PendingRequest {
             to,
@@ -610,7 +615,7 @@ impl Core {
         if self.calls.worker.misses_held.get() != held
             && let Some(retrieval) = self.sessions.multigets.get_mut(id)
         {
-            self.sessions.flight.end(std::mem::take(&mut retrieval.expected));
+            retrieval.leave(&mut self.sessions.flight);
         }
         self.sessions.finish_multiget(id);
     }
@@ -678,7 +683,7 @@ impl Core {
             return;
         };
         let (op, has_plain_keys) = (retrieval.op, retrieval.misses_of(part) > 0);
-        if has_plain_keys {
+        if has_plain_keys && !retrieval.is_dropped(part) {
             self.sessions.counters.failures.count(error);
             if gets == FailureReply::Error {
                 retrieval.fail(error);

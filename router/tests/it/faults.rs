@@ -319,5 +319,6 @@ fn a_new_router_that_finds_nothing_asks_for_many_keys_at_a_time() {
     let reply = Client::of(router.addr()).ask(&format!("get {}", keys.join(" ")));
     assert_eq!(reply, "END");
     let gets = gets.load(Ordering::Relaxed);
-    assert!((1..=11).contains(&gets), "{gets} requests");
+    // The lines of a portion have 16 keys each, and are sent together.
+    assert!((1..=20).contains(&gets), "{gets} requests");
 }

@@ -5,6 +5,7 @@ mod changes;
 mod config;
 mod faults;
 mod load;
+mod multigets;
 mod one_memcached;
 mod page;
 mod program;

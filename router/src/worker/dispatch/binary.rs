@@ -26,6 +26,7 @@ use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
 use crate::worker::sessions::binary::reply;
 use crate::worker::sessions::binary::request::Spelling;
 use crate::worker::sessions::flight::is_large;
+use crate::worker::sessions::portion::share_keys;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -43,7 +44,8 @@ impl Core {
             if used == input.len() {
                 break ReadOutcome::Waiting { used, additional: 0 };
             }
-            if self.sessions.clients.get(id).is_none_or(Client::is_ahead) {
+            // An open multiget already has its reply slot, so the client may fill it.
+            if gets.is_none() && self.sessions.clients.get(id).is_none_or(Client::is_ahead) {
                 break ReadOutcome::Paused { used };
             }
             if self.crowding.is_full && input.len() - used >= LARGE_REQUEST_BYTES {
@@ -160,7 +162,7 @@ impl Core {
             Some(gets) => gets,
             None => (
                 multiget_send::open(self, id, Op::Gets, cost)?,
-                multiget_send::portion_keys(multiget_send::usual_value(self, id)),
+                share_keys(multiget_send::usual_value(self, id)),
             ),
         };
         if let Some(retrieval) = self.sessions.multigets.get_mut(opened.id) {

@@ -1,8 +1,8 @@
 //! Sends a multiget as one `get` per server, whatever the order of the keys.
 //!
-//! A multiget with many keys or large values is sent in portions, each after the client has read the previous
-//! one. It then does not block other clients' requests to those servers, and the router buffers only one
-//! portion.
+//! A multiget that exceeds its client's share is sent in [portions](crate::worker::sessions::portion), each after
+//! the client has read the previous one. It then does not block other clients' requests to those servers, and
+//! the router buffers only one portion.
 
 use std::rc::Rc;
 
@@ -18,16 +18,17 @@ use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId,
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
 use crate::worker::sessions::Multiget;
+use crate::worker::sessions::flight::Room;
 use crate::worker::sessions::multiget_keys::{Batch, Earlier, Rest};
+use crate::worker::sessions::portion::{Fill, LATER_KEYS_MAX, Portion, UNSEEN_VALUE_BYTES, share_keys};
 use crate::worker::sessions::session::TypicalSize;
 
-/// A large multiget is sent to the servers in portions of at most this many keys.
-const PORTION_KEYS_MAX: usize = 256;
-/// The target size in bytes of the values that one portion of a large multiget returns. It is estimated from
-/// the typical value size.
-const PORTION_LEN_BYTES: usize = 512 * 1024;
-/// The minimum value size assumed for a client that has not received any value yet.
-const NEW_CLIENTS_VALUE_LEN_BYTES: usize = 16 * 1024;
+/// A line of a portion has at most this many keys. The router buffers the whole reply to a line before it can
+/// drop any value.
+const PORTION_LINE_KEYS_MAX: usize = 16;
+/// Large values are requested ahead only while the clients hold less than their memory limit divided by this
+/// number.
+const AHEAD_MEMORY_PART: u64 = 4;
 /// Maximum line length for `gat` and `gats`. memcached closes the connection on a longer line, which it
 /// allows only for `get` and `gets`.
 const TOUCH_LINE_LEN_BYTES: usize = 2048;
@@ -41,33 +42,21 @@ pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize
         return;
     }
     let value = usual_value(core, id);
-    let (keys, rest) = get.keys.split(portion_keys(value));
-    let expected = value.times(keys.len());
+    let expected = share_bytes(value, get.keys.len());
     let is_its_turn = core.sessions.flight.takes(expected);
-    let rest = if is_its_turn { rest } else { Some(get.keys) };
-    let Some(client) = core.sessions.clients.get_mut(id) else {
-        return;
-    };
-    if let Some(rest) = rest {
+    if is_its_turn && get.keys.len() <= share_keys(value) {
+        return ask_for_all(core, id, get, (cost, expected), None);
+    }
+    if let Some(client) = core.sessions.clients.get_mut(id) {
         client.rest = Some(Rest {
             with_cas: get.with_cas,
             touch: get.touch,
-            keys: rest.into(),
+            keys: get.keys.into(),
             earlier: None,
+            asked: None,
         });
     }
-    if is_its_turn {
-        let portion = Portion {
-            cost,
-            expected,
-            continues: rest.is_some(),
-            earlier: None,
-        };
-        ask_for(core, id, &Get { keys, ..*get }, portion);
-    } else {
-        client.awaits_turn = true;
-        core.sessions.flight.wait(id, expected);
-    }
+    go_on(core, id);
 }
 
 /// Sends the next portion of a client's large multiget. If too many large replies are in flight, the client
@@ -77,95 +66,131 @@ pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     let Some(client) = core.sessions.clients.get_mut(id) else {
         return;
     };
+    client.shrink_output();
     let Some(rest) = client.rest.take() else {
         return;
     };
-    let most = portion_keys(value);
-    let expected = value.times(most.min(rest.keys.as_keys().len()));
+    let expected = share_bytes(value, rest.keys.as_keys().len());
     if !core.sessions.flight.takes(expected) {
         client.rest = Some(rest);
         client.awaits_turn = true;
         return core.sessions.flight.wait(id, expected);
     }
-    portion(core, id, rest, value);
-}
-
-/// Takes the next portion of the keys that a large multiget has left, and requests them from the servers.
-fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
-    let Rest {
-        with_cas,
-        touch,
-        keys,
-        earlier,
-    } = rest;
-    let (keys, rest) = keys.split(portion_keys(value));
-    let continues = rest.is_some();
-    let Some(client) = core.sessions.clients.get_mut(id) else {
-        return;
-    };
-    client.rest = rest.map(|keys| Rest {
-        with_cas,
-        touch,
-        keys,
-        earlier,
-    });
-    let get = Get {
-        with_cas,
-        touch,
-        keys: keys.as_keys(),
-    };
-    let portion = Portion {
-        cost: 0,
-        expected: value.times(get.keys.len()),
-        continues,
-        earlier,
-    };
-    ask_for(core, id, &get, portion);
+    ask_for_rest(core, id, rest, value);
 }
 
 /// Estimates the size of the values that a client will get, from its earlier values or else from those of
 /// other clients.
 pub(super) fn usual_value(core: &Core, id: ClientId) -> TypicalSize {
-    let others = core.sessions.usual_value.at_least(NEW_CLIENTS_VALUE_LEN_BYTES);
+    let others = core.sessions.usual_value.at_least(UNSEEN_VALUE_BYTES);
     let client = core.sessions.clients.get(id);
     client.map_or(others, |client| client.value.or(others))
 }
 
-/// Returns how many keys of a large multiget are requested at a time if its values have this typical size.
-pub(super) fn portion_keys(value: TypicalSize) -> usize {
-    value.fitting(PORTION_LEN_BYTES).clamp(1, PORTION_KEYS_MAX)
+/// The expected size of the values in a client's share of `keys` keys.
+fn share_bytes(value: TypicalSize, keys: usize) -> usize {
+    value.times(keys.min(share_keys(value)))
 }
 
-/// The properties of a multiget portion other than its keys.
-#[derive(Debug, Clone, Copy)]
-struct Portion {
-    /// The length of the client's request for this portion of the multi-get, in bytes.
-    cost: usize,
-    /// The expected total size of the values that this portion of the multiget returns, in bytes.
-    expected: usize,
-    /// Whether the multiget has more keys, which are requested after this portion.
-    continues: bool,
+/// Requests the keys that a multiget has left, or the next portion of them.
+fn ask_for_rest(core: &mut Core, client: ClientId, rest: Rest, value: TypicalSize) {
+    let get = Get {
+        with_cas: rest.with_cas,
+        touch: rest.touch,
+        keys: rest.keys.as_keys(),
+    };
+    let expected = share_bytes(value, get.keys.len());
+    if get.keys.len() <= share_keys(value) {
+        return ask_for_all(core, client, &get, (0, expected), rest.earlier);
+    }
+    let own_value = core
+        .sessions
+        .clients
+        .get(client)
+        .map_or(value, |client| client.value);
+    let previous_bytes = rest.earlier.map(|earlier| earlier.key_bytes);
+    let mut portion = Portion::new(own_value, previous_bytes, room(core, &rest));
+    let op = retrieval_op(get.with_cas, get.touch.is_some());
+    let Some(opened @ Opened { id, .. }) = open(core, client, op, 0) else {
+        return;
+    };
+    if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
+        retrieval.earlier = rest.earlier;
+        retrieval.line_keys_max = PORTION_LINE_KEYS_MAX;
+    }
+    let held = core.calls.worker.misses_held.get();
+    let (keys, _) = get.keys.split(LATER_KEYS_MAX);
+    route(core, opened, &Get { keys, ..get }, |core| {
+        let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
+            return Fill::Full;
+        };
+        // A route handle may send the key later, so that its pool is not known.
+        let fill = portion.add(retrieval.server_value_bytes.take().unwrap_or(value.len_bytes()));
+        // A near cache answers at once.
+        match retrieval.len_bytes() < portion.kept_max_bytes() {
+            true => fill,
+            false => Fill::Full,
+        }
+    });
+    count_keys(core, op, portion.keys(), rest.earlier);
+    let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
+        return;
+    };
+    retrieval.continues = portion.keys() < get.keys.len();
+    if rest.only_reads() {
+        retrieval.kept_max_bytes = portion.kept_max_bytes();
+    }
+    // The keys of a server that is down may already wait for the miss limiter.
+    if core.calls.worker.misses_held.get() == held {
+        retrieval.expected = core.sessions.flight.begin(expected);
+        retrieval.ahead = core.sessions.flight.begin_ahead(portion.ahead_bytes());
+    }
+    if let Some(client) = core.sessions.clients.get_mut(client) {
+        let asked = Some((id, portion));
+        client.rest = Some(Rest { asked, ..rest });
+    }
+    close(core, id);
+}
+
+/// Returns how much the next portion may request ahead.
+fn room(core: &Core, rest: &Rest) -> Room {
+    // A `gat` cannot be repeated for a dropped value, because it may have made the item expire.
+    if !rest.only_reads() {
+        return Room::NONE;
+    }
+    let held = core.sessions.counters.client_memory.get();
+    let free = (core.settings.client_memory / AHEAD_MEMORY_PART).saturating_sub(held);
+    core.sessions
+        .flight
+        .room(usize::try_from(free).unwrap_or(usize::MAX))
+}
+
+/// Counts the keys of a portion as requests, except those that an earlier portion has counted.
+fn count_keys(core: &Core, op: Op, keys: usize, earlier: Option<Earlier>) {
+    let new = keys.saturating_sub(earlier.map_or(0, |earlier| earlier.repeated_keys));
+    core.sessions.counters.requests.count(op, new as u64);
+}
+
+/// Requests a whole multiget, or its last keys, within the client's share. The client's next request may follow
+/// at once. `cost` is the length of the request, and `expected` that of its values, in bytes.
+fn ask_for_all(
+    core: &mut Core,
+    client: ClientId,
+    get: &Get<'_>,
+    (cost, expected): (usize, usize),
     earlier: Option<Earlier>,
-}
-
-/// Sends each server its keys from one portion of a multi-get. [`Multiget`] assembles the reply.
-fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
-    let Portion {
-        cost,
-        expected,
-        continues,
-        earlier,
-    } = portion;
+) {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
     let Some(opened) = open(core, client, op, cost) else {
         return;
     };
     let Opened { id, seq, .. } = opened;
     if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
-        (retrieval.continues, retrieval.earlier) = (continues, earlier);
+        retrieval.earlier = earlier;
     }
     let held = core.calls.worker.misses_held.get();
-    ask(core, opened, get);
+    count_keys(core, op, get.keys.len(), earlier);
+    route(core, opened, get, |_| Fill::Open);
     let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
         return;
     };
@@ -177,7 +202,6 @@ fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
     let is_held_back = watcher.is_some_and(|watcher| watcher.holds_back());
     if let [only] = *core.lines
         && !is_held_back
-        && !continues
         && earlier.is_none()
         && retrieval.expected == 0
         && retrieval.is_one_line()
@@ -218,10 +242,22 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
     Some(Opened { id, seq, from })
 }
 
-/// Routes the keys of a multiget. Keys for the same server are appended to one unfinished `get` line.
-pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_>) {
+/// Counts and routes all keys of `get`.
+pub(super) fn ask(core: &mut Core, opened: Opened, get: &Get<'_>) {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
-    core.sessions.counters.requests.count(op, get.keys.len() as u64);
+    count_keys(core, op, get.keys.len(), None);
+    route(core, opened, get, |_| Fill::Open);
+}
+
+/// Routes the keys of a multiget until `after_key` finds it full. Keys for the same server are appended to one
+/// unfinished `get` line.
+fn route(
+    core: &mut Core,
+    Opened { id, from, .. }: Opened,
+    get: &Get<'_>,
+    mut after_key: impl FnMut(&mut Core) -> Fill,
+) {
+    let op = retrieval_op(get.with_cas, get.touch.is_some());
     let root = Rc::clone(&core.root);
     core.batch = Some(Batch {
         id,
@@ -243,21 +279,22 @@ pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_
             if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
                 retrieval.answered_one(number, &block);
             }
-            continue;
-        }
-        if is_own_name(bytes) || has_nul && screening::has_nul(bytes) {
+        } else if is_own_name(bytes) || has_nul && screening::has_nul(bytes) {
             if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
                 retrieval.answered_one(number, &[]);
             }
-            continue;
+        } else {
+            if core.calls.worker.hot_keys.seen(bytes) {
+                core.sessions
+                    .sample(ReplyTo::Key { id, key: number }, op, bytes, 0);
+            }
+            let single = one_key(get, key);
+            let request = RequestRef::new(&single, bytes, from);
+            walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false);
         }
-        if core.calls.worker.hot_keys.seen(bytes) {
-            core.sessions
-                .sample(ReplyTo::Key { id, key: number }, op, bytes, 0);
+        if after_key(core) == Fill::Full {
+            break;
         }
-        let single = one_key(get, key);
-        let request = RequestRef::new(&single, bytes, from);
-        walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false);
     }
     core.batch = None;
 }
@@ -289,7 +326,7 @@ impl Core {
                 client.awaits_turn = false;
                 if let Some(rest) = client.rest.take() {
                     let value = usual_value(self, id);
-                    portion(self, id, rest, value);
+                    ask_for_rest(self, id, rest, value);
                 } else {
                     client.has_turn = true;
                     self.go_on_reading(id);
@@ -324,10 +361,15 @@ impl Core {
         if watcher != Watcher::NONE {
             retrieval.watcher = watcher;
         }
+        retrieval.server_value_bytes = Some(upstream.value_sizes.expected_bytes());
+        let is_full = retrieval.keys_of(line.part) >= retrieval.line_keys_max;
         let out = upstream.out();
         out.extend_from_slice(b" ");
         out.extend_from_slice(key);
-        if batch.touch.is_some() && out.len() - line.keys_at + TOUCH_LINE_ROOM_BYTES > TOUCH_LINE_LEN_BYTES {
+        if is_full
+            || batch.touch.is_some()
+                && out.len() - line.keys_at + TOUCH_LINE_ROOM_BYTES > TOUCH_LINE_LEN_BYTES
+        {
             self.close_line(server);
         }
     }

@@ -3,6 +3,9 @@
 //! All clients share the server connections. Without a limit, a set would queue behind all large reads, and
 //! their replies would pile up in the router. While too much is in flight, a client that gets large replies
 //! waits for its turn before its next request or multiget portion.
+//!
+//! A [portion](super::portion) may also request keys ahead. These have a limit of their own, and no client ever
+//! waits for them.
 
 use std::collections::VecDeque;
 
@@ -13,6 +16,24 @@ const EXPECTED_MAX_BYTES: usize = 2 * 1024 * 1024;
 /// Replies below this size do not count against the limit on reply bytes in flight, and their requests never
 /// wait for it.
 const COUNTED_MIN_BYTES: usize = 256 * 1024;
+/// Limit on the room that one worker's portions use for keys that they request ahead.
+const AHEAD_MAX_BYTES: usize = 4 * 1024 * 1024;
+
+/// How much a portion may request beyond its client's share.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Room {
+    /// The limit for keys that count with a minimum size, because their estimate may be wrong.
+    pub ahead_bytes: usize,
+    /// The limit for the expected size of the values.
+    pub values_bytes: usize,
+}
+
+impl Room {
+    pub(crate) const NONE: Self = Self {
+        ahead_bytes: 0,
+        values_bytes: 0,
+    };
+}
 
 /// Whether a reply is large enough to count against the worker's limit on reply bytes in flight.
 pub(crate) const fn is_large(len_bytes: usize) -> bool {
@@ -24,6 +45,8 @@ pub(crate) const fn is_large(len_bytes: usize) -> bool {
 pub(crate) struct Flight {
     /// Estimated total size of the large replies in flight, in bytes.
     expected: usize,
+    /// The room that is used by keys that were requested ahead, in bytes.
+    ahead: usize,
     waiting: VecDeque<(ClientId, usize)>,
 }
 
@@ -48,6 +71,30 @@ impl Flight {
 
     pub(crate) fn end(&mut self, counted: usize) {
         self.expected -= counted;
+    }
+
+    /// Returns the room for a new portion, if its values may take `memory_bytes`. While clients wait for their
+    /// turn, only small values are requested ahead.
+    pub(crate) fn room(&self, memory_bytes: usize) -> Room {
+        let values_max = match self.waiting.is_empty() {
+            true => memory_bytes.min(AHEAD_MAX_BYTES),
+            false => 0,
+        };
+        Room {
+            ahead_bytes: AHEAD_MAX_BYTES.saturating_sub(self.ahead),
+            values_bytes: values_max.saturating_sub(self.ahead + self.expected),
+        }
+    }
+
+    /// Counts the keys that a portion has requested ahead. Pass the result to [`Flight::end_ahead`] when their
+    /// replies have arrived.
+    pub(crate) fn begin_ahead(&mut self, len_bytes: usize) -> usize {
+        self.ahead += len_bytes;
+        len_bytes
+    }
+
+    pub(crate) fn end_ahead(&mut self, counted: usize) {
+        self.ahead -= counted;
     }
 
     /// Queues a client until there is room for its large reply among the replies in flight.
@@ -96,5 +143,17 @@ mod tests {
         assert_eq!(flight.next(), Some(second));
         assert_eq!(flight.next(), None);
         assert!(flight.takes(1_000_000));
+    }
+
+    #[test]
+    fn clients_share_the_room_ahead_and_none_waits_for_it() {
+        let mut flight = Flight::default();
+        let all = flight.begin_ahead(flight.room(usize::MAX).ahead_bytes);
+        assert_eq!(flight.room(usize::MAX).ahead_bytes, 0);
+        assert!(flight.takes(1_000_000));
+        flight.end_ahead(all);
+        assert_eq!(flight.room(1000).values_bytes, 1000);
+        flight.wait(crate::wire::arena::Id::dangling(), 1_000_000);
+        assert_eq!(flight.room(usize::MAX).values_bytes, 0);
     }
 }

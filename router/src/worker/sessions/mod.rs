@@ -7,6 +7,7 @@ pub(crate) mod binary;
 pub(crate) mod flight;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
+pub(crate) mod portion;
 pub(crate) mod replies;
 pub(crate) mod samples;
 pub(crate) mod session;
@@ -32,7 +33,8 @@ use crate::wire::request::{KeyRequest, Op, ReplyFormat};
 use binary::conversation::PendingFrame;
 use binary::reply;
 use flight::Flight;
-use multiget_keys::Earlier;
+use multiget_keys::{Earlier, Rest};
+use portion::SHARE_BYTES;
 use samples::{Got, Tally};
 use session::{Buffers, Sample, TypicalSize};
 
@@ -375,16 +377,18 @@ impl Sessions {
             return;
         };
         retrieval.settle_refusal();
-        if retrieval.continues
-            && let Some(client) = self.clients.get_mut(retrieval.client)
-            && let Some(rest) = &mut client.rest
+        retrieval.leave(&mut self.flight);
+        let value_bytes = retrieval.received_bytes().checked_div(retrieval.hits);
+        let mut reply_bytes = retrieval.len_bytes();
+        if let Some(client) = self.clients.get_mut(retrieval.client)
+            && let Some(rest) = client
+                .rest
+                .take_if(|rest| rest.asked.is_some_and(|(asked, _)| asked == id))
         {
-            rest.earlier = Some(Earlier {
-                seq: retrieval.number(),
-                has_hits: retrieval.has_hits(),
-            });
+            client.rest = after_portion(rest, &mut retrieval);
+            // The client's next request must not wait for more room than its share needs.
+            reply_bytes = reply_bytes.min(SHARE_BYTES.max(value_bytes.unwrap_or(0)));
         }
-        self.flight.end(retrieval.expected);
         if retrieval.counted > 0
             && let Some(client) = self.clients.get_mut(retrieval.client)
         {
@@ -392,15 +396,10 @@ impl Sessions {
         }
         if retrieval.failed() {
             self.counters.replies.count(Kind::ServerError);
-            if retrieval.continues
-                && let Some(client) = self.clients.get_mut(retrieval.client)
-            {
-                client.rest = None;
-            }
         } else {
             self.counters.get_hits.add(retrieval.hits as u64);
             self.counters.get_misses.add(retrieval.misses());
-            if let Some(len_bytes) = retrieval.len_bytes().checked_div(retrieval.hits) {
+            if let Some(len_bytes) = value_bytes {
                 self.usual_value.learn(len_bytes);
                 if let Some(client) = self.clients.get_mut(retrieval.client) {
                     client.value.learn(len_bytes);
@@ -411,7 +410,7 @@ impl Sessions {
             }
         }
         let whom = (retrieval.client, retrieval.seq);
-        self.answer(whom, retrieval.len_bytes(), Got::Gathered(&retrieval), |out| {
+        self.answer(whom, reply_bytes, Got::Gathered(&retrieval), |out| {
             if retrieval.tags.is_empty() {
                 retrieval.write(out);
             } else {
@@ -419,6 +418,7 @@ impl Sessions {
             }
         });
         if self.spare_multigets.len() < SPARE_MULTIGETS {
+            retrieval.shrink();
             self.spare_multigets.push(retrieval);
         }
     }
@@ -440,6 +440,27 @@ impl Sessions {
             None => retrieval.discard(),
         }
     }
+}
+
+/// Ends the portion whose values `retrieval` has collected. Returns the keys that are left, unless it has failed.
+fn after_portion(rest: Rest, retrieval: &mut Multiget) -> Option<Rest> {
+    let (_, portion) = rest
+        .asked
+        .filter(|_| retrieval.continues && !retrieval.failed())?;
+    let has_hits = retrieval.has_hits();
+    let answered_keys = retrieval.cut();
+    let counted_keys = rest.earlier.map_or(0, |earlier| earlier.repeated_keys);
+    Some(Rest {
+        keys: rest.keys.split(answered_keys).1?,
+        earlier: Some(Earlier {
+            seq: retrieval.number(),
+            has_hits,
+            key_bytes: portion.next_key_bytes(retrieval.received_bytes()),
+            repeated_keys: counted_keys.max(portion.keys()) - answered_keys,
+        }),
+        asked: None,
+        ..rest
+    })
 }
 
 /// Appends the flags of an `ms` that memcached repeats in `NS`.

@@ -3,11 +3,15 @@
 //! Each server gets one request for all its keys, called a *part*. Values arrive in any order and are
 //! returned in the client's order. A failed part yields misses or an error, depending on the pool's
 //! `get_errors`. Keys with waiting handles go back to those handles.
+//!
+//! A [portion](super::portion) of a long multiget keeps a limited number of bytes. Its reply ends before the first
+//! key whose value it has dropped, and the next portion begins with that key.
 
 use client::ValueAt;
 use protocol::binary::Tag;
 use servers::server::FailureReply;
 
+use super::flight::Flight;
 use super::multiget_keys::Earlier;
 use crate::wire::failure::{OVERLOADED, UpstreamError};
 use crate::wire::ids::{CallId, ClientId, Watcher};
@@ -46,8 +50,18 @@ pub(crate) struct Multiget {
     is_refused: bool,
     /// Bytes of this multiget that are counted as its client's memory.
     pub counted: usize,
-    /// Bytes of this multiget that are counted in [`Flight`](super::flight::Flight).
+    /// Bytes of this multiget that are counted in [`Flight`], for its client's share and beyond it.
     pub expected: usize,
+    pub ahead: usize,
+    /// The size of the values from which further ones are dropped.
+    pub kept_max_bytes: usize,
+    /// The index of the first key whose value was dropped.
+    first_dropped: Option<u32>,
+    dropped_bytes: usize,
+    /// A line to a server ends after this many keys.
+    pub line_keys_max: usize,
+    /// The expected value size at the server of the key that was routed last.
+    pub server_value_bytes: Option<usize>,
     /// The route handle that must be notified of this multiget's misses.
     pub watcher: Watcher,
     missing: Missing,
@@ -123,6 +137,12 @@ impl Multiget {
             is_refused: false,
             counted: 0,
             expected: 0,
+            ahead: 0,
+            kept_max_bytes: usize::MAX,
+            first_dropped: None,
+            dropped_bytes: 0,
+            line_keys_max: usize::MAX,
+            server_value_bytes: None,
             watcher: Watcher::NONE,
             missing: Missing {
                 places: Vec::new(),
@@ -139,9 +159,6 @@ impl Multiget {
         self.op = op;
         self.tags.clear();
         self.data.clear();
-        if self.data.capacity() > DATA_KEPT_BYTES {
-            self.data = Vec::new();
-        }
         self.blocks.clear();
         self.parts_used = 0;
         self.waiting = 0;
@@ -153,9 +170,28 @@ impl Multiget {
         self.is_refused = false;
         self.counted = 0;
         self.expected = 0;
+        self.ahead = 0;
+        self.kept_max_bytes = usize::MAX;
+        self.first_dropped = None;
+        self.dropped_bytes = 0;
+        self.line_keys_max = usize::MAX;
+        self.server_value_bytes = None;
         self.watcher = Watcher::NONE;
         self.missing.clear();
         self.error = None;
+    }
+
+    /// Frees a large buffer of a finished multiget.
+    pub(crate) fn shrink(&mut self) {
+        if self.data.capacity() > DATA_KEPT_BYTES {
+            self.data = Vec::new();
+        }
+    }
+
+    /// Stops counting this multiget among the large replies in flight.
+    pub(crate) fn leave(&mut self, flight: &mut Flight) {
+        flight.end(std::mem::take(&mut self.expected));
+        flight.end_ahead(std::mem::take(&mut self.ahead));
     }
 
     /// Adds the next key of the client's request to the multiget, and returns its index.
@@ -210,16 +246,17 @@ impl Multiget {
     /// Stores one server's reply to its part of the multiget, given as the VALUE blocks in `body`. It skips
     /// the keys for which a route handle waits.
     pub(crate) fn answered(&mut self, part: u32, values: &[ValueAt], body: &[u8]) {
-        let part = &self.parts[part as usize];
-        if let (Some(first), Some(last)) = (values.first(), values.last()) {
-            let base = self.data.len();
-            let (start, end) = (first.start as usize, last.end as usize);
+        self.waiting -= self.misses_of(part);
+        let (Some(first), Some(last)) = (values.first(), values.last()) else {
+            return;
+        };
+        let (base, start, end) = (self.data.len(), first.start as usize, last.end as usize);
+        let Part { keys, calls } = &self.parts[part as usize];
+        if calls.is_empty() && base + (end - start) <= self.kept_max_bytes {
+            // Fast path: all values are kept, so one copy is enough.
             self.data.extend_from_slice(&body[start..end]);
             for value in values {
-                if !part.calls.is_empty() && part.calls.iter().any(|(place, _)| *place == value.key) {
-                    continue;
-                }
-                if let Some(key) = part.keys.get(value.key as usize) {
+                if let Some(key) = keys.get(value.key as usize) {
                     self.hits += 1;
                     self.blocks[*key as usize] = (
                         base + value.start as usize - start,
@@ -227,8 +264,47 @@ impl Multiget {
                     );
                 }
             }
+            return;
         }
-        self.waiting -= part.keys.len() - part.calls.len();
+        for value in values {
+            let Part { keys, calls } = &self.parts[part as usize];
+            if calls.iter().all(|(place, _)| *place != value.key)
+                && let Some(&key) = keys.get(value.key as usize)
+            {
+                self.hit(key, &body[value.range()]);
+            }
+        }
+    }
+
+    /// Stores or drops the VALUE block of one key. The first key's is always stored, so that each portion makes
+    /// progress.
+    fn hit(&mut self, key: u32, block: &[u8]) {
+        self.hits += 1;
+        if self.data.len() < self.kept_max_bytes || key == 0 {
+            self.blocks[key as usize] = (self.data.len(), block.len());
+            self.data.extend_from_slice(block);
+        } else {
+            self.first_dropped = Some(self.first_dropped.map_or(key, |first| first.min(key)));
+            self.dropped_bytes += block.len();
+            self.continues = true;
+        }
+    }
+
+    /// Whether all keys of one server's part will be requested again, so that its failure does not matter.
+    pub(crate) fn is_dropped(&self, part: u32) -> bool {
+        let keys = &self.parts[part as usize].keys;
+        self.first_dropped
+            .is_some_and(|first| keys.iter().all(|key| *key >= first))
+    }
+
+    /// Removes the keys from the first dropped value on from a complete multiget. Returns the number of keys
+    /// that remain.
+    pub(crate) fn cut(&mut self) -> usize {
+        if let Some(first) = self.first_dropped {
+            self.blocks.truncate(first as usize);
+            self.hits = self.blocks.iter().filter(|(_, length)| *length > 0).count();
+        }
+        self.blocks.len()
     }
 
     /// Returns the number of keys in one server's part of a multi-get.
@@ -281,9 +357,7 @@ impl Multiget {
     /// Stores the reply for one key: its VALUE block, or an empty block for a miss.
     pub(crate) fn answered_one(&mut self, key: u32, block: &[u8]) {
         if !block.is_empty() {
-            self.blocks[key as usize] = (self.data.len(), block.len());
-            self.data.extend_from_slice(block);
-            self.hits += 1;
+            self.hit(key, block);
         }
         self.waiting -= 1;
     }
@@ -360,7 +434,12 @@ impl Multiget {
         self.blocks.fill((0, 0));
     }
 
-    /// Total size of the values received so far, in bytes.
+    /// Total size of the values received so far, including the dropped ones.
+    pub(crate) fn received_bytes(&self) -> usize {
+        self.data.len() + self.dropped_bytes
+    }
+
+    /// Total size of the values kept so far, in bytes.
     pub(crate) fn len_bytes(&self) -> usize {
         self.data.len()
     }
@@ -454,6 +533,30 @@ mod tests {
         let mut out = Vec::new();
         retrieval.write(&mut out);
         String::from_utf8(out).expect("ascii")
+    }
+
+    #[test]
+    fn a_portion_ends_before_the_first_value_that_it_has_dropped() {
+        for (arrivals, expected) in [
+            ([0, 1, 2, 3], "<0><1>"),
+            ([3, 1, 2, 0], "<0><1>"),
+            ([3, 2, 1, 0], "<0>"),
+        ] {
+            let mut retrieval = Multiget::new(Id::dangling(), 0, Op::Get);
+            retrieval.kept_max_bytes = "<0><1>".len();
+            for _ in arrivals {
+                retrieval.key();
+            }
+            for key in arrivals {
+                retrieval.answered_one(key, format!("<{key}>").as_bytes());
+            }
+            assert_eq!(retrieval.received_bytes(), "<0><1><2><3>".len());
+            assert_eq!(retrieval.cut(), expected.len() / 3);
+            assert_eq!(retrieval.misses(), 0);
+            let mut out = Vec::new();
+            retrieval.write(&mut out);
+            assert_eq!(out, expected.as_bytes(), "{arrivals:?}");
+        }
     }
 
     #[test]

@@ -234,6 +234,15 @@ impl Client {
         written
     }
 
+    /// Frees the output buffer of a large portion that the client has nearly read. A slow client would otherwise
+    /// hold it until its multiget ends.
+    pub(crate) fn shrink_output(&mut self) {
+        if self.out.capacity() > 2 * UNREAD_MAX_BYTES {
+            self.out = self.out[self.sent..].to_vec();
+            self.sent = 0;
+        }
+    }
+
     /// Marks the client as unable to receive. Requests that it already sent may still be read.
     fn hang_up(&mut self) {
         self.hung_up = true;
