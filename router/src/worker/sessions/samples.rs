@@ -46,7 +46,11 @@ impl Tally {
                 (Got::Values(reply), None) => reply.len(),
                 (Got::Values(reply), Some(_)) => block_len(reply, &key),
                 (Got::Gathered(all), Some(place)) if !all.failed() => {
-                    all.blocks().nth(place as usize).map_or(0, <[u8]>::len)
+                    // A key that was cut from its portion is requested again, and is not a miss.
+                    let Some(block) = all.blocks().nth(place as usize) else {
+                        continue;
+                    };
+                    block.len()
                 }
                 _ => 0,
             };
