@@ -8,7 +8,6 @@
 //! ```
 
 mod files;
-mod rules;
 
 #[cfg(feature = "simulation")]
 pub mod simulation;
@@ -16,6 +15,7 @@ pub mod simulation;
 pub mod clock;
 pub mod disk;
 pub mod random;
+mod rules;
 
 pub use rules::{Rule, checks_invariants, without};
 

@@ -19,18 +19,18 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use crate::disk::gutter_keys::GutterKeys;
 use crate::disk::spool::{SpoolError, SyncPolicy};
 use crate::disk::storage::{Storage, Unassigned};
+use crate::keys::backlog::EVERYTHING;
+use crate::keys::scope::{OwnKeys, Rings, Scope};
 use crate::notices::in_force::InForce;
 use crate::notices::statement::Report;
 use crate::pending::accepted::Acceptance;
 use crate::pending::account::{Account, Flagged, KeySet, Totals};
 use crate::pending::ack::{Ack, AckOutcome};
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
-use crate::pending::gutter_keys::GutterKeys;
-use crate::pending::scope::{OwnKeys, Rings, Scope};
 use crate::pending::state::{LedgerState, Need, OnDiskError, Standing, Wakers};
 
 /// How long a request waits for its pending deletes to be saved and announced to other routers.

@@ -16,31 +16,36 @@
 //! deleter          fences the connection, deletes      at any router that reaches a; the entry and the notice go
 //! ```
 
-mod disk;
+mod keys;
+
 mod notices;
+
 mod pending;
+
+mod disk;
+mod exchange;
 
 mod ledger;
 
 mod tasks;
 
+pub use disk::gutter_keys;
 pub use disk::key_file;
 pub use disk::spool::{SpoolError, SyncPolicy};
+pub use keys::own_items;
+pub use keys::own_items::{MARKER_SUFFIX, is_routers_item};
+pub use keys::scope::{OwnKeys, Pattern, Rings, Scope};
 pub use ledger::{
     BacklogConfig, Entries, Hold, Ledger, LedgerConfig, Marks, NotSaved, Peers, PendingStatus, Recipients,
     ReplicatedPool, Saved,
 };
 pub use notices::in_force::InForce;
-pub use notices::own_items;
-pub use notices::own_items::{MARKER_SUFFIX, is_routers_item};
 pub use notices::stale_flags::is_reserved;
 pub use pending::accepted::Accepted;
 pub use pending::account::Totals;
 pub use pending::ack::{Ack, AckOutcome};
 pub use pending::gaps::Gaps;
 pub use pending::gate::ServerBacklog;
-pub use pending::gutter_keys;
-pub use pending::scope::{OwnKeys, Pattern, Rings, Scope};
 pub use tasks::cluster::Membership;
 pub use tasks::connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection, is_outdated};
 pub use tasks::contents::Origin;

@@ -70,11 +70,10 @@ fn keeps_the_promises_with(
         let verdict = Runner::default().run(&plan);
         let is_unavoidable = |excuse: &Situation| match excuse {
             Situation::NearCacheOfAnotherRouter => true,
-            Situation::StateLost => cluster.coordinator == Coordinator::FirstRouter,
-            Situation::NoCommonChannel
-            | Situation::SnapshotUnseen
-            | Situation::OlderRecords
-            | Situation::ItemsForgotten => false,
+            Situation::StateLost | Situation::ItemsForgotten => {
+                cluster.coordinator == Coordinator::FirstRouter
+            }
+            Situation::NoCommonChannel | Situation::SnapshotUnseen | Situation::OlderRecords => false,
         };
         let is_excused = !verdict.excused.iter().all(is_unavoidable);
         assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");

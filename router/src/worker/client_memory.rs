@@ -32,16 +32,6 @@ const STALL_CHECK: Duration = Duration::from_millis(250);
 /// The least time between two log lines of one worker about closed clients.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// What one worker knows about the memory of its clients, beside the total in its counters.
-#[derive(Debug, Default)]
-pub(super) struct ClientMemory {
-    /// The part of the total that holds replies.
-    reply_bytes: u64,
-    /// When to look for stalled clients. It is set while clients wait for memory.
-    pub(super) check_at: Option<Micros>,
-    reported_at: Option<Micros>,
-}
-
 impl Core {
     fn eighths(&self, count: u64) -> u64 {
         self.settings.client_memory / 8 * count

@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
-use super::client_memory::ClientMemory;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
@@ -32,6 +31,16 @@ use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::multiget_keys::Batch;
 use crate::worker::sessions::samples::Tally;
+
+/// What one worker knows about the memory of its clients, beside the total in its counters.
+#[derive(Debug, Default)]
+pub(super) struct ClientMemory {
+    /// The part of the total that holds replies.
+    pub(super) reply_bytes: u64,
+    /// When to look for stalled clients. It is set while clients wait for memory.
+    pub(super) check_at: Option<Micros>,
+    pub(super) reported_at: Option<Micros>,
+}
 
 /// The state with which a worker handles requests and replies.
 pub(crate) struct Core {

@@ -1,5 +1,6 @@
 //! The files of the `--state` folder.
 
+pub mod gutter_keys;
 pub mod key_file;
 pub(crate) mod record;
 pub(crate) mod spool;

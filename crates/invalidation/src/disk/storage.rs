@@ -16,12 +16,12 @@ use tracing::{error, info, warn};
 
 use crate::disk::record::Record;
 use crate::disk::spool::{self, Recovered, Segments, Spool, SpoolError, SyncPolicy};
+use crate::keys::backlog::EVERYTHING;
+use crate::keys::scope::Pattern;
 use crate::notices::statement::LateWrites;
 use crate::pending::accepted::{Acceptance, Accepted, Edit};
 use crate::pending::account::KeySet;
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::contents::Identity;
-use crate::pending::scope::Pattern;
 use crate::pending::state::{Change, LedgerState};
 use crate::pending::unanswered::Unanswered;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use crate::keys::scope::Pattern;
 use crate::notices::statement::{LateWrites, Notice, Report};
-use crate::pending::scope::Pattern;
 
 #[derive(Debug, Default)]
 pub(crate) struct Foreign {

@@ -1,11 +1,9 @@
 //! What routers announce to each other, and when each may rely on it.
 
-pub(crate) mod exchange;
 pub(crate) mod foreign;
 pub(crate) mod in_force;
 pub(crate) mod looks;
 pub(crate) mod outgoing;
-pub mod own_items;
 pub(crate) mod read_lease;
 pub(crate) mod records;
 pub(crate) mod shared_item;

@@ -13,8 +13,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use crate::keys::backlog::Backlog;
 use crate::notices::statement::Text;
-use crate::pending::backlog::Backlog;
 
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// The most keys that a router announces for one server. The limit applies separately to pending deletes and to
@@ -183,8 +183,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::{Outgoing, Terms};
-    use crate::pending::backlog::Backlog;
-    use crate::pending::backlog::tests::add;
+    use crate::keys::backlog::Backlog;
+    use crate::keys::backlog::tests::add;
 
     struct Router {
         backlog: Backlog,

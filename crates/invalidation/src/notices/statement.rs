@@ -9,8 +9,8 @@ use std::sync::Arc;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::keys::scope::Pattern;
 use crate::notices::in_force::InForce;
-use crate::pending::scope::Pattern;
 
 /// The ASCII bytes that are percent-encoded in announced keys. Bytes above 127 are always encoded.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ').add(b'"').add(b'\\');

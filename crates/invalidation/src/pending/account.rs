@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use servers::server::Server;
 
+use crate::keys::backlog::Backlog;
+use crate::keys::scope::{Pattern, Rings};
 use crate::notices::foreign::Foreign;
 use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::notices::statement::{ConnectionName, Notice, Report, Text};
 use crate::pending::accepted::Acceptance;
-use crate::pending::backlog::Backlog;
 use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
-use crate::pending::scope::{Pattern, Rings};
 use crate::pending::unanswered::{FENCE_AFTER, Unanswered};
 
 /// The most deletes that are pipelined to a server in one batch.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::pending::backlog::EVERYTHING;
+use crate::keys::backlog::EVERYTHING;
 
 /// How many keys are remembered for one server. A server that has missed more is refilled as a whole.
 const KEYS_MAX: usize = 100_000;

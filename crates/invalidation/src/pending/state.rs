@@ -12,11 +12,11 @@ use servers::clock;
 use servers::server::{Address, unpinned};
 use tokio::sync::Notify;
 
+use crate::keys::backlog::EVERYTHING;
 use crate::notices::statement::{Report, Text};
 use crate::pending::accepted::Accepted;
 use crate::pending::account::{Account, KeySet, KeySetEntry, Owner};
 use crate::pending::ack::{Ack, AckOutcome};
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::gate::ServerBacklog;
 use crate::pending::unanswered::Unanswered;
 

@@ -12,9 +12,9 @@ use servers::server::Address;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
+use crate::keys::backlog::EVERYTHING;
 use crate::notices::records::{Mark, Reader, Records};
 use crate::notices::statement::Statement;
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::state::LedgerState;
 use crate::tasks::cluster::Cluster;
 

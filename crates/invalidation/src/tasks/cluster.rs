@@ -9,8 +9,8 @@ use coordination::records::OnPartition;
 use coordination::store::{SESSION_TTL, Store};
 use servers::clock;
 
+use crate::exchange::Exchange;
 use crate::ledger::Ledger;
-use crate::notices::exchange::Exchange;
 use crate::notices::statement::Statement;
 
 /// A router that could not renew its coordinator session for this long announces itself on the cache servers.

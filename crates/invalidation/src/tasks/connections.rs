@@ -33,6 +33,8 @@ use crate::tasks::contents::sight;
 pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
 /// The read timeout of connections that list or copy keys.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The pause between two looks at a server whose contents are unknown or disputed.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// The size limit of the reply to the handshake (`hearth hello` and `stats`) on a new connection.
 const GREETING_MAX_BYTES: usize = 64 * 1024;
 /// The error kind that means that the server knows a newer server list change than the epoch that the
@@ -252,6 +254,23 @@ impl NamedConnection {
 }
 
 impl Ledger {
+    /// Asks a server for its contents, until they are accepted.
+    pub(crate) async fn look_again(self: Arc<Self>, number: usize) {
+        let server = || {
+            let account = &self.state.lock().accounts[number];
+            account.server.clone().filter(|_| account.needs_look())
+        };
+        while let Some(server) = server() {
+            // The handshake notes the result.
+            let _ = self
+                .open_connection(&server, server.server_timeout.min(SILENCE_MAX))
+                .await;
+            if self.state.lock().accounts[number].needs_look() {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+        }
+    }
+
     /// Returns the handshake for a worker's new connection. The first contact waits up to [`FIRST_CONTACT_MAX`]
     /// to learn which program the server runs. The caller's runtime needs no timer.
     pub async fn greeting(self: Arc<Self>, server: Arc<Server>) -> Greeting {

@@ -2,25 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use servers::clock;
 use servers::server::Address;
-use tokio::time::sleep;
 use tracing::warn;
 
+use crate::keys::backlog::EVERYTHING;
 use crate::ledger::Ledger;
 use crate::pending::accepted::{Accepted, Look, Verdict};
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::contents::{Identity, Kind, Sighting, has_restarted};
 use crate::pending::state::LedgerState;
-use crate::tasks::connections::SILENCE_MAX;
 
 /// How many origins of items a router remembers for an address, also after the server has left.
 const MET_MAX: usize = 8;
-/// The pause between two looks at a server whose contents are unknown or disputed.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Where the items of a server come from, as far as this router knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -192,22 +187,5 @@ impl Ledger {
         let number = state.number(address);
         state.accounts[number].contents.adopt_stranger();
         state.save_doubts();
-    }
-
-    /// Asks a server for its contents, until they are accepted.
-    pub(crate) async fn look_again(self: Arc<Self>, number: usize) {
-        let server = || {
-            let account = &self.state.lock().accounts[number];
-            account.server.clone().filter(|_| account.needs_look())
-        };
-        while let Some(server) = server() {
-            // The handshake notes the result.
-            let _ = self
-                .open_connection(&server, server.server_timeout.min(SILENCE_MAX))
-                .await;
-            if self.state.lock().accounts[number].needs_look() {
-                sleep(LOOK_AGAIN).await;
-            }
-        }
     }
 }

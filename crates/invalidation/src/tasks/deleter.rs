@@ -16,13 +16,13 @@ use servers::server::Server;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::{debug, error, info};
 
+use crate::keys::backlog::EVERYTHING;
+use crate::keys::scope::Rings;
 use crate::ledger::Ledger;
 use crate::notices::statement::{Report, Text};
 use crate::pending::account::{Job, KeySet, Owner};
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
-use crate::pending::scope::Rings;
 use crate::pending::unanswered::Link;
 use crate::tasks::connections::is_outdated;
 use crate::tasks::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target, needs_flush};

@@ -18,7 +18,7 @@ use tracing::{debug, info};
 
 use crate::ledger::{Ledger, ReplicatedPool};
 use crate::notices::read_lease::ReadLease;
-use crate::{notices::own_items, notices::shared_item, notices::stale_flags};
+use crate::{keys::own_items, notices::shared_item, notices::stale_flags};
 
 /// The bounds of the timeout for one poll of the stale flags. Within them, the timeout equals the read lease.
 const PATIENCE_MIN: Duration = Duration::from_millis(20);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use servers::clock;
 use tokio::time::sleep;
 
+use crate::keys::scope::{Pattern, Scope};
 use crate::ledger::{Ledger, NotSaved};
 use crate::pending::account::KeySet;
-use crate::pending::scope::{Pattern, Scope};
 use crate::pending::state::PATTERNS_MAX_BYTES;
 
 /// How often [`Ledger::record_matching`] records its patterns while the servers change.
@@ -100,8 +100,8 @@ mod tests {
 
     use servers::server::Server;
 
+    use crate::keys::scope::Pattern;
     use crate::ledger::{BacklogConfig, Ledger, Marks, Recipients};
-    use crate::pending::scope::Pattern;
 
     /// Deletes by pattern on server `a` while the servers become `after`. Returns the servers of each round.
     fn rounds(was_changing: bool, after: &[&str], is_changing: bool) -> Vec<String> {

@@ -18,10 +18,10 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::debug;
 
+use crate::keys::own_items;
 use crate::ledger::Peers;
 use crate::notices::in_force::InForce;
 use crate::notices::looks::{self, Outcome, Post};
-use crate::notices::own_items;
 use crate::notices::shared_item;
 use crate::notices::statement::{Line, Lines, Statement};
 use crate::tasks::cluster::Cluster;

@@ -13,8 +13,8 @@ use servers::server::Server;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::notices::own_items::is_routers_item;
-use crate::pending::scope::{OwnKeys, Pattern, Rings};
+use crate::keys::own_items::is_routers_item;
+use crate::keys::scope::{OwnKeys, Pattern, Rings};
 
 /// Deletes that are sent at once: enough to keep the server busy, and too few for its clients to notice.
 const BATCH: u64 = 500;

@@ -21,7 +21,7 @@ use crate::worker::sessions::Multiget;
 use crate::worker::sessions::flight::Room;
 use crate::worker::sessions::multiget_keys::{Batch, Earlier, Rest};
 use crate::worker::sessions::portion::{Fill, LATER_KEYS_MAX, Portion, UNSEEN_VALUE_BYTES, share_keys};
-use crate::worker::sessions::session::TypicalSize;
+use crate::worker::sessions::typical_size::TypicalSize;
 
 /// A line of a portion has at most this many keys. The router buffers the whole reply to a line before it can
 /// drop any value.

@@ -11,6 +11,7 @@ pub(crate) mod portion;
 pub(crate) mod replies;
 pub(crate) mod samples;
 pub(crate) mod session;
+pub(crate) mod typical_size;
 pub(crate) mod uploads;
 mod writes;
 
@@ -37,7 +38,8 @@ use flight::Flight;
 use multiget_keys::{Earlier, Rest};
 use portion::SHARE_BYTES;
 use samples::{Got, Tally};
-use session::{Buffers, Sample, TypicalSize};
+use session::{Buffers, Sample};
+use typical_size::TypicalSize;
 use uploads::Uploads;
 
 /// One worker's clients and their outstanding replies.

@@ -11,7 +11,7 @@
 //! the memory.
 
 use super::flight::Room;
-use super::session::TypicalSize;
+use super::typical_size::TypicalSize;
 
 /// A client's share has at most this many keys. So has the first portion of a multiget.
 const SHARE_KEYS_MAX: usize = 256;

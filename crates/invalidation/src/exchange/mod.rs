@@ -12,10 +12,10 @@ use servers::clock;
 use servers::server::Address;
 use tracing::{info, warn};
 
+use crate::keys::backlog::EVERYTHING;
 use crate::notices::outgoing::{KEYS_MAX, Terms};
 use crate::notices::statement::{Line, Lines, Report, Statement};
 use crate::pending::account::KeySet;
-use crate::pending::backlog::EVERYTHING;
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::Unanswered;
 

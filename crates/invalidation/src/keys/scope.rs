@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use crate::notices::own_items::MARKER_SUFFIX;
+use crate::keys::own_items::MARKER_SUFFIX;
 
 /// The keys that must be deleted from a server.
 #[derive(Debug, Clone)]

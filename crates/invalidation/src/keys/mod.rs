@@ -1,0 +1,5 @@
+//! Keys and sets of keys, which the other folders keep, announce and save.
+
+pub(crate) mod backlog;
+pub mod own_items;
+pub(crate) mod scope;
