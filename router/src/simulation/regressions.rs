@@ -914,3 +914,21 @@ fn two_running_machines_are_replaced_without_a_miss() {
     let moves = |server| What::MoveName(server, OldMachine::Runs);
     keeps_the_promises(cluster, &[(0, 100, moves(2)), (20, 8000, moves(1))]);
 }
+
+#[test]
+fn a_name_that_moves_while_another_machine_is_renamed_is_followed() {
+    let cluster = Cluster {
+        names_ttl: Some(Duration::from_secs(1)),
+        server_kind: ServerKind::Memcached,
+        servers: 4,
+        latency_max_ms: 1,
+        clocks_differ_ms: 200,
+        ..cluster(Weather::Calm, 2)
+    };
+    let moves = |server| What::MoveName(server, OldMachine::Runs);
+    keeps_the_promises_with(
+        [0, 1, 3105],
+        cluster,
+        &[(499, 107, moves(3)), (519, 15_684, moves(1))],
+    );
+}

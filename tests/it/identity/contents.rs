@@ -97,7 +97,7 @@ fn a_new_router_notices_a_snapshot_that_is_older_than_what_another_one_has_seen(
     let _server = node(Some(address), snapshot.path());
     let second = router(address, &etcd.url());
     until("the router serves", || {
-        scrape::get(second.admin(), "/ready").0 == 200
+        scrape::get(second.admin(), "/readyz").0 == 200
     });
     assert_eq!(read(&second, "new"), (0, 0));
     stores(&second, "later");

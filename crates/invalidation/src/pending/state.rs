@@ -2,6 +2,7 @@
 //! that wait for them. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -153,6 +154,8 @@ pub(crate) struct LedgerState {
     pub journal: Journal,
     /// The contents that the cluster's record has, by address.
     pub recorded: BTreeMap<String, Accepted>,
+    /// The machines that the record has for host names, by address. Its contents say nothing about other machines.
+    pub machines: BTreeMap<String, Vec<IpAddr>>,
     /// What this router knows of the other routers. `None` without a coordinator.
     pub standing: Option<Standing>,
     pub wakers: Arc<Wakers>,
@@ -180,6 +183,7 @@ impl LedgerState {
             placement: Placement::default(),
             journal: Journal::default(),
             recorded: BTreeMap::new(),
+            machines: BTreeMap::new(),
             standing: None,
             wakers: Arc::default(),
             flushes: Arc::default(),

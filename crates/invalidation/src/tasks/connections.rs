@@ -109,7 +109,11 @@ impl Greeting {
         let is_left = |now: &Arc<Server>| {
             now.at != connection.server.at && !now.at.iter().any(|at| connection.server.at.contains(at))
         };
-        if state.accounts[number].server.as_ref().is_some_and(is_left) {
+        let account = &state.accounts[number];
+        let is_other = |ips: &Vec<_>| !connection.server.at.iter().any(|at| ips.contains(&at.ip()));
+        if account.server.as_ref().is_some_and(is_left)
+            || state.machines.get(&account.name).is_some_and(is_other)
+        {
             return Err(io::Error::other("its name leads to another machine now"));
         }
         let kind = Kind::of(&self.stats);

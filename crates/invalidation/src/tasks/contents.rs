@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::time::Instant;
 
 use servers::clock;
@@ -150,6 +151,12 @@ impl Ledger {
         let mut state = self.state.lock();
         state.recorded = recorded;
         state.learn_contents(clock::now());
+    }
+
+    /// Takes the machines that the cluster's record has for host names, by address. No connection to another machine
+    /// gets through its handshake.
+    pub fn set_machines(&self, machines: BTreeMap<String, Vec<IpAddr>>) {
+        self.state.lock().machines = machines;
     }
 
     /// The accepted contents that the record lacks. Older contents are listed only after they were emptied, because

@@ -16,9 +16,16 @@ use crate::route::config::definition::{Definition, Settings};
 
 impl Driver {
     pub(super) fn learn_entries(&mut self, record: Option<Arc<Record>>) {
+        let keeps_names = self.keeps_names();
         let entries = &mut self.sources.entries;
         let before = entries.known().clone();
-        if entries.learn(record) {
+        let is_new = entries.learn(record);
+        // A router that has just started, or is behind, may still be connecting to what its own DNS has said.
+        let machines = keeps_names.then(|| entries.machines());
+        self.shared
+            .invalidations
+            .set_machines(machines.unwrap_or_default());
+        if is_new {
             self.shared.invalidations.set_recorded(entries.contents());
         }
         if before != *entries.known() {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use cluster::transition::{Phase, addresses};
 use control::{Decision, Job, Pool};
-use coordination::records::{KNOWS_MACHINES, PoolRecord, Want};
+use coordination::records::{PoolRecord, Want};
 use discovery::table::{Query, literal};
 use invalidation::Scope;
 use servers::health::ServerState;
@@ -57,15 +57,6 @@ fn has_name(address: &str) -> bool {
 }
 
 impl Driver {
-    /// Whether names stay at their machines. Routers of earlier releases follow DNS at once, and so does a single
-    /// router that copies no items.
-    fn keeps_names(&self) -> bool {
-        let are_all_current = self.view.routers().all(|router| router.knows >= KNOWS_MACHINES);
-        are_all_current
-            && !(self.is_alone() && self.shared.settings.warm_for.is_zero())
-            && !host::without(host::Rule::RoutersAgreeOnMachines)
-    }
-
     /// Whether a change of servers can replace the machine at `address`. It cannot in a pool that finds its servers by
     /// discovery, ejects them, or shares them with another pool.
     fn is_replaceable(&self, address: &str, records: &Records) -> bool {
@@ -500,6 +491,7 @@ impl Driver {
         let written = BTreeSet::from_iter(own);
         let members = members(&self.seen.followed);
         for (pool, record) in self.idle_pools() {
+            self.rename_in_want(&pool, &record, &written);
             let pinned = record
                 .new
                 .iter()
@@ -532,6 +524,36 @@ impl Driver {
                 renames.extend(want.renames.clone());
                 self.seen.wants.insert(pool, Want { renames, ..want });
             }
+        }
+    }
+
+    /// Gives the plain address to the machines that a request still names by their IP, because it was made while they
+    /// were being renamed. They would seem to be new servers with unknown items.
+    fn rename_in_want(&mut self, pool: &str, record: &PoolRecord, written: &BTreeSet<String>) {
+        let Some(mut want) = self.open_want(pool).cloned() else {
+            return;
+        };
+        let (members, wanted) = (addresses(&record.new), addresses(&want.servers));
+        let mut is_renamed = false;
+        for server in want
+            .servers
+            .iter_mut()
+            .filter(|server| !written.contains(&server.address))
+        {
+            if let Some((plain, ip)) = unpinned(&server.address)
+                && members.contains(&plain)
+                && !wanted.contains(&plain)
+                && self
+                    .sources
+                    .entries
+                    .machine(&plain)
+                    .is_some_and(|machine| machine.ips == [ip])
+            {
+                (server.address, is_renamed) = (plain, true);
+            }
+        }
+        if is_renamed {
+            self.seen.wants.insert(pool.to_owned(), want);
         }
     }
 }

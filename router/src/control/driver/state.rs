@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use control::serving::{self, Event, Serving};
 use control::{Job, Mode, Observed, Offer, Outcome, Terms, Timers};
-use coordination::records::{View, Want};
+use coordination::records::{KNOWS_MACHINES, View, Want};
 use coordination::store::Store;
 use discovery::table::Query;
 use host::disk::Disk;
@@ -234,6 +234,15 @@ impl Driver {
     /// The latest requested server list for `pool`, if that request is still outstanding.
     pub(super) fn open_want(&self, pool: &str) -> Option<&Want> {
         control::requests::open_want(&self.view, &self.seen, pool)
+    }
+
+    /// Whether names stay at their machines. Routers of earlier releases follow DNS at once, and so does a single
+    /// router that copies no items.
+    pub(super) fn keeps_names(&self) -> bool {
+        let are_all_current = self.view.routers().all(|router| router.knows >= KNOWS_MACHINES);
+        are_all_current
+            && !(self.is_alone() && self.shared.settings.warm_for.is_zero())
+            && !host::without(host::Rule::RoutersAgreeOnMachines)
     }
 
     /// Records why the router cannot take part in its cluster, and logs when that begins and ends.

@@ -152,6 +152,11 @@ impl Entries {
         Some(&self.known.get(address)?.machine.as_ref()?.value)
     }
 
+    pub(super) fn machines(&self) -> BTreeMap<String, Vec<IpAddr>> {
+        let ips = |address: &String| Some((address.clone(), self.machine(address)?.ips.clone()));
+        self.known.keys().filter_map(ips).collect()
+    }
+
     pub(super) fn contents(&self) -> BTreeMap<String, Accepted> {
         let stored = self.stored.iter();
         stored

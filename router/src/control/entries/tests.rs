@@ -92,3 +92,20 @@ fn only_the_leader_removes_the_entry_of_a_server_that_has_left() {
     router.keep(&Default::default());
     assert!(router.known().is_empty());
 }
+
+#[tokio::test]
+async fn stored_entries_open_whole() {
+    use coordination::store::Store as _;
+
+    let folder =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored/router/coordinator-records-4");
+    let store = coordination::own::Own::open(Some((&host::disk::Disk::start().unwrap(), &folder)));
+    let records = store.read("/hearth/default/").await.unwrap().records;
+    let record = records
+        .iter()
+        .find(|record| record.key.ends_with(coordination::records::ENTRIES));
+    let mut router = Entries::default();
+    router.learn(record.cloned().map(Arc::new));
+    assert_eq!(router.machines().keys().collect::<Vec<_>>(), ["localhost:26001"]);
+    assert_eq!(router.contents().len(), 2);
+}
