@@ -43,6 +43,12 @@ struct Fetch {
     record: Option<Record>,
 }
 
+impl Fetch {
+    fn is_of(&self, key: Lookup<'_>, place: Place) -> bool {
+        self.hash == key.hash && self.place == place && *self.key == *key.key
+    }
+}
+
 /// What is known about a record on flash.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fetched<'f> {
@@ -57,12 +63,17 @@ impl Fetches {
     /// Returns the key's flash record at `place` if it has been read. Otherwise adds it to the next batch of
     /// reads, unless that batch is full.
     pub(crate) fn get(&self, key: Lookup<'_>, place: Place) -> Fetched<'_> {
-        let is_it = |fetch: &Fetch| fetch.hash == key.hash && fetch.place == place && *fetch.key == *key.key;
-        if let Some(fetch) = self.read.iter().find(|fetch| is_it(fetch)) {
+        if let Some(fetch) = self.read.iter().find(|fetch| fetch.is_of(key, place)) {
             return fetch.record.as_ref().map_or(Fetched::Unreadable, Fetched::Record);
         }
+        self.want(key, place);
+        Fetched::NotYet
+    }
+
+    /// Adds the record to the next batch of reads, unless that batch is full.
+    pub(crate) fn want(&self, key: Lookup<'_>, place: Place) {
         let mut wanted = self.wanted.borrow_mut();
-        if wanted.bytes < ROUND_BYTES && !wanted.fetches.iter().any(is_it) {
+        if wanted.bytes < ROUND_BYTES && !wanted.fetches.iter().any(|fetch| fetch.is_of(key, place)) {
             let len = place.len_bytes();
             wanted.bytes += if len > LONG_RECORD_BYTES { ROUND_BYTES } else { len };
             wanted.fetches.push(Fetch {
@@ -73,7 +84,6 @@ impl Fetches {
                 record: None,
             });
         }
-        Fetched::NotYet
     }
 
     /// Whether the connection's current request must wait for items to be read from flash.

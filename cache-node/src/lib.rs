@@ -21,6 +21,7 @@ pub mod store;
 mod clients;
 mod fetches;
 mod flash_tier;
+mod forgetting;
 mod log;
 mod persist;
 mod reuse;

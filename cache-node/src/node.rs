@@ -22,6 +22,7 @@ use crate::drives::Drives;
 use crate::fencing::Registry;
 use crate::flash_tier;
 use crate::folders::{self, FolderError, Identity, Moment, Opened};
+use crate::forgetting::Forgetting;
 use crate::latency::Latency;
 use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
@@ -56,6 +57,9 @@ pub(crate) struct Node {
     pub(crate) discovery: Discovery,
     /// The registry of router connections, which `hearth fence` and `hearth epoch` use to close outdated ones.
     pub(crate) routers: Registry,
+    pub(crate) forgetting: Forgetting,
+    /// Each connection that is sending or using a selection of keys holds a clone, so that their number has a limit.
+    pub(crate) selections: Arc<()>,
     /// The listening sockets.
     pub(crate) listeners: Vec<Listener>,
     /// The shared state of each worker thread.
@@ -227,6 +231,8 @@ impl Node {
             membership: OnceLock::new(),
             discovery: Discovery::default(),
             routers: Registry::default(),
+            forgetting: Forgetting::default(),
+            selections: Arc::default(),
             listeners: Vec::new(),
             workers,
             connections: AtomicUsize::new(0),
@@ -262,10 +268,18 @@ impl Node {
 
     /// Like `save`, with the machine's clocks at `moment`.
     pub(crate) fn save_at(&self, moment: Moment) -> Result<(), NodeError> {
+        if self.flash.is_some() || self.folder.is_some() {
+            self.forgetting.finish(&self.store, self.flash.as_deref());
+        }
         let items = (&self.store, self.flash.as_deref(), self.folder.as_ref());
         let times = (self.clock.now(), moment);
         let run = self.routers.own_run(rand::random);
         folders::save(&self.config, items, (self.identity, run), times)
+    }
+
+    /// Removes some items that routers have told the node to forget. Returns false if there are none.
+    pub(crate) fn forget_some(&self) -> bool {
+        self.forgetting.step(&self.store, self.flash.as_deref())
     }
 
     /// Items in memory and on flash. One that is in both places counts once.

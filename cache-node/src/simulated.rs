@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::execute::Context;
 use crate::folders::Identity;
 use crate::node::{Node, Secrets};
-use crate::session::stream::{ReplyStream, StreamProgress};
+use crate::session::stream::StreamProgress;
 use crate::session::{Next, Session};
 use crate::store::{ScanCursor, Store, StoreConfig};
 use crate::ttl::Jitter;
@@ -120,6 +120,8 @@ impl Process {
         let node = &self.node;
         self.clock.advance(now.0.saturating_sub(node.now().0));
         node.refresh_clock();
+        // A real node removes forgotten items in the background.
+        node.forget_some();
         let mut cx = Context {
             node,
             counters: &node.workers[0].counters,
@@ -138,7 +140,7 @@ impl Process {
             Next::Again | Next::Fetch => Served::More,
             Next::Close | Next::HangUp | Next::Shutdown => Served::Closed,
             Next::ReplyStream(order) => {
-                if let Some(mut stream) = ReplyStream::begin(order, node, out) {
+                if let Some(mut stream) = connection.0.begin_stream(order, node, out) {
                     while stream.go_on(node, out, Waker::noop()) == StreamProgress::More {}
                 }
                 Served::More

@@ -63,6 +63,15 @@ impl Context<'_> {
         }
     }
 
+    /// Adds the key's item to the next round of flash reads, if it is only on flash.
+    pub(crate) fn fetch_ahead(&self, key: &[u8]) {
+        let key = self.store().lookup(key);
+        let found = self.store().get_or_find(key, self.at, Read::Peek, |_item| ());
+        if let (Some(fetches), Err((place, _visit))) = (self.fetches, found) {
+            fetches.want(key, place);
+        }
+    }
+
     /// Like `Store::update`. An item that cannot be read is removed: the client will be told that it is not there.
     #[inline]
     pub(super) fn update<'c, R>(

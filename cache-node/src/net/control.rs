@@ -17,6 +17,7 @@ use super::worker::{INBOX_CLIENTS, Worker};
 use super::{Bound, Phase, StartError};
 use crate::admin;
 use crate::clients::{CloseReason, State};
+use crate::clock::Stopwatch;
 use crate::node::Node;
 use crate::recorder::Recorder;
 
@@ -55,6 +56,7 @@ where
         let recorder = bound.admin.is_some().then(|| Arc::new(Recorder::new(&node)));
         let workers = start_workers(&mut { bound }, recorder.as_ref(), started)?;
         let recorder = recorder.as_deref();
+        tokio::spawn(forget(Arc::clone(&node)));
         tokio::select! {
             () = stop => info!("stopping: received a signal"),
             () = workers.asked_to_stop.notified() => info!("stopping: a client sent `shutdown`"),
@@ -220,6 +222,28 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
                 }
                 retry_accept.notify_waiters();
             }
+        }
+    }
+}
+
+/// Removes the items that routers have told the node to forget, for half of the time. Never returns.
+async fn forget(node: Arc<Node>) {
+    const TURN: Duration = Duration::from_millis(2);
+    node.forgetting.has_work.notified().await;
+    loop {
+        let own = Arc::clone(&node);
+        let turn = tokio::task::spawn_blocking(move || {
+            let watch = Stopwatch::start();
+            while own.forget_some() {
+                if watch.elapsed() >= TURN {
+                    return true;
+                }
+            }
+            false
+        });
+        match turn.await {
+            Ok(false) => node.forgetting.has_work.notified().await,
+            Ok(true) | Err(_) => sleep(TURN).await,
         }
     }
 }

@@ -12,8 +12,9 @@ use protocol::binary::MAGIC;
 
 use crate::config::Protocol;
 use crate::execute::Context;
+use crate::node::Node;
 
-use stream::StreamRequest;
+use stream::{ReplyStream, StreamRequest};
 
 #[cfg(test)]
 mod tests;
@@ -117,6 +118,20 @@ impl ClientProtocol {
 }
 
 impl Session {
+    /// Starts the streaming reply that [`Self::serve`] has asked for. On failure, writes an error and returns `None`.
+    pub(crate) fn begin_stream<'n>(
+        &mut self,
+        order: StreamRequest,
+        node: &'n Node,
+        out: &mut BytesMut,
+    ) -> Option<ReplyStream<'n>> {
+        let selected = match &mut self.0 {
+            ClientProtocol::Text(talk) => talk.take_selected(),
+            ClientProtocol::New | ClientProtocol::Binary(_) => None,
+        };
+        ReplyStream::begin(order, selected, node, out)
+    }
+
     /// Executes every complete request at the start of `input`, up to `requests_max`, and appends the replies.
     #[inline(always)]
     pub(crate) fn serve(

@@ -3,6 +3,7 @@
 
 mod api;
 mod flash;
+mod forget;
 mod geometry;
 mod image;
 mod loan;
@@ -459,13 +460,7 @@ impl Store {
     ) -> Option<ScanCursor> {
         let shard = &self.shards.get(cursor.shard)?.0;
         let next = shard.lock().scan(cursor.bucket, BITE, now.0, visit);
-        Some(match next {
-            Some(bucket) => ScanCursor { bucket, ..cursor },
-            None => ScanCursor {
-                shard: cursor.shard + 1,
-                bucket: 0,
-            },
-        })
+        Some(cursor.at(next))
     }
 }
 
@@ -474,4 +469,17 @@ impl Store {
 pub struct ScanCursor {
     shard: usize,
     bucket: usize,
+}
+
+impl ScanCursor {
+    /// The position at this bucket of the same shard, or without one at the start of the next shard.
+    const fn at(self, bucket: Option<usize>) -> Self {
+        match bucket {
+            Some(bucket) => Self { bucket, ..self },
+            None => Self {
+                shard: self.shard + 1,
+                bucket: 0,
+            },
+        }
+    }
 }

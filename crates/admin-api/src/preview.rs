@@ -21,6 +21,8 @@ pub struct Pool {
     pub moved_share: Option<f64>,
     pub has_room: Option<bool>,
     pub excess_bytes: Option<u64>,
+    /// The expected time of the copying, at the fastest and the slowest pace.
+    pub copy_s: Option<[u64; 2]>,
     pub servers: Vec<Server>,
 }
 

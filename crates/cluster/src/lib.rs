@@ -27,12 +27,14 @@ mod hash;
 
 pub mod diff;
 pub mod predict;
+pub mod selection;
 pub mod transition;
 
 pub use hash::ch3::{BUCKETS_MAX as CH3_BUCKETS_MAX, bucket as ch3_bucket};
 pub use hash::clients::Client;
 pub use hash::error::PlacementError;
 pub use hash::hash_stop::hashed_part;
+pub use hash::hashing::{Buckets, Hashing};
 pub use hash::key_hash::KeyHash;
 pub use hash::kind::{HashKind, UnknownHash};
 pub use hash::owners::Owners;

@@ -189,6 +189,8 @@ pub struct Ledger {
     /// Held by the delete by pattern that is being recorded, so that no two count on the same room.
     pub(crate) pattern_turn: tokio::sync::Mutex<()>,
     pub(crate) tls: Tls,
+    /// Where long key lists are kept while they are used: the state folder, or else the one for temporary files.
+    pub lists_folder: PathBuf,
     /// The state folder and its files, until the ledger's background task takes them.
     pub(crate) storage: Mutex<Option<Storage>>,
     disk: Option<Disk>,
@@ -210,6 +212,7 @@ impl Ledger {
         if let Some(folder) = &config.folder {
             let (storage, unassigned) =
                 Storage::open(config.disk.files(), folder, config.sync, ledger.state.get_mut())?;
+            ledger.lists_folder.clone_from(folder);
             ledger.router_id.clone_from(&storage.router_id);
             ledger.storage = Mutex::new(Some(storage));
             ledger.unassigned = Mutex::new(unassigned);
@@ -252,6 +255,7 @@ impl Ledger {
             own_keys: OwnKeys::default(),
             pattern_turn: tokio::sync::Mutex::default(),
             tls: Tls::default(),
+            lists_folder: std::env::temp_dir(),
             storage: Mutex::default(),
             disk: None,
             gutter_keys: Arc::default(),

@@ -2,7 +2,7 @@
 
 use admin_api::preview::{Pool, Preview, Role, Server};
 
-use crate::text::{bytes, count, paragraph, percent, table};
+use crate::text::{bytes, count, paragraph, percent, table, time};
 
 fn servers(preview: &Preview, change: Role) -> impl Iterator<Item = &Server> {
     let servers = preview.pools.iter().flat_map(|pool| &pool.servers);
@@ -86,7 +86,16 @@ fn of_pool(pool: &Pool) -> String {
         ),
         None => "It is unknown whether the servers have room.".to_owned(),
     };
-    out += &paragraph("", &format!("Pool {}: {moves} {room}", pool.name));
+    let lasts = match pool.copy_s {
+        None | Some([_, 0 | 1]) => String::new(),
+        Some([fastest, slowest]) if fastest == slowest => format!(" Copying takes about {}.", time(fastest)),
+        Some([fastest, slowest]) => format!(
+            " Copying takes about {}, or up to {} if it slows down for clients.",
+            time(fastest),
+            time(slowest)
+        ),
+    };
+    out += &paragraph("", &format!("Pool {}: {moves} {room}{lasts}", pool.name));
     for warning in pool.servers.iter().filter_map(|server| warning(pool, server)) {
         out += &paragraph("Warning: ", &warning);
     }

@@ -2,14 +2,18 @@
 
 use std::borrow::BorrowMut;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use client::Version;
+use cluster::selection::Selection;
 use tracing::info;
 
 use super::plain::{Connection, connection};
+use crate::selection;
 use crate::server::Server;
+use crate::spool::Spool;
 use crate::tls::Tls;
 
 /// The read timeout while a server lists its keys. It is generous, because the server serves clients at the
@@ -63,6 +67,11 @@ pub struct KeyList<C> {
     /// Whether the reply to a `version` is still to come. It was sent to detect the end of the list.
     awaits_version: bool,
     is_over: bool,
+    /// Whether a node filters the list, and reports how many keys it has looked at.
+    is_selected: bool,
+    examined: u64,
+    /// The lines that were read ahead.
+    spool: Spool,
 }
 
 impl<C: BorrowMut<Connection>> KeyList<C> {
@@ -71,17 +80,29 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     /// memcached sends one list at a time, and answers `BUSY` meanwhile. This waits for its turn, which takes
     /// minutes on a large server. A caller that cannot wait must drop the future.
     pub async fn begin(connection: C) -> Result<Self, InspectError> {
+        // Do not use `metadump hash`. With a slow reader, memcached would hold a lock that other requests
+        // need, including our deletes.
+        Self::request(connection, b"lru_crawler metadump all\r\n", false).await
+    }
+
+    /// Requests the list of `keys` from a server that [takes selections](selection::Forgotten::of). The list also has
+    /// lines without a key, which show that the server is at work.
+    pub async fn of(connection: C, keys: &Selection) -> Result<Self, InspectError> {
+        Self::request(connection, &selection::command(keys, "list")?, true).await
+    }
+
+    async fn request(connection: C, ask: &[u8], is_selected: bool) -> Result<Self, InspectError> {
         let mut list = Self {
             connection,
             first: None,
             awaits_version: false,
             is_over: false,
+            is_selected,
+            examined: 0,
+            spool: Spool::default(),
         };
         let mut pause = BUSY_PAUSE_MIN;
         loop {
-            // Do not use `metadump hash`. With a slow reader, memcached would hold a lock that other requests
-            // need, including our deletes.
-            let ask = b"lru_crawler metadump all\r\n";
             list.connection.borrow_mut().ask_for_lines(ask).await?;
             let mut line = list.line().await?;
             // Newer memcached versions send `OK` before the list.
@@ -93,7 +114,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
                 Some(line) if PASSING.iter().any(|start| line.starts_with(start)) => {
                     return Err(incomplete(&line).into());
                 }
-                Some(line) if !line.starts_with(b"key=") => {
+                Some(line) if list.count(&line).is_none() => {
                     return Err(InspectError::Refused(String::from_utf8_lossy(&line).into_owned()));
                 }
                 first => return Ok(Self { first, ..list }),
@@ -108,12 +129,59 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
 
     /// Returns the next line, or `None` at the end of the list. The connection can then be reused.
     pub async fn next(&mut self) -> io::Result<Option<BytesMut>> {
-        if let Some(first) = self.first.take() {
-            return Ok(Some(first));
-        }
-        match self.line().await? {
-            Some(line) if !line.starts_with(b"key=") => Err(incomplete(&line)),
+        match self.spool.pop().await? {
+            None => self.receive().await,
             line => Ok(line),
+        }
+    }
+
+    /// How many of its keys the server has listed or passed over so far.
+    pub const fn examined(&self) -> u64 {
+        self.examined
+    }
+
+    /// Whether the server sends only selected keys.
+    pub const fn is_selected(&self) -> bool {
+        self.is_selected
+    }
+
+    /// Reads the list at full speed, and keeps the lines that are `wanted` for [`Self::next`]. While a slow reader has
+    /// memcached's list, any other request for a list blocks a thread of that server.
+    ///
+    /// If `folder` has no room for all lines, the rest stays with the server, and is not filtered.
+    pub async fn read_ahead(
+        &mut self,
+        folder: &Path,
+        mut wanted: impl FnMut(&[u8]) -> bool,
+    ) -> io::Result<()> {
+        while let Some(line) = self.receive().await? {
+            if wanted(&line) && !self.spool.push(&line, folder).await {
+                info!(folder = %folder.display(), "the folder has no room for a whole key list, so the server sends it slowly");
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn receive(&mut self) -> io::Result<Option<BytesMut>> {
+        let line = match self.first.take() {
+            None => self.line().await?,
+            first => first,
+        };
+        if let Some(line) = &line {
+            self.examined += self.count(line).ok_or_else(|| incomplete(line))?;
+        }
+        Ok(line)
+    }
+
+    /// How many examined keys a line stands for. `None` if it is no line of a list.
+    fn count(&self, line: &[u8]) -> Option<u64> {
+        match line.starts_with(b"key=") {
+            true => Some(u64::from(!self.is_selected)),
+            false => str::from_utf8(line.strip_prefix(b"examined=")?)
+                .ok()?
+                .parse()
+                .ok(),
         }
     }
 
@@ -121,7 +189,12 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     async fn line(&mut self) -> io::Result<Option<BytesMut>> {
         while !self.is_over {
             let connection = self.connection.borrow_mut();
-            let line = match tokio::time::timeout(QUIET, connection.line()).await {
+            // Most lines have arrived already, and need no timer.
+            let line = match connection.buffered_line() {
+                Some(line) => Ok(Ok(line)),
+                None => tokio::time::timeout(QUIET, connection.line()).await,
+            };
+            let line = match line {
                 Ok(line) => line?,
                 Err(_) if self.awaits_version => connection.line().await?,
                 Err(_) => {
@@ -166,6 +239,9 @@ fn incomplete(line: &[u8]) -> io::Error {
 /// Extracts and percent-decodes the key from a line such as `key=a%20b exp=-1 …`.
 pub fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
     let written = line.strip_prefix(b"key=")?.split(|byte| *byte == b' ').next()?;
+    if !written.contains(&b'%') {
+        return Some(written.to_vec());
+    }
     let key: Vec<u8> = percent_encoding::percent_decode(written).collect();
     // Reject a key with an invalid percent escape, which the decoder leaves as text. Each valid escape makes
     // the key two bytes shorter.

@@ -9,6 +9,7 @@
 //! | decide whether it gets requests | [`health`] |
 //! | send it a few commands | [`plain::connection`], [`tls::Tls`] |
 //! | learn what it holds and supports | [`key_list`], [`proxy`], [`limited`] |
+//! | let a `cache-node` find or forget keys | [`selection`] |
 //!
 //! [`key_list::InspectError`] says whether a retry can help. Other calls fail like a socket, or on text that must
 //! be corrected first.
@@ -34,6 +35,9 @@ pub mod server;
 
 pub mod limited;
 pub mod plain;
+mod spool;
+
+pub mod selection;
 
 pub mod key_list;
 pub mod proxy;

@@ -14,7 +14,7 @@ use invalidation::{MatchingError, Pattern};
 use serde::Deserialize;
 use servers::key_list::{self, InspectError, KeyList, listed_key};
 use servers::server::Server;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::body::Posted;
@@ -25,6 +25,10 @@ const KEY_MAX_BYTES: usize = 250;
 /// How many keys of each server a dry run examines, and how long it may take for that.
 const EXAMINED_MAX: u64 = 20_000;
 const EXAMINE_PATIENCE: Duration = Duration::from_secs(3);
+/// How long the reply waits for the servers to take the delete. A `cache-node` needs a few round trips, and new values
+/// with the prefix work from then on.
+const APPLIED_PATIENCE: Duration = Duration::from_millis(150);
+const APPLIED_TICK: Duration = Duration::from_millis(2);
 /// How long the router waits to learn whether a server is a proxy. It asks only servers that it has never met.
 const PROXY_PATIENCE: Duration = Duration::from_millis(250);
 
@@ -59,6 +63,7 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
     } else {
         warn!(prefix = ?prefix, "an operator deletes all keys with a prefix");
         delete(shared, &patterns).await?;
+        let _still_pending = timeout(APPLIED_PATIENCE, applied(shared)).await;
     }
     deletion.proxies = proxies(shared, &servers).await;
     Ok(answer(StatusCode::OK, &deletion))
@@ -99,6 +104,12 @@ async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
     })?;
     // The other routers may have changed the servers while this one waited for them.
     expect_ready(shared)
+}
+
+async fn applied(shared: &Shared) {
+    while shared.invalidations.server_with_patterns().is_some() {
+        sleep(APPLIED_TICK).await;
+    }
 }
 
 fn expect_ready(shared: &Shared) -> Result<(), Refusal> {

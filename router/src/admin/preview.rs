@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use servers::server::{Address, Server};
 
 use super::probe::{Contents, is_proxy, probe};
+use crate::control::expected_seconds;
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::shared::Shared;
@@ -70,8 +71,26 @@ pub(super) async fn of(
         moved_share: outcome.as_ref().map(|outcome| outcome.moved),
         has_room: excess.map(|bytes| bytes == 0),
         excess_bytes: excess,
+        copy_s: outcome.as_ref().map(|outcome| {
+            let held = |report: &Contents| (report.items, report.memory.map_or(0, |(used, _)| used));
+            let held = reports.iter().map(|report| report.as_ref().map_or((0, 0), held));
+            let moving = outcome.given.iter().zip(held);
+            expected_seconds(
+                &Vec::from_iter(moving.map(|(share, held)| part_of(held, *share))),
+                shared.settings.warm_rate,
+            )
+        }),
         servers: Vec::from_iter(described),
     })
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    reason = "an estimate"
+)]
+fn part_of((items, bytes): (u64, u64), share: f64) -> (u64, u64) {
+    ((items as f64 * share) as u64, (bytes as f64 * share) as u64)
 }
 
 /// The state after a change. The lists have one entry for each server.
@@ -82,6 +101,8 @@ struct Outcome {
     /// The share of the keys that each server holds.
     shares: Vec<f64>,
     bytes: Vec<u64>,
+    /// The copies that are made of each server's items, as a share of them.
+    given: Vec<f64>,
 }
 
 impl Outcome {
@@ -116,7 +137,11 @@ impl Outcome {
         // The keys of a server that does not answer will be stored again, and are taken to have the usual size.
         let usual = mean((0..servers.len()).filter_map(size).collect()).unwrap_or(0.0);
         let (mut moved, mut holds, mut bytes) = (0_u32, vec![0_u32; servers.len()], vec![0.0; servers.len()]);
+        let mut given = vec![0.0; servers.len()];
         for (old, new) in old.iter().zip(&new) {
+            let copies = new.iter().filter(|place| !old.contains(place)).count() as f64;
+            old.iter()
+                .for_each(|place| given[*place] += copies / f64::from(held[*place]));
             moved += u32::from(new.iter().any(|place| !old.contains(place)));
             let copied = mean(old.iter().copied().filter_map(size).collect()).unwrap_or(usual);
             for place in new.iter().copied() {
@@ -127,6 +152,7 @@ impl Outcome {
         let share = |count: u32| f64::from(count) / f64::from(SAMPLES);
         Self {
             moved: share(moved),
+            given,
             shares: holds.into_iter().map(share).collect(),
             bytes: bytes.into_iter().map(|bytes| bytes as u64).collect(),
         }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cluster::selection::Selection;
 use invalidation::Rings;
 use serde::{Deserialize, Serialize};
 use servers::server::Address;
@@ -33,12 +34,12 @@ pub(super) enum Share {
 }
 
 impl Share {
-    /// Whether every key of this set is also in `other`. Returns false if that cannot be proved.
-    fn is_within(&self, other: &Self) -> bool {
+    /// Whether every key that `server` has by this set is also in `other`. Returns false if that cannot be proved.
+    fn is_within(&self, other: &Self, server: &Address) -> bool {
         match (self, other) {
             (_, Self::Any) => true,
             (_, Self::Of(other)) if other.is_replicated() => true,
-            (Self::Of(this), Self::Of(other)) => this.only_takes_from(other),
+            (Self::Of(this), Self::Of(other)) => this.leaves_keys_to(server, other),
             (Self::Any, Self::Of(_)) => false,
         }
     }
@@ -51,9 +52,9 @@ impl Share {
     }
 }
 
-fn are_within(these: &[Share], those: &[Share]) -> bool {
+fn are_within(these: &[Share], those: &[Share], server: &Address) -> bool {
     let mut these = these.iter();
-    these.all(|share| those.iter().any(|other| share.is_within(other)))
+    these.all(|share| those.iter().any(|other| share.is_within(other, server)))
 }
 
 /// The key sets that each server owns, by server address. Each set comes with the name of its pool.
@@ -124,7 +125,10 @@ impl StaleKeys {
 
     /// Whether a server that owns the key sets `shares` could be asked for one of its possibly stale keys.
     pub(super) fn is_due_with(&self, shares: &[Share]) -> bool {
-        !self.keeps.iter().all(|keeps| are_within(shares, keeps))
+        !self
+            .keeps
+            .iter()
+            .all(|keeps| are_within(shares, keeps, &self.address))
     }
 
     /// Whether the server is certain to still own every key that it owned, so that nothing needs to be deleted.
@@ -134,12 +138,13 @@ impl StaleKeys {
 
     fn widen(&mut self, other: Self) {
         for share in other.had {
-            if !self.had.iter().any(|had| share.is_within(had)) {
+            if !self.had.iter().any(|had| share.is_within(had, &self.address)) {
                 self.had.push(share);
             }
         }
         for keeps in other.keeps {
-            self.keeps.retain(|earlier| !are_within(&keeps, earlier));
+            self.keeps
+                .retain(|earlier| !are_within(&keeps, earlier, &self.address));
             self.keeps.push(keeps);
         }
         if self.had.len() > RINGS_MAX {
@@ -152,6 +157,18 @@ impl StaleKeys {
 
     fn has(&self, shares: &[Share], key: &[u8]) -> bool {
         shares.iter().any(|share| share.has(&self.address, key))
+    }
+
+    fn keys_of(&self, shares: &[Share]) -> Selection {
+        let keys = shares.iter().map(|share| match share {
+            Share::Of(ring) => ring.keys_of(&self.address),
+            Share::Any => Selection::All(Vec::new()),
+        });
+        Selection::Any(keys.collect())
+    }
+
+    fn kept(&self) -> Vec<Selection> {
+        self.keeps.iter().map(|keeps| self.keys_of(keeps)).collect()
     }
 }
 
@@ -166,6 +183,15 @@ impl Rings for StaleKeys {
 
     fn keeps_nothing(&self) -> bool {
         self.keeps.iter().any(Vec::is_empty)
+    }
+
+    fn due_keys(&self) -> Option<Selection> {
+        Some(self.keys_of(&self.had).without(Selection::All(self.kept())))
+    }
+
+    fn stray_keys(&self) -> Option<Selection> {
+        let known = self.kept().into_iter().chain([self.keys_of(&self.had)]);
+        Some(Selection::Not(Box::new(Selection::Any(known.collect()))))
     }
 }
 
@@ -189,7 +215,7 @@ impl Doubts {
             left.extend(keeps.is_empty().then(|| address.clone()));
             let had = had.into_iter().filter(|(pool, _)| !are_recorded(pool));
             let had: Vec<Share> = had.map(|(_, share)| share).collect();
-            if !are_within(&had, &keeps) {
+            if !are_within(&had, &keeps, &Address::written(&address)) {
                 self.add(StaleKeys::new(&address, had, keeps));
             }
         }

@@ -39,6 +39,8 @@ struct Running {
     listed: RefCell<BTreeSet<String>>,
     /// Whether memcached's only crawler is sending a key list.
     is_crawling: Cell<bool>,
+    /// Whether a node is of a release that has `hearth list` and `hearth forget`.
+    takes_selections: bool,
 }
 
 fn now() -> UnixSeconds {
@@ -96,6 +98,7 @@ impl CacheServer {
                 fenced: Notify::new(),
                 listed: RefCell::default(),
                 is_crawling: Cell::new(false),
+                takes_selections: kind != ServerKind::Memcached && random::below(4) > 0,
             });
             let listener = Listener::bind(PORT);
             loop {
@@ -234,6 +237,7 @@ impl Running {
                 Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => {
                     own += line
                 }
+                Some(name) if name.starts_with("hearth_forg") && self.takes_selections => own += line,
                 None | Some("uptime" | "time" | "version" | "curr_items" | "total_items" | "cmd_flush") => {
                     own += line
                 }

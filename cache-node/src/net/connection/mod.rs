@@ -727,7 +727,7 @@ impl<S: Socket> Connection<'_, S> {
     /// Starts a streaming reply.
     #[cold]
     fn begin_feed(&mut self, order: StreamRequest, out: &mut BytesMut) -> AfterFlush {
-        let Some(feed) = ReplyStream::begin(order, self.node, out) else {
+        let Some(feed) = self.session.begin_stream(order, self.node, out) else {
             return AfterFlush::Serving;
         };
         if feed.is_endless() {
@@ -757,7 +757,8 @@ impl<S: Socket> Connection<'_, S> {
         self.note_progress(0);
         match fed {
             StreamProgress::More => {
-                task.waker().wake_by_ref();
+                // A task that wakes itself would run 61 times before Tokio looks at the sockets of the others.
+                let _pending = std::pin::pin!(tokio::task::yield_now()).poll(task);
                 if is_endless {
                     self.client.set_state(State::Watching);
                 }

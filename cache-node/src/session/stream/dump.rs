@@ -2,9 +2,11 @@
 //! See protocol.txt, "LRU_Crawler".
 
 use std::io;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::BytesMut;
+use cluster::selection::Selector;
 use protocol::Key;
 use protocol::meta::{Base64Scratch, MetaKey};
 use tracing::warn;
@@ -23,12 +25,50 @@ pub(crate) enum DumpFormat {
     Meta,
     /// `mg KEY`, ready to be sent as a request. Binary keys are in base64.
     MetaGet,
+    /// The fields of `metadump` that a router needs for a copy.
+    Short,
+}
+
+/// A listing of selected keys reports its progress each time it has looked at this many.
+const EXAMINED_STEP: u64 = 4096;
+
+/// The keys that a listing is limited to.
+#[derive(Debug)]
+pub(crate) struct Selected {
+    keys: Selector,
+    /// The keys that were looked at since the last report.
+    examined: u64,
+    _ticket: Arc<()>,
+}
+
+impl Selected {
+    pub(in crate::session) const fn new(keys: Selector, ticket: Arc<()>) -> Self {
+        Self {
+            keys,
+            examined: 0,
+            _ticket: ticket,
+        }
+    }
+
+    fn examine(&mut self, key: &[u8]) -> bool {
+        self.examined += 1;
+        self.keys.has(key)
+    }
+
+    fn report(&mut self, at_least: u64, out: &mut BytesMut) {
+        if self.examined >= at_least {
+            out.extend_from_slice(b"examined=");
+            protocol::encode::number(out, std::mem::take(&mut self.examined));
+            out.extend_from_slice(b"\n");
+        }
+    }
 }
 
 /// A key dump in progress. It lists the items in memory first, then those on flash.
 #[derive(Debug)]
 pub(crate) struct Dump {
     style: DumpFormat,
+    selected: Option<Selected>,
     walk: Scan,
     on_flash: Option<OnFlash>,
 }
@@ -45,9 +85,10 @@ struct Line<'a> {
 }
 
 impl Dump {
-    pub(super) fn new(style: DumpFormat, node: &Node) -> Self {
+    pub(super) fn new(style: DumpFormat, selected: Option<Selected>, node: &Node) -> Self {
         Self {
             style,
+            selected,
             walk: Scan::new(),
             on_flash: OnFlash::new(node),
         }
@@ -65,7 +106,15 @@ impl Dump {
     fn list_piece(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> io::Result<StreamProgress> {
         let epoch = node.store.unix_seconds(Seconds(0)).0;
         let style = self.style;
+        let mut is_listed = |key: &[u8]| {
+            self.selected
+                .as_mut()
+                .is_none_or(|selected| selected.examine(key))
+        };
         let write_line = |out: &mut BytesMut, key: &[u8], item: Item<'_>| {
+            if !is_listed(key) {
+                return;
+            }
             let unix = |at: Seconds| epoch + u64::from(at.0);
             style.write(out, || Line {
                 key,
@@ -93,15 +142,24 @@ impl Dump {
                     Poll::Ready(None) => None,
                 };
             }
-            for item in items.iter().chain(&on_flash.returned()?) {
+            for item in items
+                .iter()
+                .chain(&on_flash.returned()?)
+                .filter(|item| is_listed(&item.key))
+            {
                 style.write(out, || Line::of(item, node));
             }
+        }
+        if let Some(selected) = &mut self.selected {
+            // A segment of flash may hold only one item, and the router must hear that the list goes on.
+            let is_on_flash = self.walk.0.is_none();
+            selected.report(if is_on_flash { 1 } else { EXAMINED_STEP }, out);
         }
         if let Some(progress) = progress {
             return Ok(progress);
         }
         out.extend_from_slice(match style {
-            DumpFormat::Meta => b"END\r\n",
+            DumpFormat::Meta | DumpFormat::Short => b"END\r\n",
             DumpFormat::MetaGet => b"EN\r\n",
         });
         Ok(StreamProgress::Done)
@@ -112,6 +170,7 @@ impl DumpFormat {
     fn write<'a>(self, out: &mut BytesMut, line: impl FnOnce() -> Line<'a>) {
         match self {
             Self::Meta => meta_line(out, &line()),
+            Self::Short => short_line(out, &line()),
             Self::MetaGet => get_line(out, line().key),
         }
     }
@@ -152,6 +211,20 @@ fn meta_line(out: &mut BytesMut, line: &Line<'_>) {
     protocol::encode::number(out, u64::from(line.flags));
     // A `metadump` line ends with LF and no CR, as in memcached.
     out.extend_from_slice(b" \n");
+}
+
+fn short_line(out: &mut BytesMut, line: &Line<'_>) {
+    out.extend_from_slice(b"key=");
+    percent_encode(out, line.key);
+    out.extend_from_slice(b" la=");
+    protocol::encode::number(out, line.accessed);
+    out.extend_from_slice(if line.fetched {
+        b" fetch=yes cls=1 size="
+    } else {
+        b" cls=1 size="
+    });
+    protocol::encode::number(out, line.size_bytes);
+    out.extend_from_slice(b"\n");
 }
 
 fn get_line(out: &mut BytesMut, key: &[u8]) {

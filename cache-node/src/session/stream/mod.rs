@@ -14,7 +14,7 @@ use crate::store::ScanCursor;
 use crate::watch::{EventKinds, Subscription};
 
 use dump::Dump;
-pub(crate) use dump::DumpFormat;
+pub(crate) use dump::{DumpFormat, Selected};
 use sizes::Sizes;
 
 /// A request with a streaming reply.
@@ -22,6 +22,8 @@ use sizes::Sizes;
 pub(crate) enum StreamRequest {
     /// A listing of all keys (`lru_crawler metadump` or `mgdump`).
     Dump(DumpFormat),
+    /// A listing of the keys that a router has selected (`hearth list`).
+    Selected,
     /// A histogram of item sizes (`stats sizes`).
     Sizes,
     /// A stream of events that runs until the client disconnects (`watch`).
@@ -49,17 +51,23 @@ pub(crate) enum StreamProgress {
     Done,
 }
 
-/// Number of store scan steps per piece of a streaming reply. Each step locks a shard for some tens of items.
-const PIECE_STEPS: usize = 16;
+/// Number of store scan steps per piece of a streaming reply. Each step locks a shard for some hundred items.
+const PIECE_STEPS: usize = 2;
 /// The size in bytes at which one piece of a streaming reply, such as a key dump, ends and is sent.
 const PIECE_BYTES: usize = 64 << 10;
 
 impl<'n> ReplyStream<'n> {
     /// Starts a stream and writes its header. On failure, writes an error reply and returns `None`.
-    pub(crate) fn begin(order: StreamRequest, node: &'n Node, out: &mut BytesMut) -> Option<Self> {
+    pub(crate) fn begin(
+        order: StreamRequest,
+        selected: Option<Selected>,
+        node: &'n Node,
+        out: &mut BytesMut,
+    ) -> Option<Self> {
         match order {
             // memcached's documentation shows an `OK` before a key dump, but no memcached version sends it.
-            StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style, node))),
+            StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style, None, node))),
+            StreamRequest::Selected => Some(Self::Dump(Dump::new(DumpFormat::Short, selected, node))),
             StreamRequest::Sizes => Some(Self::Sizes(Sizes::default())),
             StreamRequest::Watch(classes) => {
                 let Some(subscription) = node.watchers.subscribe(classes) else {

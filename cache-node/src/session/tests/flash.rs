@@ -254,9 +254,12 @@ fn a_key_list_has_the_items_that_clients_take_into_memory_meanwhile() {
     // is still being sent.
     (0..20_000).for_each(|number| drop(talk.text(&format!("set {number} 0 0 1\r\nx\r\n"))));
     let mut out = BytesMut::new();
-    let Some(ReplyStream::Dump(dump)) =
-        ReplyStream::begin(StreamRequest::Dump(DumpFormat::MetaGet), &talk.node, &mut out)
-    else {
+    let Some(ReplyStream::Dump(dump)) = ReplyStream::begin(
+        StreamRequest::Dump(DumpFormat::MetaGet),
+        None,
+        &talk.node,
+        &mut out,
+    ) else {
         panic!("a key list begins");
     };
     let mut list = ReplyStream::Dump(dump);

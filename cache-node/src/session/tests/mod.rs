@@ -8,6 +8,7 @@ mod fencing;
 mod flash;
 mod flash_history;
 mod meta;
+mod selection;
 mod stream;
 mod substitutes;
 
@@ -25,7 +26,7 @@ use crate::config::{Config, FlashFile};
 use crate::execute::Context;
 use crate::fetches::Fetches;
 use crate::node::{Node, Secrets};
-use crate::session::stream::{ReplyStream, StreamProgress, StreamRequest};
+use crate::session::stream::{StreamProgress, StreamRequest};
 use crate::session::{Next, ServeOutcome, Session};
 use crate::ttl::Jitter;
 
@@ -148,9 +149,9 @@ impl Talk {
     }
 
     /// Collects a streaming reply until it ends or waits for events.
-    fn feed(&self, order: StreamRequest) -> Vec<u8> {
+    fn feed(&mut self, order: StreamRequest) -> Vec<u8> {
         let mut out = BytesMut::new();
-        let feed = ReplyStream::begin(order, &self.node, &mut out);
+        let feed = self.session.begin_stream(order, &self.node, &mut out);
         if let Some(mut feed) = feed {
             while matches!(
                 feed.go_on(&self.node, &mut out, Waker::noop()),

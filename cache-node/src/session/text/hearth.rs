@@ -1,4 +1,5 @@
-//! The commands that routers send to a node: `hearth hello`, `hearth fence` and `hearth epoch`.
+//! The commands that routers send to a node: `hearth hello`, `hearth fence`, `hearth epoch`, and those of
+//! [`selection`].
 //!
 //! The shared decoder does not know them. A router therefore answers its own clients with `ERROR`, and the
 //! node picks them from the lines that the decoder rejects.
@@ -7,6 +8,7 @@ use bytes::BytesMut;
 use protocol::encode::response as reply;
 use rand::RngExt;
 
+use super::selection;
 use crate::clients::CloseReason;
 use crate::execute::Context;
 use crate::fencing::{Gate, Name, Place, Refusal, Registration, Run};
@@ -23,11 +25,12 @@ pub(super) enum Command {
     Hello(Name),
     Fence(Name),
     Epoch { scope: Box<[u8]>, number: u64 },
+    OnKeys(selection::Command),
     Malformed,
 }
 
 impl Command {
-    /// Parses a `hearth hello`, `hearth fence` or `hearth epoch` line. Returns `None` for any other command.
+    /// Parses a line that begins with `hearth`. Returns `None` for any other command.
     #[cold]
     pub(super) fn parse(line: &[u8]) -> Option<Box<Self>> {
         let mut words = line.trim_ascii_end().split(|byte| *byte == b' ');
@@ -39,6 +42,9 @@ impl Command {
     }
 
     fn of(words: &[&[u8]]) -> Option<Self> {
+        if let Some(command) = selection::Command::of(words) {
+            return Some(Self::OnKeys(command));
+        }
         if words.iter().any(|word| word.len() > WORD_BYTES_MAX) {
             return None;
         }
@@ -69,6 +75,7 @@ impl Command {
         self,
         cx: &mut Context<'_>,
         registration: &mut Option<Box<Registration>>,
+        selected: &mut Option<Box<selection::State>>,
         out: &mut BytesMut,
     ) -> Next {
         let node = cx.node;
@@ -90,6 +97,15 @@ impl Command {
             Self::Epoch { scope, number } => own
                 .epoch(&scope, number, cx.now, close)
                 .map(|()| out.extend_from_slice(reply::OK)),
+            Self::OnKeys(command) => {
+                // The gate stays locked meanwhile, so a fence waits for the command.
+                let gate = own.gate();
+                return if *gate == Gate::Open {
+                    command.execute(node, selected.get_or_insert_default(), out)
+                } else {
+                    Next::Close
+                };
+            }
             Self::Malformed => {
                 cx.counters.protocol_errors.add(1);
                 reply::client_error(out, USAGE);

@@ -4,6 +4,7 @@ mod admin;
 mod hearth;
 mod meta;
 mod retrieve;
+mod selection;
 
 use bytes::BytesMut;
 use login::text::{self, Attempt};
@@ -14,6 +15,7 @@ use tracing::{Level, enabled, trace};
 
 use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
 use super::observe::{Action, report, too_large};
+use super::stream::Selected;
 use super::{Next, ServeOutcome, ServeState};
 use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
 use crate::fencing::{Gate, Registration};
@@ -31,6 +33,7 @@ pub(super) struct TextSession {
     registration: Option<Box<Registration>>,
     /// A parsed `hearth` command, which is executed after the current batch of requests.
     command: Option<Box<hearth::Command>>,
+    selection: Option<Box<selection::State>>,
 }
 
 impl TextSession {
@@ -41,7 +44,12 @@ impl TextSession {
             must_log_in,
             registration: None,
             command: None,
+            selection: None,
         }
+    }
+
+    pub(super) fn take_selected(&mut self) -> Option<Selected> {
+        self.selection.as_mut()?.to_list.take()
     }
 
     /// Executes every complete text request in the input and appends the replies to `out`.
@@ -60,7 +68,7 @@ impl TextSession {
         if self.command.is_some()
             && let Some(command) = self.command.take()
         {
-            served.next = command.execute(cx, &mut self.registration, out);
+            served.next = command.execute(cx, &mut self.registration, &mut self.selection, out);
         }
         served
     }
@@ -243,6 +251,7 @@ impl TextSession {
                 let ended = answer(cx, request, out);
                 if cx.must_wait() {
                     cx.replies.truncate(out, before);
+                    fetch_ahead(cx, self.decoder.limits(), &run.input[run.at..]);
                     self.decoder = RequestDecoder::new(self.decoder.limits());
                     return Some(Next::Fetch);
                 }
@@ -300,6 +309,27 @@ impl TextSession {
         }
         run.requests += 1;
         None
+    }
+}
+
+/// How many pipelined `mg` requests share one round of flash reads.
+const FETCHED_AHEAD_MAX: usize = 64;
+
+/// Asks flash for the items of the `mg` requests at the start of `input`, so that they are read in parallel.
+#[cold]
+fn fetch_ahead(cx: &Context<'_>, limits: RequestLimits, mut input: &[u8]) {
+    let mut decoder = RequestDecoder::new(limits);
+    for _request in 0..FETCHED_AHEAD_MAX.min(cx.node.config.requests_per_turn) {
+        let Step::Request {
+            request: Request::MetaGet(get),
+            consumed,
+        } = decoder.next(input)
+        else {
+            return;
+        };
+        let mut scratch = KeyScratch::new();
+        cx.fetch_ahead(get.key.decode(&mut scratch).as_bytes());
+        input = &input[consumed..];
     }
 }
 

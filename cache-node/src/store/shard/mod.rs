@@ -4,6 +4,7 @@
 mod arena;
 mod bucket;
 mod evict;
+mod forget;
 mod ghost;
 mod image;
 mod index;
@@ -25,6 +26,7 @@ use mapped::MappedFile;
 
 use self::arena::{Arena, Location};
 use self::evict::Reclaim;
+use self::forget::Order;
 use self::ghost::Ghosts;
 use self::index::{Index, Slot};
 use self::item::Header;
@@ -62,6 +64,8 @@ pub(super) struct Shard {
     counters: StoreCounters,
     /// The time of a pending delayed flush.
     flush_at: Option<u32>,
+    /// The orders to forget keys that are being carried out, oldest first.
+    orders: Vec<Order>,
     hasher: RandomState,
     evict: bool,
     item_bytes_max: usize,
@@ -97,7 +101,7 @@ impl FoundItem {
 /// The result of an index lookup.
 pub(super) enum LookupOutcome {
     Alive(FoundItem),
-    /// The item was expired or flushed, and has been removed.
+    /// The item was expired, flushed or forgotten, and has been removed.
     Dropped,
     Missing,
 }
@@ -142,6 +146,7 @@ impl Shard {
             policy: Policy::default(),
             counters: StoreCounters::default(),
             flush_at: None,
+            orders: Vec::new(),
             hasher,
             evict: config.evict,
             item_bytes_max: usize::try_from(config.item_size_max_bytes).unwrap_or(usize::MAX),
@@ -174,6 +179,9 @@ impl Shard {
         now: u32,
         by_read: bool,
     ) -> LookupOutcome {
+        if !self.orders.is_empty() && self.drop_if_forgotten(key) {
+            return LookupOutcome::Dropped;
+        }
         let found = match near.and_then(|near| self.found_at(near, key)) {
             Some(found) => found,
             None => match self.find_from(line, key) {
@@ -326,6 +334,9 @@ impl Shard {
                 if !reserve {
                     self.counters.out_of_memory += 1;
                     return Err(StoreError::OutOfMemory);
+                }
+                if !self.orders.is_empty() {
+                    self.note_written(key);
                 }
                 let stored = self.put(key, found, &new, staged, told, now);
                 // Remove the flash copy after the write, because eviction may just have moved the old item to
@@ -492,8 +503,9 @@ impl Shard {
                     header: Header::read(self.arena.tail(loc.pos())),
                     freq: Index::freq(&self.arena, slot),
                 };
-                if !self.is_gone(&found, now) {
-                    visit(key_of(&self.arena, loc), self.view(&found, now));
+                let key = key_of(&self.arena, loc);
+                if !self.is_gone(&found, now) && !self.is_forgotten(key) {
+                    visit(key, self.view(&found, now));
                 }
             });
         }

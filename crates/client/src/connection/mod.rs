@@ -199,22 +199,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Reads the next line and strips its line ending.
     pub async fn line(&mut self) -> io::Result<BytesMut> {
-        let mut searched = 0;
         loop {
-            if let Some(end) = memchr::memchr(b'\n', &self.input[searched..]) {
-                let mut line = self.input.split_to(searched + end + 1);
-                line.truncate(searched + end);
-                if line.ends_with(b"\r") {
-                    line.truncate(line.len() - 1);
-                }
+            if let Some(line) = self.buffered_line() {
                 return Ok(line);
             }
-            searched = self.input.len();
-            if searched > LINE_LEN_MAX {
+            if self.input.len() > LINE_LEN_MAX {
                 return Err(violation("a line without end"));
             }
             self.read().await?;
         }
+    }
+
+    /// Like [`Self::line`], if the whole line has arrived.
+    pub fn buffered_line(&mut self) -> Option<BytesMut> {
+        let end = memchr::memchr(b'\n', &self.input)?;
+        let mut line = self.input.split_to(end + 1);
+        line.truncate(end);
+        if line.ends_with(b"\r") {
+            line.truncate(end - 1);
+        }
+        Some(line)
     }
 
     /// Whether bytes have arrived that are no whole reply or line yet.

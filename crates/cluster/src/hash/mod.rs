@@ -9,6 +9,7 @@ pub(crate) mod clients;
 mod const_shard;
 pub(crate) mod error;
 pub(crate) mod hash_stop;
+pub(crate) mod hashing;
 mod jump;
 mod ketama;
 pub(crate) mod key_hash;

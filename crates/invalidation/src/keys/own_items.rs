@@ -11,6 +11,7 @@
 
 use std::io;
 
+use cluster::selection::Selection;
 use servers::plain::Connection;
 
 /// Follows a key in the name of the item in which routers note its open misses. That item holds no value of a client.
@@ -32,6 +33,18 @@ pub fn is_routers_item(key: &[u8]) -> bool {
             || name.starts_with(b"notices.")
             || key == HELLO.as_bytes()
     })
+}
+
+/// The keys that [`is_routers_item`] accepts.
+pub(crate) fn routers_items() -> Selection {
+    let names = ["hearth.debts", "hearth.debts.lock", "hearth.routers", HELLO];
+    let names = names.map(|name| Selection::Matching(vec![name.into()]));
+    Selection::Any(
+        names
+            .into_iter()
+            .chain([Selection::beginning_with(b"hearth.notices.")])
+            .collect(),
+    )
 }
 
 /// Whether a request for this key would reach one of the routers' items.

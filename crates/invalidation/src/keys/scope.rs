@@ -3,6 +3,8 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use cluster::selection::{self, Selection};
+
 use crate::keys::own_items::MARKER_SUFFIX;
 
 /// The keys that must be deleted from a server.
@@ -24,19 +26,19 @@ pub struct Pattern(pub Vec<Vec<u8>>);
 impl Pattern {
     /// Whether the pattern covers the key. It never covers a marker, which must outlast the delete of its key.
     pub fn matches(&self, key: &[u8]) -> bool {
-        let (prefix, middle, suffix) = match self.0.as_slice() {
-            [] => return false,
-            [whole] => return key == whole,
-            [prefix, middle @ .., suffix] => (prefix.as_slice(), middle, suffix.as_slice()),
-        };
-        let between = key
-            .strip_prefix(prefix)
-            .and_then(|rest| rest.strip_suffix(suffix));
-        let rest = middle.iter().fold(between, |rest, part| {
-            let rest = rest?;
-            Some(&rest[memchr::memmem::find(rest, part)? + part.len()..])
-        });
-        rest.is_some() && memchr::memmem::find(key, MARKER_SUFFIX).is_none()
+        selection::matches(&self.0, key) && memchr::memmem::find(key, MARKER_SUFFIX).is_none()
+    }
+
+    /// The keys that one of the patterns covers.
+    pub(crate) fn keys_of(patterns: &[Self]) -> Selection {
+        let any = patterns
+            .iter()
+            .map(|pattern| Selection::Matching(pattern.0.clone()));
+        Selection::Any(any.collect()).without(Selection::Matching(vec![
+            Vec::new(),
+            MARKER_SUFFIX.to_vec(),
+            Vec::new(),
+        ]))
     }
 }
 
@@ -48,6 +50,14 @@ pub trait Rings: Debug + Send + Sync {
     fn is_stray(&self, key: &[u8]) -> bool;
     /// Whether all keys must be deleted from the server, so that `flush_all` can do the work.
     fn keeps_nothing(&self) -> bool;
+    /// The keys that are due, for a `cache-node` to find. With `None`, the router reads its whole key list.
+    fn due_keys(&self) -> Option<Selection> {
+        None
+    }
+    /// The same for the keys that are stray.
+    fn stray_keys(&self) -> Option<Selection> {
+        None
+    }
 }
 
 /// `--own-keys`: the prefixes of the keys that the router may delete on servers that other programs use too.
@@ -70,6 +80,18 @@ impl OwnKeys {
     pub fn patterns(&self) -> Vec<Pattern> {
         let pattern = |prefix: &Vec<u8>| Pattern(vec![prefix.clone(), Vec::new()]);
         self.0.iter().map(pattern).collect()
+    }
+
+    pub(crate) fn keys(&self) -> Selection {
+        match self.are_all() {
+            true => Selection::All(Vec::new()),
+            false => Selection::Any(
+                self.0
+                    .iter()
+                    .map(|prefix| Selection::beginning_with(prefix))
+                    .collect(),
+            ),
+        }
     }
 
     pub fn have(&self, key: &[u8]) -> bool {
@@ -98,6 +120,12 @@ mod tests {
             let parts = pattern.split('*').map(|part| part.as_bytes().to_vec());
             let found = Pattern(parts.collect()).matches(key.as_bytes());
             assert_eq!(found, matches, "{pattern} and {key}");
+        }
+        let selector = Pattern::keys_of(&[Pattern(vec![b"a".to_vec(), Vec::new()])])
+            .selector()
+            .unwrap();
+        for (key, matches) in [("a1", true), ("b1", false), ("a1|#|hearth.misses", false)] {
+            assert_eq!(selector.has(key.as_bytes()), matches, "{key}");
         }
     }
 

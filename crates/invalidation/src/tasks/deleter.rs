@@ -96,7 +96,8 @@ impl Ledger {
             target,
             order,
             own_keys: &self.own_keys,
-            flushes_exactly: self.kind(&self.replica(server)) == Some(Kind::Node),
+            lists_folder: &self.lists_folder,
+            is_node: self.kind(&self.replica(server)) == Some(Kind::Node),
             connect: || self.connect(server, epoch),
         };
         sweep.run().await.map(Some)

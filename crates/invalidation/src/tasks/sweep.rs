@@ -1,19 +1,22 @@
-//! Deletes many keys of a server: with `flush_all`, or by listing its keys.
+//! Deletes many keys of a server: with `flush_all`, by an order to a `cache-node`, or by listing its keys.
 
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use client::ReplyKind;
+use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::clock;
 use servers::key_list::{InspectError, KeyList, listed_key};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
+use servers::selection::{Forgotten, forget};
 use servers::server::Server;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::keys::own_items::is_routers_item;
+use crate::keys::own_items::{is_routers_item, routers_items};
 use crate::keys::scope::{OwnKeys, Pattern, Rings};
 
 /// Deletes that are sent at once: enough to keep the server busy, and too few for its clients to notice.
@@ -24,6 +27,8 @@ const LISTS_MAX: usize = 10;
 const MOVED_WITHIN: Duration = Duration::from_millis(100);
 /// The wait before a `flush_all` on memcached, whose flush may spare items stored in the current second.
 const WHOLE_SECOND: Duration = Duration::from_millis(1100);
+/// The first and the longest pause before a node is asked again whether it has removed the items of an order.
+const REMOVAL_TICK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 /// The most keys that are examined to find out whether another program uses the server.
 const SAMPLE_MAX: u64 = 20_000;
 /// Fewer unexpected keys than this do not show that another program uses the server. A failover may have left
@@ -98,8 +103,9 @@ pub(crate) struct Sweep<'a, Connect> {
     pub target: Target<'a>,
     pub order: &'a SweepOrder,
     pub own_keys: &'a OwnKeys,
-    /// Whether `flush_all` also removes the items of the current second.
-    pub flushes_exactly: bool,
+    pub lists_folder: &'a Path,
+    /// Whether the server is a `cache-node`. Its `flush_all` also removes the items of the current second.
+    pub is_node: bool,
     pub connect: Connect,
 }
 
@@ -130,6 +136,9 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
                 done => return done,
             }
         }
+        if let Some(deleted) = self.order_to_forget().await? {
+            return Ok(Done::Deleted(deleted));
+        }
         let done = self.delete_due().await;
         let lacks_lists = matches!(done, Err(InspectError::Refused(_)));
         if lacks_lists || done.is_ok() {
@@ -155,28 +164,72 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         is_target && self.own_keys.have(key) && !is_routers_item(key)
     }
 
+    /// The keys that [`Self::is_due`] accepts.
+    fn due_keys(&self) -> Option<Selection> {
+        let target = match self.target {
+            Target::All => Selection::All(Vec::new()),
+            Target::Matching(patterns) => Pattern::keys_of(patterns),
+            Target::NotOwned(rings) => rings.due_keys()?,
+        };
+        Some(Selection::All(vec![target, self.own_keys.keys()]).without(routers_items()))
+    }
+
+    /// Opens a connection to a node that takes selections. Returns `None` for any other server.
+    async fn selecting_node(&self) -> io::Result<Option<(Connection, Forgotten)>> {
+        if !self.is_node {
+            return Ok(None);
+        }
+        let mut connection = (self.connect)().await?;
+        let forgotten = Forgotten::of(&connection.stats().await?);
+        Ok(forgotten.map(|forgotten| (connection, forgotten)))
+    }
+
+    /// Tells a node to forget the due keys, which are misses there at once. Returns `None` if the server cannot.
+    async fn order_to_forget(&self) -> io::Result<Option<u64>> {
+        let Some(((mut connection, before), keys)) = self.selecting_node().await?.zip(self.due_keys()) else {
+            return Ok(None);
+        };
+        let Some(order) = forget(&mut connection, &keys).await? else {
+            return Ok(None);
+        };
+        if !matches!(self.target, Target::NotOwned(_)) {
+            return Ok(Some(0));
+        }
+        // A change may bring these keys back, and a node that is still removing has room for only some new values.
+        let mut pause = REMOVAL_TICK.0;
+        loop {
+            match Forgotten::of(&connection.stats().await?) {
+                Some(now) if now.order < order => sleep(pause).await,
+                now => return Ok(Some(now.map_or(0, |now| now.items.saturating_sub(before.items)))),
+            }
+            pause = REMOVAL_TICK.1.min(pause * 2);
+        }
+    }
+
     /// Samples the server's keys. Returns how many were never mapped to it, if that number shows that another
     /// program uses the server.
     async fn items_of_others(&self, rings: &dyn Rings) -> Result<Option<u64>, InspectError> {
-        let mut list = match KeyList::begin((self.connect)().await?).await {
+        let list = match self.selecting_node().await?.zip(rings.stray_keys()) {
+            Some(((connection, _), strays)) => KeyList::of(connection, &strays).await,
+            None => KeyList::begin((self.connect)().await?).await,
+        };
+        let mut list = match list {
             // A server that does not list its keys can still be emptied.
             Err(InspectError::Refused(_)) => return Ok(None),
             list => list?,
         };
-        let (mut strays, mut keys) = (0, 0);
-        while keys < SAMPLE_MAX
+        let mut strays = 0;
+        while list.examined() < SAMPLE_MAX
             && let Some(line) = list.next().await?
         {
-            if let Some(key) = listed_key(&line).filter(|key| !is_routers_item(key)) {
-                keys += 1;
-                strays += u64::from(rings.is_stray(&key));
-            }
+            let key = listed_key(&line).filter(|key| !is_routers_item(key));
+            strays += u64::from(key.is_some_and(|key| rings.is_stray(&key)));
         }
-        Ok(is_shared(strays, keys).then_some(strays))
+        Ok(is_shared(strays, list.examined()).then_some(strays))
     }
 
     async fn empty(&self) -> Result<Done, InspectError> {
-        if !self.flushes_exactly {
+        if !self.is_node {
             sleep(WHOLE_SECOND).await;
         }
         let (delay, noreply) = (None, false);
@@ -221,6 +274,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         deleting: &mut Connection,
     ) -> Result<u64, InspectError> {
         let mut list = KeyList::begin(listing).await?;
+        let is_due = |line: &[u8]| listed_key(line).is_some_and(|key| self.is_due(&key));
+        list.read_ahead(self.lists_folder, is_due).await?;
         let (mut queued, mut deleted) = (0, 0);
         loop {
             let line = list.next().await?;

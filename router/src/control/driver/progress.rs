@@ -111,15 +111,19 @@ impl Driver {
         }
     }
 
-    /// The progress of the slowest server that a change copies from. It falls when an attempt is repeated.
+    /// The share of their items that the old servers have gone through. It falls when an attempt is repeated.
     fn copied(&self) -> f64 {
         let copies = self
             .jobs
             .copies
             .iter()
             .filter(|(job, _)| matches!(job, Job::Copy { .. }));
-        let done = copies.map(|(_, copying)| copying.done());
-        done.reduce(f64::min).unwrap_or(0.0)
+        #[expect(clippy::cast_precision_loss, reason = "a share to be shown")]
+        let (done, all) = copies.fold((0.0, 0.0), |(done, all), (_, copying)| {
+            let items = copying.items() as f64;
+            (done + copying.done() * items, all + items)
+        });
+        done / f64::max(all, 1.0)
     }
 
     /// Remembers the servers that leave, so that a repeated request to leave is no mistyped name.

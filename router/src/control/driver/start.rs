@@ -121,6 +121,7 @@ impl Driver {
                 running: BTreeMap::new(),
                 copies: BTreeMap::new(),
                 copy_limit,
+                allowance: Arc::default(),
                 gaps: BTreeMap::new(),
                 to_refill: BTreeSet::new(),
                 wanted_names: BTreeSet::new(),

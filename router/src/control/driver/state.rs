@@ -19,7 +19,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tracing::{error, info, warn};
 
 use crate::control::builder::Builder;
-use crate::control::copy_keys::Copying;
+use crate::control::copy_keys::{Allowance, Copying};
 use crate::control::copy_limit::CopyLimit;
 use crate::control::entries::{Entries, Machine};
 use crate::control::error::ChangeError;
@@ -87,6 +87,7 @@ pub(super) struct Jobs {
     /// The progress of each job that copies items in the current phase of a change of servers.
     pub copies: BTreeMap<Job, Arc<Copying>>,
     pub copy_limit: CopyLimit,
+    pub allowance: Arc<Allowance>,
     /// The keys that servers have missed and that are still to be copied to them, by pool and address.
     pub gaps: BTreeMap<(String, String), Gaps>,
     /// The addresses of servers whose old copies are being deleted. They are refilled afterwards.

@@ -393,6 +393,8 @@ impl Driver {
             epoch: epoch.clone(),
             moving: Arc::clone(&moving),
             copying: Arc::clone(&copying),
+            allowance: Arc::clone(&self.jobs.allowance),
+            is_alone: self.view.routers.len() <= 1,
         };
         match job {
             Job::Copy { source, .. } | Job::Fill { source, .. } => {

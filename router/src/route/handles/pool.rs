@@ -13,7 +13,7 @@ use super::slow_warm_up::SlowWarmUp;
 use super::{hash, lease, null, outstanding_limit, rate_limit, shadow, shard_split, slow_warm_up};
 use crate::route::config::check::{Checker, Pool};
 use crate::route::engine::Built;
-use crate::route::pool::hash::bucket::{Bucketizing, Buckets};
+use crate::route::pool::hash::bucket::Bucketizing;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct PoolRoute {
@@ -48,7 +48,7 @@ pub(crate) fn build(settings: PoolRoute, checker: &mut Checker<'_>) -> Built {
     }
     let shadows = settings.shadows.read(checker)?;
     pool.wrap(|place, server| shadow::blueprint(server, shadows(place)));
-    let buckets = Buckets::of(settings.buckets)?;
+    let buckets = settings.buckets.checked()?;
     let hash = settings.hash;
     let chosen = match &hash {
         Some(hash) => hash::chosen(&pool.blueprints(), ".hash", hash, checker)?,

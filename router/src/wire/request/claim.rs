@@ -12,6 +12,7 @@ use cluster::transition::LEASE;
 use protocol::meta::{Base64Scratch, Flags};
 use protocol::{Expiry, Exptime, Store, StoreVerb, UnixSeconds, encode, meta};
 
+use super::item::sendable;
 use super::rewrite::flags_with;
 use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 
@@ -21,10 +22,51 @@ const AROUND_BYTES: usize = 64;
 /// The condition under which a claim (placeholder item) is stored: always, if the key is missing, or if its
 /// item has a given cas unique.
 #[derive(Clone, Copy)]
-enum Condition {
+pub(crate) enum Condition {
     None,
     Missing,
     Cas(u64),
+}
+
+/// Appends a request that stores a claim for the time `span`. Returns `None` if the key is too long to send.
+pub(crate) fn write_claim(
+    wire: &mut BytesMut,
+    key: &[u8],
+    condition: Condition,
+    span: Duration,
+) -> Option<Op> {
+    encode::meta::begin_set(wire, sendable(key, &mut Base64Scratch::new())?, 0);
+    let op = match condition {
+        Condition::None => Op::Set,
+        Condition::Missing => {
+            encode::meta::flag_bytes(wire, b'M', b"E");
+            Op::Add
+        }
+        Condition::Cas(cas) => {
+            encode::meta::flag_number(wire, b'C', cas);
+            Op::Cas
+        }
+    };
+    encode::meta::flag_number(wire, b'F', u64::from(CLAIM_FLAGS));
+    encode::meta::flag_number(wire, b'T', span.as_secs());
+    encode::meta::flag(wire, b'c');
+    encode::meta::end_with_data(wire, &[]);
+    Some(op)
+}
+
+/// Appends the request of [`OwnedRequest::store_under`].
+pub(crate) fn write_store_under(
+    wire: &mut BytesMut,
+    key: &[u8],
+    lease: u64,
+    (flags, exptime, data): &Value,
+) -> Option<()> {
+    encode::meta::begin_set(wire, sendable(key, &mut Base64Scratch::new())?, data.len());
+    encode::meta::flag_number(wire, b'C', lease);
+    encode::meta::flag_number(wire, b'F', u64::from(*flags));
+    encode::meta::flag_signed(wire, b'T', exptime.0);
+    encode::meta::end_with_data(wire, data);
+    Some(())
 }
 
 impl OwnedRequest {
@@ -47,36 +89,15 @@ impl OwnedRequest {
 
     fn store_claim(&self, condition: Condition, span: Duration) -> Option<Self> {
         let mut wire = BytesMut::with_capacity(self.key.len() + AROUND_BYTES);
-        let mut scratch = Base64Scratch::new();
-        encode::meta::begin_set(&mut wire, self.sendable(&mut scratch)?, 0);
-        let op = match condition {
-            Condition::None => Op::Set,
-            Condition::Missing => {
-                encode::meta::flag_bytes(&mut wire, b'M', b"E");
-                Op::Add
-            }
-            Condition::Cas(cas) => {
-                encode::meta::flag_number(&mut wire, b'C', cas);
-                Op::Cas
-            }
-        };
-        encode::meta::flag_number(&mut wire, b'F', u64::from(CLAIM_FLAGS));
-        encode::meta::flag_number(&mut wire, b'T', span.as_secs());
-        encode::meta::flag(&mut wire, b'c');
-        encode::meta::end_with_data(&mut wire, &[]);
+        let op = write_claim(&mut wire, &self.key, condition, span)?;
         Some(self.with_meta(op, ReplyFormat::MetaSet, wire))
     }
 
     /// Builds a request that stores a value only if the key still holds the placeholder with the cas unique
     /// `lease`.
-    pub(crate) fn store_under(&self, lease: u64, (flags, exptime, data): &Value) -> Option<Self> {
-        let mut wire = BytesMut::with_capacity(self.key.len() + data.len() + AROUND_BYTES);
-        let mut scratch = Base64Scratch::new();
-        encode::meta::begin_set(&mut wire, self.sendable(&mut scratch)?, data.len());
-        encode::meta::flag_number(&mut wire, b'C', lease);
-        encode::meta::flag_number(&mut wire, b'F', u64::from(*flags));
-        encode::meta::flag_signed(&mut wire, b'T', exptime.0);
-        encode::meta::end_with_data(&mut wire, data);
+    pub(crate) fn store_under(&self, lease: u64, value: &Value) -> Option<Self> {
+        let mut wire = BytesMut::with_capacity(self.key.len() + value.2.len() + AROUND_BYTES);
+        write_store_under(&mut wire, &self.key, lease, value)?;
         Some(self.with_meta(Op::Cas, ReplyFormat::MetaSet, wire))
     }
 

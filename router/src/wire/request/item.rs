@@ -105,18 +105,27 @@ impl OwnedRequest {
     /// Builds a meta get (`mg`) for this request's key, with the given flags.
     fn meta_get(&self, letters: &[u8]) -> Option<Self> {
         let mut wire = BytesMut::new();
-        let mut scratch = Base64Scratch::new();
-        encode::meta::begin_get(&mut wire, self.sendable(&mut scratch)?);
-        for letter in letters {
-            encode::meta::flag(&mut wire, *letter);
-        }
-        encode::meta::end(&mut wire);
+        write_meta_get(&mut wire, &self.key, letters)?;
         Some(self.with_meta(Op::Get, ReplyFormat::MetaPeek, wire))
     }
 
     pub(super) fn sendable<'s>(&'s self, scratch: &'s mut Base64Scratch) -> Option<MetaKey<'s>> {
-        MetaKey::sendable(Key::new(&self.key).ok()?, scratch).ok()
+        sendable(&self.key, scratch)
     }
+}
+
+pub(super) fn sendable<'s>(key: &'s [u8], scratch: &'s mut Base64Scratch) -> Option<MetaKey<'s>> {
+    MetaKey::sendable(Key::new(key).ok()?, scratch).ok()
+}
+
+/// Appends an `mg` with the flags `letters`. Returns `None` if the key is too long to send.
+pub(crate) fn write_meta_get(wire: &mut BytesMut, key: &[u8], letters: &[u8]) -> Option<()> {
+    encode::meta::begin_get(wire, sendable(key, &mut Base64Scratch::new())?);
+    for letter in letters {
+        encode::meta::flag(wire, *letter);
+    }
+    encode::meta::end(wire);
+    Some(())
 }
 
 #[cfg(test)]

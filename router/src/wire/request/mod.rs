@@ -16,8 +16,8 @@ use protocol::encode;
 use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Get, Key, Request, Store, StoreVerb, Touch};
 
-pub(crate) use claim::CLAIM_FLAGS;
-pub(crate) use item::{CopiedItem, Value};
+pub(crate) use claim::{CLAIM_FLAGS, Condition, write_claim, write_store_under};
+pub(crate) use item::{CopiedItem, Value, write_meta_get};
 pub(crate) use owned::OwnedRequest;
 pub(crate) use view::RequestRef;
 

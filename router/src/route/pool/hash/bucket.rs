@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::{ch3_bucket, hashed_part};
+pub(crate) use cluster::Buckets;
 use config_file::error::ConfigError;
 use serde::de::Error;
 
@@ -23,59 +23,28 @@ pub(crate) struct Bucketizing {
     bucketization_keyspace: Option<String>,
 }
 
-/// The validated bucket settings of a pool.
-#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Buckets {
-    total: u32,
-    /// Number of buckets for the keys of each prefix, longest prefix first.
-    by_prefix: Vec<(String, u32)>,
-    keyspace: String,
-}
-
-impl Buckets {
+impl Bucketizing {
     /// Validates a PoolRoute's bucket settings. Returns `None` if `bucketize` is off.
-    pub(crate) fn of(given: Bucketizing) -> Result<Option<Arc<Self>>, ConfigError> {
-        if !given.bucketize {
+    pub(crate) fn checked(self) -> Result<Option<Arc<Buckets>>, ConfigError> {
+        if !self.bucketize {
             return Ok(None);
         }
-        let total = given
+        let total = self
             .total_buckets
             .ok_or_else(|| ConfigError::missing_field("total_buckets"))?;
         let total = u32::try_from(total.0).map_err(ConfigError::here)?;
-        let mut by_prefix: Vec<_> = given.total_buckets_by_prefix.into_iter().collect();
-        if by_prefix.iter().any(|(_, few)| !(1..=total).contains(few)) {
-            return Err(ConfigError::here(format_args!(
-                "expected 1 to {total} buckets for each prefix"
-            )));
-        }
-        by_prefix.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
-        let keyspace = given.bucketization_keyspace;
+        let keyspace = self.bucketization_keyspace;
         let keyspace = keyspace.ok_or_else(|| ConfigError::missing_field("bucketization_keyspace"))?;
-        Ok(Some(Arc::new(Self {
+        match Buckets::new(
             total,
-            by_prefix,
+            self.total_buckets_by_prefix.into_iter().collect(),
             keyspace,
-        })))
-    }
-
-    /// Returns a key's bucket. Text after a hash stop is ignored.
-    pub(super) fn bucket(&self, key: &[u8]) -> u32 {
-        let part = hashed_part(key);
-        let shared = self
-            .by_prefix
-            .iter()
-            .find(|(prefix, _)| part.starts_with(prefix.as_bytes()));
-        match shared {
-            Some((prefix, few)) => {
-                let stands_for = format!("{prefix}{}", ch3_bucket(part, *few));
-                ch3_bucket(stands_for.as_bytes(), self.total)
-            }
-            None => ch3_bucket(part, self.total),
+        ) {
+            Some(buckets) => Ok(Some(Arc::new(buckets))),
+            None => Err(ConfigError::here(format_args!(
+                "expected 1 to {total} buckets for each prefix"
+            ))),
         }
-    }
-
-    pub(super) fn keyspace(&self) -> &str {
-        &self.keyspace
     }
 }
 

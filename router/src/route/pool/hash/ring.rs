@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use cluster::selection::{self, Selection};
 use cluster::{HashKind, Owners, PlacementError, Topology, Weight};
 use serde::{Deserialize, Serialize};
 use servers::server::{Address, Server};
@@ -63,10 +64,8 @@ struct SavedRing {
 impl From<KeyRing> for SavedRing {
     fn from(ring: KeyRing) -> Self {
         let settings = ring.placing.settings().clone();
-        let servers = ring.servers.iter();
-        let servers = servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight));
         Self {
-            topology: Topology::new(ring.kind, servers),
+            topology: ring.topology(),
             addresses: ring.addresses().map(Address::to_string).collect(),
             salt: settings.salt,
             skip_prefix: settings.skip_prefix,
@@ -124,9 +123,7 @@ impl KeyRing {
 
     /// Sets how many servers of this hash ring hold each key. `zones` has the zone of each server.
     pub(crate) fn with_copies(mut self, copies: Copies, zones: Vec<Option<String>>) -> Self {
-        let servers = self.servers.iter();
-        let servers = servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight));
-        let servers: Vec<_> = servers.collect();
+        let servers = self.topology().servers;
         let named: Vec<_> = zones.iter().map(Option::as_deref).collect();
         self.owners = match copies {
             Copies::One => None,
@@ -139,6 +136,52 @@ impl KeyRing {
             zones,
             ..self
         }
+    }
+
+    fn topology(&self) -> Topology {
+        let servers = self.servers.iter();
+        Topology::new(
+            self.kind,
+            servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight)),
+        )
+    }
+
+    /// The ring in the form in which a `cache-node` takes it.
+    pub(crate) fn described(&self) -> Box<selection::Ring> {
+        let hashing = self.placing.hashing().clone();
+        Box::new(selection::Ring::new(
+            &self.topology(),
+            hashing,
+            self.copies(),
+            self.zones.clone(),
+        ))
+    }
+
+    /// The indexes of the servers at `address`.
+    pub(crate) fn places_of(&self, address: &Address) -> Vec<usize> {
+        Vec::from_iter((0..self.servers.len()).filter(|place| self.servers[*place].2 == *address))
+    }
+
+    /// The keys of which the server at `address` is an owner.
+    pub(crate) fn keys_of(&self, address: &Address) -> Selection {
+        match self.places_of(address) {
+            places if self.is_replicated() && !places.is_empty() => Selection::All(Vec::new()),
+            places => Selection::Held(self.described(), places),
+        }
+    }
+
+    /// Whether the server at `address` keeps all its keys when `next` replaces this ring. Returns false if that
+    /// cannot be proved without checking every key.
+    pub(crate) fn leaves_keys_to(&self, address: &Address, next: &Self) -> bool {
+        let (had, has) = (self.places_of(address), next.places_of(address));
+        let has_same_places = self.places_alike(next) && had.iter().all(|place| has.contains(place));
+        has_same_places || !has.is_empty() && (next.is_replicated() || self.only_takes_from(next))
+    }
+
+    /// Whether two rings give each key the same indexes.
+    fn places_alike(&self, other: &Self) -> bool {
+        let have_same_zones = !matches!(self.copies, Copies::Several(_)) || self.zones == other.zones;
+        self.checksum == other.checksum && self.copies == other.copies && have_same_zones
     }
 
     pub(crate) fn has_copies(&self) -> bool {
@@ -250,11 +293,7 @@ impl KeyRing {
 
     /// Whether two hash rings place every key on the same server.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let have_same_zones = !matches!(self.copies, Copies::Several(_)) || self.zones == other.zones;
-        self.checksum == other.checksum
-            && self.servers == other.servers
-            && self.copies == other.copies
-            && have_same_zones
+        self.places_alike(other) && self.servers == other.servers
     }
 
     /// Whether keys move only to new servers when this ring replaces `other`. Returns false if that cannot be
@@ -295,6 +334,43 @@ mod tests {
         let topology = cluster::Topology::new(kind, servers.iter().copied().map(Server::new));
         let addresses = servers.iter().map(|name| Address::Tcp(format!("{name}:1")));
         KeyRing::new(&settings, &topology, addresses).unwrap()
+    }
+
+    #[test]
+    fn a_node_selects_the_keys_that_the_router_places_on_it() {
+        let pools = [
+            r#""hash": "rendezvous""#,
+            r#""hash": "ketama", "copies": 2"#,
+            r#""hash": {"hash_func": "rendezvous", "weights": [0.1, 0.7, 3, 1.1], "hash_tag": "{}"}, "copies": 3"#,
+            r#""hash": {"hash_func": "Ch3", "salt": "pepper", "skip_prefix": "k"}"#,
+        ];
+        for settings in pools {
+            let pool = format!(r#"{{"servers": ["a:1", "b:1", "c:1", "d:1"], {settings}}}"#);
+            let config = format!(r#"{{"pools": {{"p": {pool}}}, "route": "PoolRoute|p"}}"#);
+            let config = crate::route::tree::Config::for_tests(config_file::parse(&config).unwrap()).unwrap();
+            let ring = config.pools[0].ring().unwrap();
+            for address in ring.addresses() {
+                let sent = serde_json::to_string(&ring.keys_of(address)).unwrap();
+                let selector = serde_json::from_str::<super::Selection>(&sent)
+                    .unwrap()
+                    .selector()
+                    .unwrap();
+                for key in (0..500).flat_map(|n| [format!("k{n}"), format!("a{{{n}}}b"), format!("{n}|#|x")])
+                {
+                    let key = key.as_bytes();
+                    assert_eq!(selector.has(key), ring.is_owner(address, key), "{settings}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_replacement_moves_no_key_of_the_other_servers() {
+        let before = ring("ketama", &["a", "b", "c"]);
+        let [a, b, new] = ["a:1", "b:1", "new:1"].map(Address::written);
+        let after = before.readdressed(|address| if *address == a { &new } else { address }.clone());
+        assert!(before.leaves_keys_to(&b, &after) && !before.leaves_keys_to(&a, &after));
+        assert!(!before.leaves_keys_to(&b, &ring("ketama", &["a", "b", "c", "d"])));
     }
 
     #[test]

@@ -1,0 +1,41 @@
+//! The store's part in forgetting a selection of keys.
+
+use std::sync::Arc;
+
+use cluster::selection::Selector;
+
+use super::{ScanCursor, Store};
+
+/// The index buckets that are examined under one lock. They are few, because each key may be placed on several rings.
+const BITE: usize = 16;
+
+impl Store {
+    /// Makes all present items with these keys misses. Later writes are not affected.
+    pub(crate) fn begin_forgetting(&self, keys: &Arc<Selector>) {
+        for shard in &self.shards {
+            shard.0.lock().begin_forgetting(Arc::clone(keys));
+        }
+    }
+
+    /// Removes the forgotten items at `cursor` from memory. Returns how many, and where to go on.
+    pub(crate) fn drop_forgotten(&self, cursor: ScanCursor) -> (u64, Option<ScanCursor>) {
+        let Some(shard) = self.shards.get(cursor.shard) else {
+            return (0, None);
+        };
+        let (count, next) = shard.0.lock().drop_forgotten(cursor.bucket, BITE);
+        (count, Some(cursor.at(next)))
+    }
+
+    /// Removes the item with this key if it is forgotten, also from flash. Returns whether it is.
+    pub(crate) fn drop_if_forgotten(&self, key: &[u8]) -> bool {
+        let key = self.lookup(key);
+        self.shard(key.hash).lock().drop_if_forgotten(key)
+    }
+
+    /// Ends the `count` oldest orders. All their items must have been removed.
+    pub(crate) fn end_forgetting(&self, count: usize) {
+        for shard in &self.shards {
+            shard.0.lock().end_forgetting(count);
+        }
+    }
+}

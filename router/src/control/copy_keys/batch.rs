@@ -1,0 +1,279 @@
+//! Copies one batch of items between two servers: claims the keys at the new one, reads them at the old one, and
+//! stores them under their claims.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use cluster::transition::LEASE;
+use invalidation::Ledger;
+use servers::plain::Connection;
+use servers::server::Server;
+use tokio::time::sleep;
+
+use super::listed::Listed;
+use super::new_owner::NewOwner;
+use super::progress::Copying;
+use crate::route::engine::task::unix;
+use crate::route::pool::copies::LAST_SECONDS;
+use crate::route::pool::transition::Moving;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{
+    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_claim, write_meta_get, write_store_under,
+};
+
+/// How often a batch tries the keys that another copy has claimed, and the pause in between. The rest waits for
+/// the next pass over the key list.
+const CONTESTED_TRIES: usize = 20;
+const CONTESTED_PAUSE: Duration = Duration::from_millis(10);
+/// How often an item that clients have read is read at its new server. Both memcached and `cache-node` protect an item
+/// from its second read on.
+const POPULAR_READS: usize = 2;
+
+/// Why items of a batch were not copied.
+pub(super) enum Missed {
+    NewOwner,
+    /// The old server cannot be read, for example until its pending deletes are applied.
+    Closed,
+}
+
+/// What all batches from one server have in common.
+pub(super) struct Batches<'a> {
+    pub ledger: &'a Arc<Ledger>,
+    pub server: &'a Server,
+    pub moving: &'a Moving,
+    pub copying: &'a Copying,
+    pub has_copies: bool,
+}
+
+impl Batches<'_> {
+    /// Copies a batch. Returns the number stored, or why some were not. Fails if the old server does not reply.
+    pub(super) async fn copy(
+        &self,
+        from: &mut Connection,
+        to: &mut NewOwner,
+        items: Vec<Listed>,
+    ) -> io::Result<Result<u64, Missed>> {
+        let listed = items.len();
+        let Ok(items) = to.would_keep(items).await else {
+            return Ok(Err(Missed::NewOwner));
+        };
+        self.moving
+            .counters
+            .cold
+            .fetch_add((listed - items.len()) as u64, Relaxed);
+        let to = &mut to.connection;
+        let copied = self
+            .copy_all(from, to, items.iter().map(|item| &item.key[..]).collect())
+            .await?;
+        if copied.is_ok() && mark_as_read(to, &items).await.is_err() {
+            return Ok(Err(Missed::NewOwner));
+        }
+        Ok(copied)
+    }
+
+    async fn copy_all(
+        &self,
+        from: &mut Connection,
+        to: &mut Connection,
+        mut keys: Vec<&[u8]>,
+    ) -> io::Result<Result<u64, Missed>> {
+        let mut copied = 0;
+        for _ in 0..CONTESTED_TRIES {
+            let mut occupied = Vec::new();
+            match self.copy_once(from, to, &keys, &mut occupied).await? {
+                Ok(stored) => copied += stored,
+                missed => return Ok(missed),
+            }
+            // The claim of another copy may be in the way. That copy may fail, or its router may have stopped.
+            let Ok(contested) = without_item(to, &occupied).await else {
+                return Ok(Err(Missed::NewOwner));
+            };
+            if contested.is_empty() || self.copying.is_stopped() {
+                return Ok(Ok(copied));
+            }
+            keys = contested;
+            sleep(CONTESTED_PAUSE).await;
+        }
+        self.moving.expect_claims();
+        Ok(Ok(copied))
+    }
+
+    /// Makes one attempt for each key. Adds the keys that could not be claimed to `occupied`.
+    async fn copy_once<'k>(
+        &self,
+        from: &mut Connection,
+        to: &mut Connection,
+        keys: &[&'k [u8]],
+        occupied: &mut Vec<&'k [u8]>,
+    ) -> io::Result<Result<u64, Missed>> {
+        let claim = |key: &[u8], wire: &mut BytesMut| {
+            write_claim(wire, key, Condition::Missing, LEASE).map(|_| ReplyFormat::MetaSet)
+        };
+        let Ok(claims) = ask_each(to, keys.iter().copied(), claim).await else {
+            self.moving.lose_claim();
+            return Ok(Err(Missed::NewOwner));
+        };
+        let claimed = keys.iter().zip(claims).filter_map(|(key, reply)| {
+            if reply.as_ref()?.kind() == Kind::NotStored {
+                occupied.push(key);
+                return None;
+            }
+            let claimed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
+            Some((*key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
+        });
+        let (keys, claims): (Vec<&[u8]>, Vec<u64>) = claimed.unzip();
+        // Check for pending deletes only after claiming the keys. A write that missed the old server before the
+        // claim has a pending delete by now, and a later write removes the claim.
+        // Routers without a coordinator flag a whole replica instead, which only the second check sees.
+        let replica = self.ledger.replica(self.server);
+        let may_read = |key: &[u8]| {
+            self.ledger.may_read(self.server, key) && self.ledger.may_read_replica(&replica, key)
+        };
+        // No item can have the key " ", so this tests whether reads are blocked for the whole server.
+        let is_closed = !may_read(b" ");
+        let is_open = !is_closed && replica.is_readable();
+        // With the flag `u`, the read does not make the item popular at the old server.
+        let read = |key: &[u8], wire: &mut BytesMut| {
+            (is_open || may_read(key)).then(|| peek(wire, key, b"tfcvu"))?
+        };
+        let (found, mut failure) = match ask_each(from, keys.iter().copied(), read).await {
+            Ok(found) => (found, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let items = Vec::from_iter(found.iter().map(|reply| reply.as_ref()?.item()));
+        if items.iter().flatten().any(|item| item.is_stale) {
+            failure = return_tokens(from, keys.iter().copied(), &found).await.err();
+        }
+        let stored = self.end_claims(to, &keys, &claims, items).await;
+        match failure {
+            Some(error) => Err(error),
+            None if is_closed => Ok(Err(Missed::Closed)),
+            None => Ok(stored.ok_or(Missed::NewOwner)),
+        }
+    }
+
+    /// Ends each claim: stores the item, or gives the claim back if there is none. Returns how many copies were
+    /// stored, or `None` if the server failed.
+    async fn end_claims(
+        &self,
+        to: &mut Connection,
+        keys: &[&[u8]],
+        claims: &[u64],
+        items: Vec<Option<CopiedItem>>,
+    ) -> Option<u64> {
+        let (moving, counters, now) = (self.moving, &self.moving.counters, unix());
+        let (mut items, mut sizes) = (items.into_iter(), Vec::with_capacity(keys.len()));
+        let end = |(key, claim): (&&[u8], &u64), wire: &mut BytesMut| {
+            let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
+            let item = items
+                .next()
+                .flatten()
+                .filter(|item| !(self.has_copies && is_ending(item)));
+            let value = item.and_then(|item| Some((item.flags, item.exptime(now)?, item.data)));
+            let is_copied = value
+                .and_then(|value| write_store_under(wire, key, *claim, &value))
+                .is_some();
+            sizes.push(wire.len() as u64);
+            match is_copied {
+                true => Some(ReplyFormat::MetaSet),
+                false => Some(write(wire, &request_for(key).give_back(*claim)?)),
+            }
+        };
+        let replies = ask_each(to, keys.iter().zip(claims), end).await;
+        let (mut copied, mut bytes) = (0, 0);
+        for (reply, size) in replies
+            .inspect_err(|_| moving.lose_claim())
+            .ok()?
+            .into_iter()
+            .zip(sizes)
+        {
+            match reply.map(|reply| reply.kind()) {
+                Some(Kind::Stored) => (copied, bytes) = (copied + 1, bytes + size),
+                Some(Kind::ServerError) => moving.lose_claim(),
+                _ => drop(counters.refused.fetch_add(1, Relaxed)),
+            }
+        }
+        counters.stored.fetch_add(copied, Relaxed);
+        counters.copied_bytes.fetch_add(bytes, Relaxed);
+        Some(copied)
+    }
+}
+
+/// Reads the items that clients have read, so that a full server evicts the others first.
+async fn mark_as_read(connection: &mut Connection, items: &[Listed]) -> io::Result<()> {
+    let popular = items.iter().filter(|item| item.was_read);
+    let keys = popular.flat_map(|item| [&item.key[..]; POPULAR_READS]);
+    let replies = ask_each(connection, keys.clone(), |key, wire| peek(wire, key, b"c")).await?;
+    return_tokens(connection, keys, &replies).await
+}
+
+/// Gives back the recache tokens (meta flag `W`) that reading stale items has taken from the clients.
+async fn return_tokens<'k>(
+    connection: &mut Connection,
+    keys: impl Iterator<Item = &'k [u8]>,
+    replies: &[Option<Reply>],
+) -> io::Result<()> {
+    let give_back = |(key, reply): (&[u8], &Option<Reply>), wire: &mut BytesMut| {
+        let won = reply.as_ref().filter(|reply| reply.has_won_stale_item())?;
+        Some(write(
+            wire,
+            &request_for(key).return_win(won.meta_flag(b'c')?, None)?,
+        ))
+    };
+    ask_each(connection, keys.zip(replies), give_back).await.map(drop)
+}
+
+/// Returns those of `keys` for which the server has no item, or only a claim.
+async fn without_item<'k>(connection: &mut Connection, keys: &[&'k [u8]]) -> io::Result<Vec<&'k [u8]>> {
+    let looks = ask_each(connection, keys, |key, wire| peek(wire, key, b"cfstu")).await?;
+    return_tokens(connection, keys.iter().copied(), &looks).await?;
+    let is_absent = |look: &Reply| look.is_miss() || look.is_claim();
+    let absent = keys
+        .iter()
+        .zip(looks)
+        .filter(|(_, look)| look.as_ref().is_some_and(is_absent));
+    Ok(absent.map(|(key, _)| *key).collect())
+}
+
+fn request_for(key: &[u8]) -> OwnedRequest {
+    OwnedRequest::sample(Op::Get, key)
+}
+
+fn write(wire: &mut BytesMut, request: &OwnedRequest) -> ReplyFormat {
+    wire.extend_from_slice(&request.wire);
+    request.expect
+}
+
+fn peek(wire: &mut BytesMut, key: &[u8], letters: &[u8]) -> Option<ReplyFormat> {
+    write_meta_get(wire, key, letters).map(|()| ReplyFormat::MetaPeek)
+}
+
+/// Pipelines the request that `request` writes for each subject, and returns the replies in order. A subject for which
+/// it returns `None` has no request and no reply.
+async fn ask_each<T>(
+    connection: &mut Connection,
+    subjects: impl IntoIterator<Item = T>,
+    mut request: impl FnMut(T, &mut BytesMut) -> Option<ReplyFormat>,
+) -> io::Result<Vec<Option<Reply>>> {
+    let mut wire = BytesMut::new();
+    let asked = Vec::from_iter(subjects.into_iter().map(|subject| {
+        wire.clear();
+        let expect = request(subject, &mut wire)?;
+        connection.queue_spelled(&wire, expect);
+        Some(())
+    }));
+    let mut replies = Vec::with_capacity(asked.len());
+    for asked in asked {
+        replies.push(match asked {
+            Some(()) => {
+                let client::Reply { kind, bytes } = connection.reply().await?;
+                Some(Reply::Encoded { kind, bytes })
+            }
+            None => None,
+        });
+    }
+    Ok(replies)
+}

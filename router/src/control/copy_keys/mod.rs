@@ -1,0 +1,21 @@
+//! Copies the items of one server in the background, to their new owners and to owners that lack them. It talks to the
+//! servers directly, with the same claims as a get that misses (see `route::pool::copy`).
+//!
+//! ```text
+//! key list ─▶ moves: who needs the key ─▶ lanes, each with its own connections ─▶ batch ─▶ pace
+//! ```
+
+mod batch;
+mod listed;
+mod moves;
+mod new_owner;
+mod pace;
+mod progress;
+mod seen;
+mod source;
+
+pub(super) use moves::Need;
+pub(super) use new_owner::holds_claims;
+pub(crate) use pace::expected_seconds;
+pub(super) use progress::Copying;
+pub(super) use source::{Allowance, Source, mend};

@@ -1,0 +1,497 @@
+//! Goes through the key list of one server, and hands the keys that move to batches.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use client::Version;
+use cluster::transition::LEASE;
+use control::Outcome;
+use invalidation::is_routers_item;
+use servers::clock;
+use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::limited::{Lack, learn};
+use servers::plain::Connection;
+use servers::selection::Forgotten;
+use servers::server::Server;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{sleep, sleep_until};
+use tracing::{info, warn};
+
+use super::batch::{Batches, Missed};
+use super::listed::Listed;
+use super::moves::{Moves, Need};
+use super::new_owner::NewOwner;
+use super::pace::{ITEM_BYTES, Pace};
+use super::progress::Copying;
+use super::seen::Seen;
+use crate::route::engine::task::join_all;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::pool::transition::Moving;
+use crate::shared::Shared;
+use crate::stats;
+
+/// The limits of a batch for one server: the number of keys, and the approximate bytes.
+const BATCH: usize = 500;
+const BATCH_BYTES: u64 = 1 << 20;
+/// The most keys that a lane sorts into batches for different servers.
+const SORTED_MAX: usize = 8000;
+/// The batch size for keys whose sizes are unknown.
+const KEYS_BATCH: usize = 100;
+/// The most batches from one server that are under way. They overlap reads from it with writes to the new owners.
+const LANES_MAX: usize = 3;
+/// The connections that all copies of a router may have, unless one lane needs more.
+const CONNECTIONS_MAX: usize = 256;
+/// A server counts as at least this many connections, which limits the memory for lists and batches.
+const CONNECTIONS_MIN: usize = 32;
+/// Maximum number of passes over a server's key list. One pass may not be enough, because memcached skips items
+/// that move between its LRU queues during the dump.
+const LISTS_MAX: usize = 4;
+/// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
+const CLAIMS_TICK: Duration = Duration::from_millis(100);
+
+/// What all copies of a router share.
+pub(crate) struct Allowance {
+    connections: Semaphore,
+    pace: parking_lot::Mutex<Pace>,
+}
+
+impl Default for Allowance {
+    fn default() -> Self {
+        Self {
+            connections: Semaphore::new(CONNECTIONS_MAX),
+            pace: parking_lot::Mutex::default(),
+        }
+    }
+}
+
+/// A server from which items are copied to the servers that own their keys in the new hash ring, `after`.
+pub(crate) struct Source {
+    pub shared: Arc<Shared>,
+    pub server: Arc<Server>,
+    pub moving: Arc<Moving>,
+    pub after: Arc<KeyRing>,
+    /// The servers of the new hash ring in ring order, each with the items that must be copied to it.
+    pub targets: Vec<(Arc<Server>, Need)>,
+    /// The scope and epoch number of this change of servers. A destination `cache-node` that receives it
+    /// rejects work from earlier epochs.
+    pub epoch: Option<(String, u64)>,
+    pub copying: Arc<Copying>,
+    pub allowance: Arc<Allowance>,
+    /// Whether no other router is known.
+    pub is_alone: bool,
+}
+
+/// The result of copying one list of keys.
+#[derive(Debug, Default)]
+struct Copies {
+    /// The number of keys to copy that no earlier pass over the server's key list had returned.
+    new: usize,
+    copied: u64,
+    /// Why some items were not copied, though another attempt could copy them.
+    failure: Option<String>,
+    /// Whether copying is impossible, because a server lacks the meta commands or cas uniques that it needs.
+    are_refused: bool,
+}
+
+/// A pass over a server's key list.
+struct List<'h> {
+    list: KeyList<Connection>,
+    /// The server's clock when the listing began, in Unix seconds.
+    its_time: u64,
+    /// The keys of all passes, if the server's list can skip items.
+    seen: Option<&'h mut Seen>,
+    is_first: bool,
+    /// The examined keys that the progress includes. Those of a list that was read ahead count as they are copied.
+    counted: u64,
+}
+
+type Stats = HashMap<String, String>;
+
+fn number(stats: &Stats, name: &str) -> Option<u64> {
+    stats.get(name)?.parse().ok()
+}
+
+impl Source {
+    /// Makes one attempt to copy the moving keys off this server. `Done` means that no item worth copying is
+    /// left.
+    pub(crate) async fn copy(self) -> Outcome {
+        let name = &self.server.name;
+        match self.copy_lists().await {
+            Ok(Copies {
+                failure: Some(why), ..
+            }) => Outcome::Failed(why),
+            Ok(Copies {
+                are_refused: true, ..
+            }) => Outcome::Refused("a server does not take copies".to_owned()),
+            Ok(Copies { copied, .. }) => {
+                if !self.copying.is_stopped() {
+                    info!(
+                        server = name,
+                        copied, "all items that other servers need from this one are copied"
+                    );
+                    self.copying.is_complete.store(true, Relaxed);
+                }
+                Outcome::Done
+            }
+            Err(InspectError::Refused(why)) => {
+                learn(&self.server, Lack::KeyLists, true);
+                Outcome::Refused(why)
+            }
+            Err(InspectError::Unreachable(error)) if invalidation::is_outdated(&error) => Outcome::Outdated,
+            Err(error) => {
+                warn!(server = name, %error, "cannot copy items from this server");
+                Outcome::Failed(format!("{name} does not answer at {}", self.server.address))
+            }
+        }
+    }
+
+    fn moves(&self) -> Moves {
+        let needs = self.targets.iter().map(|(_, need)| *need);
+        Moves::new(
+            Arc::clone(&self.moving.before),
+            Arc::clone(&self.after),
+            &self.server.address,
+            needs,
+        )
+    }
+
+    fn batches(&self) -> Batches<'_> {
+        Batches {
+            ledger: &self.shared.invalidations,
+            server: &self.server,
+            moving: &self.moving,
+            copying: &self.copying,
+            has_copies: self.after.has_copies(),
+        }
+    }
+
+    async fn open_owner(&self, server: &Server) -> io::Result<NewOwner> {
+        NewOwner::open(&self.shared.invalidations, server, self.epoch.as_ref()).await
+    }
+
+    /// Copies the items of `keys` from this server to the servers that need them. Keys that this server lacks
+    /// are skipped.
+    async fn copy_keys(&self, keys: &BTreeSet<Arc<[u8]>>) -> Result<(), Missed> {
+        let connect = self.shared.invalidations.connect(&self.server, None);
+        let mut from = connect.await.or(Err(Missed::Closed))?;
+        let (moves, mut needed) = (self.moves(), BTreeMap::<_, Vec<_>>::new());
+        for key in keys {
+            for target in moves.targets_of(key) {
+                needed.entry(target).or_default().push(Listed {
+                    key: key.to_vec(),
+                    ..Listed::default()
+                });
+            }
+        }
+        for (target, items) in needed {
+            let mut to = self
+                .open_owner(&self.targets[target].0)
+                .await
+                .or(Err(Missed::NewOwner))?;
+            for batch in items.chunks(KEYS_BATCH) {
+                if self.copying.is_stopped() || !to.holds_claims {
+                    break;
+                }
+                let copied = self.batches().copy(&mut from, &mut to, batch.to_vec()).await;
+                copied.or(Err(Missed::Closed))??;
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_lists(&self) -> Result<Copies, InspectError> {
+        let moves = self.moves();
+        if moves.targets() == 0 {
+            return Ok(Copies::default());
+        }
+        let Some((_, stats)) = self.visit().await? else {
+            return Ok(Copies {
+                are_refused: true,
+                ..Copies::default()
+            });
+        };
+        let lanes = (CONNECTIONS_MAX / 2 / (moves.targets() + 1)).clamp(1, LANES_MAX);
+        let connections = (lanes * (moves.targets() + 1) + 1).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
+        let _turn = tokio::select! {
+            biased;
+            turn = self.allowance.connections.acquire_many(u32::try_from(connections).unwrap_or(1)) => turn,
+            () = self.copying.stopped() => return Ok(Copies::default()),
+        };
+        let is_exact = stats.contains_key("contents_id");
+        let mut seen = (!is_exact).then(|| Seen::for_items(self.copying.items()));
+        let (mut copied, mut lists, mut is_first) = (0, 0, true);
+        loop {
+            // An abandoned claim (placeholder item) on the new server makes its key look already copied, so
+            // another pass is needed after it expires.
+            let has_claims = !self.moving.claims_are_over();
+            let copies = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
+            (copied, lists) = (copied + copies.copied, lists + 1);
+            let is_last = copies.failure.is_some() || copies.are_refused || self.copying.is_stopped();
+            let is_whole = is_exact || copies.new == 0 && lists > 1;
+            let has_claims = has_claims || !self.moving.claims_are_over();
+            if is_last || is_whole && !has_claims || lists == LISTS_MAX {
+                return Ok(Copies { copied, ..copies });
+            }
+            is_first = has_claims;
+            let until = clock::now() + LEASE + CLAIMS_TICK;
+            while !self.moving.claims_are_over() && !self.copying.is_stopped() && clock::now() < until {
+                sleep(CLAIMS_TICK).await;
+            }
+        }
+    }
+
+    /// Connects to the server, and notes how many items it has. Returns `None` if it cannot report their TTLs.
+    async fn visit(&self) -> io::Result<Option<(Connection, Stats)>> {
+        let mut connection = open(&self.server, &self.shared.settings.tls).await?;
+        if !connection
+            .version()
+            .await?
+            .is_some_and(Version::has_meta_commands)
+        {
+            learn(&self.server, Lack::MetaCommands, true);
+            return Ok(None);
+        }
+        let stats = connection.stats().await?;
+        self.copying
+            .items
+            .store(number(&stats, "curr_items").unwrap_or(0), Relaxed);
+        Ok(Some((connection, stats)))
+    }
+
+    /// Lists the keys that move, and copies them. A pass that `is_first` also copies the keys that were seen before.
+    async fn copy_list(
+        &self,
+        moves: &Moves,
+        lanes: usize,
+        seen: Option<&mut Seen>,
+        is_first: bool,
+    ) -> Result<Copies, InspectError> {
+        let Some((connection, stats)) = self.visit().await? else {
+            return Ok(Copies {
+                are_refused: true,
+                ..Copies::default()
+            });
+        };
+        // The server's clock may differ from ours.
+        let its_time = number(&stats, "time").unwrap_or_else(|| clock::unix().as_secs());
+        let (list, counted) = tokio::select! {
+            biased;
+            list = self.list(connection, &stats, moves) => list?,
+            () = self.copying.stopped() => return Ok(Copies::default()),
+        };
+        self.copying.is_listed.store(true, Relaxed);
+        let list = Mutex::new(List {
+            list,
+            its_time,
+            seen,
+            is_first,
+            counted,
+        });
+        let copies = (0..lanes).map(|_| Box::pin(self.run_lane(&list, moves, lanes)));
+        let mut all = Copies::default();
+        for copies in join_all(copies.collect()).await {
+            let copies = copies?;
+            (all.new, all.copied) = (all.new + copies.new, all.copied + copies.copied);
+            all.failure = all.failure.or(copies.failure);
+            all.are_refused |= copies.are_refused;
+        }
+        Ok(all)
+    }
+
+    /// Begins a list with all keys that move. Also returns how many keys were read ahead.
+    async fn list(
+        &self,
+        mut connection: Connection,
+        stats: &Stats,
+        moves: &Moves,
+    ) -> Result<(KeyList<Connection>, u64), InspectError> {
+        if Forgotten::of(stats).is_some() {
+            match KeyList::of(connection, &moves.keys()).await {
+                // The node may be older than this router's hash.
+                Err(InspectError::Refused(_)) => {
+                    connection = open(&self.server, &self.shared.settings.tls).await?
+                }
+                list => return Ok((list?, 0)),
+            }
+        }
+        let (mut list, mut lines) = (KeyList::begin(connection).await?, 0_u64);
+        let is_wanted = |line: &[u8]| {
+            let is_wanted = listed_key(line).is_some_and(|key| !moves.targets_of(&key).is_empty());
+            self.copying.examined.fetch_add(u64::from(!is_wanted), Relaxed);
+            lines += 1;
+            if lines.is_multiple_of(1 << 16) {
+                self.copying.advance();
+            }
+            is_wanted
+        };
+        list.read_ahead(&self.shared.invalidations.lists_folder, is_wanted)
+            .await?;
+        Ok((list, lines))
+    }
+
+    /// Copies batches, one after the other, until the list ends. `lanes` such tasks share the list.
+    async fn run_lane(&self, list: &Mutex<List<'_>>, moves: &Moves, lanes: usize) -> io::Result<Copies> {
+        let (mut from, mut all) = (None, Copies::default());
+        let mut to: BTreeMap<usize, Option<NewOwner>> = BTreeMap::new();
+        loop {
+            let batches = self.next_batches(&mut *list.lock().await, moves).await?;
+            if batches.is_empty() {
+                return Ok(all);
+            }
+            let from = match &mut from {
+                Some(from) => from,
+                None => from.insert(self.shared.invalidations.connect(&self.server, None).await?),
+            };
+            for (target, (items, bytes)) in batches {
+                let (count, server, began) = (items.len(), &self.targets[target].0, clock::now());
+                all.new += count;
+                if self.shared.invalidations.is_held(server) {
+                    // The cleaning would delete the copies too.
+                    self.miss(
+                        count,
+                        format!("{} has not deleted its old values yet", server.name),
+                        &mut all,
+                    );
+                    continue;
+                }
+                let owner = match to.entry(target) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => match self.open_owner(server).await {
+                        Err(error) if invalidation::is_outdated(&error) => return Err(error),
+                        opened => new.insert(opened.ok()),
+                    },
+                };
+                let copied = match owner {
+                    Some(owner) if !owner.holds_claims => {
+                        all.are_refused = true;
+                        continue;
+                    }
+                    Some(owner) => self.batches().copy(from, owner, items).await?,
+                    None => Err(Missed::NewOwner),
+                };
+                match copied {
+                    Ok(copied) => {
+                        all.copied += copied;
+                        if all.failure.is_none() || copied > 0 {
+                            self.copying.advance();
+                        }
+                        self.rest(began, (copied, count as u64 + bytes / ITEM_BYTES), lanes)
+                            .await;
+                    }
+                    Err(Missed::NewOwner) => {
+                        *owner = None;
+                        self.miss(
+                            count,
+                            format!("{} does not answer at {}", server.name, server.address),
+                            &mut all,
+                        );
+                    }
+                    Err(Missed::Closed) => {
+                        let why = format!(
+                            "{} cannot be read before its pending deletes are done",
+                            self.server.name
+                        );
+                        self.miss(count, why, &mut all);
+                    }
+                }
+            }
+        }
+    }
+
+    fn miss(&self, count: usize, why: String, all: &mut Copies) {
+        self.copying.missed.fetch_add(count as u64, Relaxed);
+        all.failure = Some(why);
+    }
+
+    /// Waits after a batch that has stored `copied` items, and was as much work as `items` small ones.
+    async fn rest(&self, began: Instant, (copied, items): (u64, u64), lanes: usize) {
+        let now = clock::now();
+        let until = match self.shared.settings.warm_rate {
+            Some(rate) => began + Duration::from_micros(copied * lanes as u64 * 1_000_000 / u64::from(rate)),
+            None => {
+                let latencies = || {
+                    let servers = self.shared.registry.destinations();
+                    stats::totals(&Vec::from_iter(servers.iter().flat_map(|(_, counted)| counted)))
+                };
+                self.allowance
+                    .pace
+                    .lock()
+                    .spend(items, now, self.is_alone, latencies)
+            }
+        };
+        // Even a sleep of zero takes a millisecond.
+        if until > now {
+            sleep_until(until.into()).await;
+        }
+    }
+
+    /// Reads keys until one target has a full batch. Returns the items and their bytes by target, or nothing at the end
+    /// of the list.
+    async fn next_batches(
+        &self,
+        list: &mut List<'_>,
+        moves: &Moves,
+    ) -> io::Result<BTreeMap<usize, (Vec<Listed>, u64)>> {
+        // With a low rate, about ten small batches a second avoid bursts.
+        let (whole, sorted_max) = match self.shared.settings.warm_rate {
+            Some(rate) => (BATCH, SORTED_MAX.min((rate / 10).max(1) as usize)),
+            None => (BATCH.min(self.allowance.pace.lock().batch_keys()), SORTED_MAX),
+        };
+        let (mut batches, mut sorted, mut is_full) = (BTreeMap::<_, (Vec<_>, u64)>::new(), 0, false);
+        while !self.copying.is_stopped() && !is_full && sorted < sorted_max {
+            let Some(line) = list.list.next().await? else {
+                break;
+            };
+            let key = listed_key(&line);
+            self.count_examined(list, key.is_some());
+            let Some(key) = key.filter(|key| !is_routers_item(key)) else {
+                continue;
+            };
+            let targets = moves.targets_of(&key);
+            if targets.is_empty()
+                || !(list.seen.as_mut().is_none_or(|seen| seen.insert(&key)) || list.is_first)
+            {
+                continue;
+            }
+            let item = Listed::of(key, &line, list.its_time);
+            sorted += 1;
+            for (target, item) in targets.iter().zip(std::iter::repeat_n(item, targets.len())) {
+                let (items, bytes) = batches.entry(*target).or_default();
+                *bytes += item.size_bytes;
+                items.push(item);
+                is_full |= items.len() >= whole || *bytes >= BATCH_BYTES;
+            }
+        }
+        Ok(batches)
+    }
+
+    /// Adds the line that was just taken from the list to the progress.
+    fn count_examined(&self, list: &mut List<'_>, has_key: bool) {
+        let received = list.list.examined() - std::mem::replace(&mut list.counted, list.list.examined());
+        let was_read_ahead = received == 0 && has_key && !list.list.is_selected();
+        self.copying
+            .examined
+            .fetch_add(received + u64::from(was_read_ahead), Relaxed);
+    }
+}
+
+/// Repairs a replica by copying `keys` to it from those `sources` that answer. One readable source counts as
+/// success, because all owners of a key have the same item.
+pub(crate) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Outcome {
+    let mut is_any_read = sources.is_empty();
+    for source in sources.iter().filter(|source| !source.copying.is_stopped()) {
+        match source.copy_keys(&keys).await {
+            Ok(()) => is_any_read = true,
+            Err(Missed::Closed) => {}
+            Err(Missed::NewOwner) => return Outcome::Failed("the server does not answer".to_owned()),
+        }
+    }
+    match is_any_read {
+        true => Outcome::Done,
+        false => Outcome::Failed("no other copy can be read".to_owned()),
+    }
+}
