@@ -191,6 +191,15 @@ impl Faults {
                         .has_lost_flags
                         .update(|has| has || is_lost && world.cluster.keeper().is_none());
                     self.note_early_router();
+                    // The only router was away while the records went back, and has lost the newer ones itself.
+                    if let Some((_, returned)) = self.restored.get()
+                        && is_lost
+                        && world.cluster.routers == 1
+                        && returned >= ended
+                    {
+                        let situations = &mut world.situations.borrow_mut();
+                        situations.note(Situation::OlderRecords, returned, elapsed());
+                    }
                     let is_only_keeper = world.cluster.keeper().is_none_or(|keeper| keeper == process);
                     let has_stand_ins = matches!(world.cluster.extra, Extra::Ejection | Extra::Failover);
                     if is_lost && (has_stand_ins || is_only_keeper && self.has_moved_keys.get()) {

@@ -932,3 +932,52 @@ fn a_name_that_moves_while_another_machine_is_renamed_is_followed() {
         &[(499, 107, moves(3)), (519, 15_684, moves(1))],
     );
 }
+
+#[test]
+fn a_leaving_server_is_followed_to_its_new_machine() {
+    let cluster = Cluster {
+        names_ttl: Some(Duration::from_secs(300)),
+        server_kind: ServerKind::SavingNode,
+        latency_max_ms: 10,
+        ..cluster(Weather::Storm, 1)
+    };
+    for at_ms in [400, 450, 527] {
+        let moves = What::MoveName(2, OldMachine::HandsOver);
+        keeps_the_promises(cluster, &[(300, 0, list(Some(2))), (at_ms, 14_326, moves)]);
+    }
+}
+
+#[test]
+fn a_machine_that_another_server_has_left_is_emptied_before_it_joins() {
+    let cluster = Cluster {
+        names_ttl: Some(Duration::from_secs(5)),
+        copies: 2,
+        servers: 4,
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (300, 2100, What::SwapMachines(0)),
+        (674, 17_310, What::MoveName(3, OldMachine::Runs)),
+        (2596, 1309, What::Copies(0, 3)),
+        (3278, 48, list(Some(0))),
+    ];
+    keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_change_ends_although_its_pool_with_tags_has_become_another_kind() {
+    let cluster = Cluster {
+        pool: Pool::Replicated,
+        has_tags: true,
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (300, 0, list(Some(2))),
+        (1282, 7991, What::Late(2, Request::Flush)),
+        (1383, 0, list(None)),
+        (3031, 2109, What::Routes(Edit::OtherKindOfPool)),
+    ];
+    keeps_the_promises_with([9_001_667], cluster, &events);
+}

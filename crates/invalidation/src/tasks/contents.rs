@@ -41,6 +41,13 @@ fn has_met(state: &LedgerState, identity: &Identity, except: Option<usize>) -> b
         .any(|met| met.has_origin_of(identity))
 }
 
+/// Whether the machine at an account's address has items from its time as another server of this cluster.
+pub(crate) fn was_other_server(state: &LedgerState, number: usize) -> bool {
+    let account = &state.accounts[number];
+    account.totals.distrusted > 0
+        && (account.process.as_ref()).is_some_and(|process| has_met(state, process, Some(number)))
+}
+
 fn look(was_met: bool, asked_at: Instant) -> Look {
     Look {
         asked_at,

@@ -25,6 +25,7 @@ use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
 use crate::pending::unanswered::Link;
 use crate::tasks::connections::is_outdated;
+use crate::tasks::contents::was_other_server;
 use crate::tasks::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target, needs_flush};
 
 /// A server whose pending deletes would take longer than this is emptied instead, unless it is a proxy.
@@ -91,7 +92,10 @@ impl Ledger {
         if self.is_proxy(server).await? {
             return Ok(None);
         }
+        let number = self.replica(server).number;
+        let may_be_shared = !was_other_server(&self.state.lock(), number);
         let sweep = Sweep {
+            may_be_shared,
             server,
             target,
             order,

@@ -104,6 +104,8 @@ pub(crate) struct Sweep<'a, Connect> {
     pub order: &'a SweepOrder,
     pub own_keys: &'a OwnKeys,
     pub lists_folder: &'a Path,
+    /// Whether keys that the router never placed at this address can be another program's.
+    pub may_be_shared: bool,
     /// Whether the server is a `cache-node`. Its `flush_all` also removes the items of the current second.
     pub is_node: bool,
     pub connect: Connect,
@@ -112,7 +114,7 @@ pub(crate) struct Sweep<'a, Connect> {
 impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>> Sweep<'_, Connect> {
     pub(crate) async fn run(&self) -> Result<Done, InspectError> {
         let mut may_flush = self.own_keys.are_all();
-        if let (Target::NotOwned(rings), true) = (self.target, may_flush)
+        if let (Target::NotOwned(rings), true) = (self.target, may_flush && self.may_be_shared)
             && let Some(strays) = self.items_of_others(rings).await?
         {
             if self.order.spares_shared {

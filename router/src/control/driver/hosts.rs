@@ -93,6 +93,16 @@ impl Driver {
         kept
     }
 
+    /// The server in use at `address`, also if it is leaving its pool.
+    fn server_in_use(&self, address: &str) -> Option<Arc<Server>> {
+        let config = self.shared.config.load();
+        let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
+        let mut servers = config.servers().map(|(_, server)| server).chain(old_owners);
+        servers
+            .find(|server| server.address.to_string() == address)
+            .cloned()
+    }
+
     fn answer_for(&self, address: &str) -> Vec<IpAddr> {
         let found = self.shared.names.table().addresses(&host_of(address), 0);
         found.iter().map(std::net::SocketAddr::ip).collect()
@@ -120,7 +130,6 @@ impl Driver {
             .out_of_touch
             .iter()
             .any(|id| !self.view.routers.contains_key(id));
-        let config = self.shared.config.load();
         for address in self.kept_addresses(records) {
             let Some(Machine { ips, is_unclean }) = self.sources.entries.machine(&address) else {
                 continue;
@@ -139,14 +148,14 @@ impl Driver {
                 machines.insert(address, Vec::new());
                 continue;
             }
-            let server = config
-                .servers()
-                .find(|(_, server)| server.address.to_string() == address);
-            if let Some((_, server)) = server.filter(|_| !stays && used.is_some()) {
+            if !stays
+                && used.is_some()
+                && let Some(server) = self.server_in_use(&address)
+            {
                 info!(server = server.name, ip = %ips[0], "the name of a server has a new address");
                 if *is_unclean {
                     // The server is not read until it is empty, so nothing has to wait for the result.
-                    drop(self.shared.invalidations.record(server, Scope::All));
+                    drop(self.shared.invalidations.record(&server, Scope::All));
                 }
             }
             machines.insert(address, ips.clone());
@@ -343,7 +352,9 @@ impl Driver {
     }
 
     fn answer_questions(&mut self, records: &Records, now: Instant) {
-        let config = self.shared.config.load_full();
+        let in_question = self.sources.hosts.questions.keys();
+        let servers =
+            BTreeMap::from_iter(in_question.filter_map(|it| Some((it.clone(), self.server_in_use(it)?))));
         let is_waiting = !self.seen.wants.is_empty() || !self.view.wants.is_empty();
         let questions = self.sources.hosts.questions.keys();
         let replaceable =
@@ -364,10 +375,7 @@ impl Driver {
         hosts.undecided.clear();
         hosts.proposed.clear();
         for (address, question) in &hosts.questions {
-            let Some((_, server)) = config
-                .servers()
-                .find(|(_, server)| server.address.to_string() == *address)
-            else {
+            let Some(server) = servers.get(address) else {
                 continue;
             };
             let mut switch = |is_unclean| {

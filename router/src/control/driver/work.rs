@@ -31,6 +31,8 @@ const GRACE: Duration = Duration::from_secs(2);
 /// from another router.
 const TAKEN_OVER_AFTER: Duration = Duration::from_secs(1);
 
+const NO_POOL: &str = "this router does not have the pool";
+
 type Work = Pin<Box<dyn Future<Output = Outcome>>>;
 
 impl Driver {
@@ -129,8 +131,12 @@ impl Driver {
     /// routes and of the tags at once can cause that.
     fn give_up_unknown_placements(&mut self) {
         let is_stuck = |(pool, record): &(&String, &PoolRecord)| {
+            let lacks_pool = |(job, (outcome, _)): (&Job, &(Outcome, _))| {
+                matches!(job, Job::Copy { pool: of, epoch, .. } if of == *pool && *epoch == record.epoch)
+                    && matches!(outcome, Outcome::Failed(why) if why == NO_POOL)
+            };
             record.phase == Phase::Pull
-                && self.builder.moving(pool).is_none()
+                && (self.builder.moving(pool).is_none() || self.seen.outcomes.iter().any(lacks_pool))
                 && self.open_want(pool).is_none()
         };
         let stuck = self
@@ -326,7 +332,7 @@ impl Driver {
             }
             Job::Copy { .. } | Job::Fill { .. } | Job::Mend { .. } => {
                 let work = self.copy_work(job, copying.cloned().unwrap_or_default());
-                work.ok_or_else(|| "this router does not have the pool".to_owned())
+                work.ok_or_else(|| NO_POOL.to_owned())
             }
         }
     }
