@@ -981,3 +981,39 @@ fn a_change_ends_although_its_pool_with_tags_has_become_another_kind() {
     ];
     keeps_the_promises_with([9_001_667], cluster, &events);
 }
+
+#[test]
+fn the_tag_of_a_leaving_server_is_known_until_its_items_have_moved() {
+    let with_tags = Cluster {
+        has_tags: true,
+        latency_max_ms: 10,
+        ..cluster(Weather::Storm, 3)
+    };
+    let removal = What::List {
+        router: 0,
+        without: Some(2),
+        way: Way::Api,
+    };
+    let events = [
+        (300, 1235, restart(2)),
+        (329, 2864, What::Routes(Edit::OtherKindOfPool)),
+        (371, 173, removal),
+    ];
+    keeps_the_promises(
+        Cluster {
+            pool: Pool::Replicated,
+            ..with_tags
+        },
+        &events,
+    );
+    let alone_with_records = Cluster {
+        weather: Weather::Calm,
+        routers: 1,
+        coordinator: Coordinator::FirstRouter,
+        ..with_tags
+    };
+    keeps_the_promises(
+        alone_with_records,
+        &[(300, 2218, restart(0)), (342, 198, removal)],
+    );
+}

@@ -52,7 +52,25 @@ impl Driver {
                     .write_as(pool, &address, settings, self.seen.unix_ms);
             }
             self.builder.settings = self.sources.entries.settings();
+            self.note_leaving(pool, &self.shared.config.load_full().definition, definition);
         }
+    }
+
+    /// Notes the settings of the servers that `before` has and `after` lacks, unless they are known. Routers need them
+    /// until the items have moved.
+    pub(super) fn note_leaving(&mut self, pool: &str, before: &Definition, after: &Definition) {
+        let staying = BTreeSet::from_iter(after.settings(pool).into_iter().map(|(address, _)| address));
+        for (address, settings) in before.settings(pool) {
+            let is_known = self
+                .builder
+                .settings
+                .contains_key(&(pool.to_owned(), address.clone()));
+            if !is_known && !staying.contains(&address) && settings != Settings::default() {
+                // The lowest version, so that anything in the record counts more.
+                self.sources.entries.write_as(pool, &address, settings, 0);
+            }
+        }
+        self.builder.settings = self.sources.entries.settings();
     }
 
     /// The addresses that pools have or are going to have, as far as the coordinator and this router's requests say.

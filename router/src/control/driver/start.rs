@@ -170,6 +170,12 @@ impl Driver {
             self.moved = MovedKeys::new(Doubts::default());
         }
         if !self.is_alone() {
+            if let Some(before) = self.builder.earlier.last().cloned() {
+                let own = self.own.config.definition.clone();
+                for pool in Vec::from_iter(self.seen.followed.keys().cloned()) {
+                    self.note_leaving(&pool, &before, &own);
+                }
+            }
             let earlier = self
                 .builder
                 .earlier
