@@ -45,11 +45,15 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
         .line("contents_id", node.identity.id)
         .line("contents_generation", node.identity.generation)
         .line("contents_restored", u8::from(node.identity.is_restored))
-        .line("hearth_forget_done", node.forgetting.done())
-        .line("hearth_forgotten_items", node.forgetting.removed_items())
         .line("hearth_ghost_hits", store.ghost_hits)
         .line("hearth_protocol_errors", ever.protocol_errors)
         .line("hearth_protocol_closes", ever.protocol_closes);
+    // Routers send selections only to a node that reports these.
+    if node.config.dump_enabled {
+        lines
+            .line("hearth_forget_done", node.forgetting.done())
+            .line("hearth_forgotten_items", node.forgetting.removed_items());
+    }
     if let Some(folder) = &node.folder {
         lines
             .line("hearth_restore", folder.restored.outcome)

@@ -143,3 +143,15 @@ fn pipelined_meta_gets_share_their_rounds_of_flash_reads() {
     talk.fetch(first.next);
     assert_eq!(talk.serve(gets.as_bytes(), usize::MAX).1, b"HD\r\n".repeat(50));
 }
+
+#[test]
+fn a_node_that_may_not_list_its_keys_takes_no_selection() {
+    let mut talk = Talk::with(|config| config.dump_enabled = false);
+    for verb in ["list", "forget"] {
+        assert!(
+            on_prefix(&mut talk, "", verb).starts_with("CLIENT_ERROR "),
+            "{verb}"
+        );
+    }
+    assert!(!talk.text("stats\r\n").contains("hearth_forget_done"));
+}

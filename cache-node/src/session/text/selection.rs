@@ -63,6 +63,12 @@ impl Command {
 
     pub(super) fn execute(self, node: &Node, state: &mut State, out: &mut BytesMut) -> Next {
         let done = match self {
+            Self::List | Self::Forget if !node.config.dump_enabled => {
+                state.pieces = None;
+                Err(Refusal::Invalid(
+                    "-X forbids commands that go through all keys".to_owned(),
+                ))
+            }
             Self::Select(piece) => {
                 state.pieces.get_or_insert_with(|| Pieces::new(node)).add(&piece);
                 Ok(Next::Again)

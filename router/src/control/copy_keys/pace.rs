@@ -11,7 +11,7 @@ use service::histogram::Totals;
 /// Paces, in items per second. A large item counts as one for each `ITEM_BYTES`.
 const RATE_MIN: u64 = 20_000;
 const RATE_MAX: u64 = 10_000_000;
-/// What one router reaches without clients (docs/operate/sizes.md).
+/// The pace that estimates assume for a router without clients.
 const RATE_USUAL: u64 = 250_000;
 /// The first pace. It is also the highest while only other routers have clients, whose replies this one cannot see.
 const RATE_BLIND: u64 = 100_000;
