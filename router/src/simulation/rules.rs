@@ -11,22 +11,22 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 type CanMatter = fn(&Plan) -> bool;
 
 pub(super) const RULES: [(Rule, u64, CanMatter); 36] = [
-    (Rule::ContentsAreChecked, 0, |plan| {
+    (Rule::ContentsAreChecked, 169, |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
-    (Rule::ServeOnlyByTheRecord, 0, |plan| {
+    (Rule::ServeOnlyByTheRecord, 50, |plan| {
         has(plan, lists) && overlap(plan, parts_from_coordinator, restarts_router)
     }),
-    (Rule::RoutesSwitchTogether, 0, |plan| {
+    (Rule::RoutesSwitchTogether, 30, |plan| {
         plan.cluster.routers > 1 && has(plan, moves_keys)
     }),
-    (Rule::DeletesWaitUntilKnown, 0, |plan| {
+    (Rule::DeletesWaitUntilKnown, 14, |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
     (Rule::NoticesOnTheServers, 0, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
-    (Rule::CutOffRouterDoesNotRead, 0, |plan| {
+    (Rule::CutOffRouterDoesNotRead, 438, |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
@@ -34,83 +34,83 @@ pub(super) const RULES: [(Rule, u64, CanMatter); 36] = [
         plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))
     }),
     (Rule::LateWrites, 0, |plan| has(plan, sticks)),
-    (Rule::LateWritesAreSaved, 0, |plan| {
+    (Rule::LateWritesAreSaved, 1008, |plan| {
         plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
     }),
-    (Rule::OnlyAffectedKeysAreBlocked, 0, |plan| {
+    (Rule::OnlyAffectedKeysAreBlocked, 181, |plan| {
         matches!(plan.cluster.weather, Weather::SickRouter(_))
     }),
-    (Rule::MovedKeysAreHeld, 0, |plan| {
+    (Rule::MovedKeysAreHeld, 108, |plan| {
         plan.cluster.extra == Extra::Ejection || has(plan, moves_keys)
     }),
-    (Rule::CopyAgain, 0, |plan| {
+    (Rule::CopyAgain, 534, |plan| {
         plan.cluster.weather == Weather::Bumpy && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
     }),
-    (Rule::RestartContinues, 0, |plan| {
+    (Rule::RestartContinues, 15, |plan| {
         has(plan, restarts_router) && has(plan, lists)
     }),
-    (Rule::LastListWins, 0, |plan| {
+    (Rule::LastListWins, 608, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, lists)
     }),
-    (Rule::GuardSparesDeadServers, 0, |plan| {
+    (Rule::GuardSparesDeadServers, 115, |plan| {
         plan.events.len() <= 3 && has(plan, |what| *what == What::NewAddresses)
     }),
-    (Rule::StaleItemsAreNotCopied, 0, |plan| has(plan, lists)),
-    (Rule::ReloadRemembersWrites, 0, |plan| {
+    (Rule::StaleItemsAreNotCopied, 4, |plan| has(plan, lists)),
+    (Rule::ReloadRemembersWrites, 38, |plan| {
         plan.cluster.extra == Extra::NearCache
             && has(plan, |what| matches!(what, What::Late(_, Request::Set)))
     }),
-    (Rule::FailoverDeletesAtFirstChild, 0, |plan| {
+    (Rule::FailoverDeletesAtFirstChild, 443, |plan| {
         plan.cluster.extra == Extra::Failover
     }),
     (Rule::NoRouteDropsOwnDeletes, 0, |plan| {
         plan.cluster.extra == Extra::RowsAndRateLimit
     }),
-    (Rule::TruncateFollowsChangedKeys, 0, |plan| {
+    (Rule::TruncateFollowsChangedKeys, 36, |plan| {
         plan.cluster.extra == Extra::Rows
     }),
-    (Rule::KeysAreListedAgain, 0, |plan| {
+    (Rule::KeysAreListedAgain, 25, |plan| {
         plan.cluster.has_rows() && plan.cluster.server_kind == ServerKind::Memcached
     }),
-    (Rule::RepeatedListChangesNothing, 0, |plan| {
+    (Rule::RepeatedListChangesNothing, 15, |plan| {
         matches!(plan.cluster.weather, Weather::Calm | Weather::Bumpy)
     }),
-    (Rule::DrainLasts, 0, |plan| {
+    (Rule::DrainLasts, 24, |plan| {
         has(plan, |what| matches!(what, What::Drain { .. }))
     }),
-    (Rule::RestartRemembersEjections, 0, |plan| {
+    (Rule::RestartRemembersEjections, 216, |plan| {
         plan.cluster.extra == Extra::Ejection && has(plan, restarts_router)
     }),
-    (Rule::OneThreadWritesFiles, 0, |plan| {
+    (Rule::OneThreadWritesFiles, 2, |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    (Rule::WritesGoOnWithoutCoordinator, 0, |plan| {
+    (Rule::WritesGoOnWithoutCoordinator, 45, |plan| {
         plan.cluster.weather == Weather::ReplicaAway
     }),
-    (Rule::NoticeNamesKeys, 0, |plan| {
+    (Rule::NoticeNamesKeys, 488, |plan| {
         plan.cluster.weather == Weather::ServerAway
     }),
-    (Rule::Refill, 0, |plan| plan.cluster.weather == Weather::Rolling),
-    (Rule::DeletesClaim, 0, |plan| plan.cluster.has_copies()),
+    (Rule::Refill, 311, |plan| plan.cluster.weather == Weather::Rolling),
+    (Rule::DeletesClaim, 116, |plan| plan.cluster.has_copies()),
     (Rule::ChangesClearOtherOwners, 0, |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::SettingsTravel, 0, |plan| {
+    (Rule::SettingsTravel, 84, |plan| {
         plan.cluster.has_tags && plan.cluster.routers > 1 && has(plan, lists)
     }),
-    (Rule::NamesAreAskedAgain, 0, |plan| {
+    (Rule::NamesAreAskedAgain, 24, |plan| {
         plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
     }),
-    (Rule::RoutersAgreeOnMachines, 0, |plan| {
+    (Rule::RoutersAgreeOnMachines, 241, |plan| {
         plan.cluster.routers > 1 && has(plan, moves_name)
     }),
-    (Rule::RoutersShareContents, 0, |plan| {
+    (Rule::RoutersShareContents, 2742, |plan| {
         plan.cluster.keeper().is_some() && has(plan, restores_snapshot) && has(plan, restarts_router)
     }),
-    (Rule::StrangersAreLeftAlone, 0, |plan| {
+    (Rule::StrangersAreLeftAlone, 35, |plan| {
         has(plan, |what| matches!(what, What::Stranger(_)))
     }),
-    (Rule::RecordsNeverGoBack, 0, |plan| {
+    (Rule::RecordsNeverGoBack, 69, |plan| {
         has(plan, lists)
             && has(plan, |what| {
                 matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))

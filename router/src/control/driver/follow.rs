@@ -396,6 +396,10 @@ impl Driver {
     pub(super) fn want_names(&self) {
         let used = &self.shared.config.load().queries | &self.own.config.queries;
         let mut wanted = &used | &self.jobs.wanted_names;
+        let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
+        let named =
+            old_owners.filter(|server| self.builder.machines.contains_key(&server.address.to_string()));
+        wanted.extend(named.map(|server| Query::Host(server.address.host().to_owned())));
         wanted.extend(self.zone_query());
         wanted.extend(self.routers_query());
         self.shared.names.want(&wanted);

@@ -175,6 +175,8 @@ impl Driver {
             self.file.is_unsaved = true;
             self.is_confirming = true;
             self.names_changed();
+            // The machine of a leaving server is not part of the configuration.
+            self.is_stale |= self.builder.all_moving().next().is_some();
         }
     }
 
@@ -288,7 +290,9 @@ impl Driver {
                 ServerState::SoftTko | ServerState::HardTko
             )
         };
-        let failing = Vec::from_iter(config.servers().filter(|(_, server)| fails(&server.name)));
+        let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
+        let servers = config.servers().map(|(_, server)| server).chain(old_owners);
+        let failing = Vec::from_iter(servers.filter(|server| fails(&server.name)));
         let addresses = self
             .sources
             .hosts
@@ -299,11 +303,11 @@ impl Driver {
         let mut names: BTreeSet<String> = addresses.map(|address| host_of(&address)).collect();
         let probes = self.seen.outcomes.keys().filter(|job| self.has_failed(job));
         names.extend(probes.filter_map(|job| match job {
-            Job::Probe { address, .. } => Some(host_of(address)),
+            Job::Probe { address, .. } | Job::Copy { source: address, .. } => Some(host_of(address)),
             Job::Clean(cleaning) => Some(host_of(&cleaning.address)),
             _ => None,
         }));
-        names.extend(failing.iter().map(|(_, server)| server.address.host().to_owned()));
+        names.extend(failing.iter().map(|server| server.address.host().to_owned()));
         if !names.is_empty() && !host::without(host::Rule::NamesAreAskedAgain) {
             self.shared.names.ask_again(|query| match query {
                 Query::Host(host) => names.contains(host),

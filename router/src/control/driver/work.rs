@@ -137,7 +137,9 @@ impl Driver {
             };
             record.phase == Phase::Pull
                 && (self.builder.moving(pool).is_none() || self.seen.outcomes.iter().any(lacks_pool))
-                && self.open_want(pool).is_none()
+                && self
+                    .open_want(pool)
+                    .is_none_or(|want| !want.cold && !control::differs(want, record))
         };
         let stuck = self
             .seen
@@ -149,7 +151,8 @@ impl Driver {
             let want = Want {
                 cold: true,
                 unix_ms: self.seen.unix_ms,
-                ..Want::nothing_but(record.new.clone(), "unknown placement")
+                ..(self.open_want(pool).cloned())
+                    .unwrap_or_else(|| Want::nothing_but(record.new.clone(), "unknown placement"))
             };
             self.seen.wants.insert(pool.clone(), want);
         }
