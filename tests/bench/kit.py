@@ -109,7 +109,7 @@ class Server:
     def target(self):
         return f"{self.name}=127.0.0.1:{self.port},{self.pid}"
 
-    def rss(self):
+    def rss(self) -> int:
         with open(f"/proc/{self.pid}/status") as status:
             return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmRSS"))
 
@@ -212,7 +212,7 @@ def proxies(backends):
     return found + [memcached_proxy(path, backends) for _, path in peers(("memcached-proxy", "MEMCACHED_PROXY", None))]
 
 
-def allow_open_files(wanted):
+def allow_open_files(wanted: int) -> None:
     """For this process and those it starts."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < wanted:
