@@ -23,17 +23,17 @@ pub(super) const RULES: [(Rule, u64, CanMatter); 36] = [
     (Rule::DeletesWaitUntilKnown, 14, |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    (Rule::NoticesOnTheServers, 0, |plan| {
+    (Rule::NoticesOnTheServers, 2970, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
     (Rule::CutOffRouterDoesNotRead, 438, |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
-    (Rule::Epochs, 0, |plan| {
+    (Rule::Epochs, 2289, |plan| {
         plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))
     }),
-    (Rule::LateWrites, 0, |plan| has(plan, sticks)),
+    (Rule::LateWrites, 1515, |plan| has(plan, sticks)),
     (Rule::LateWritesAreSaved, 1008, |plan| {
         plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
     }),

@@ -28,7 +28,7 @@ fn node(address: Option<SocketAddr>, items: &Path) -> Process {
         "-t",
         "1",
         "--persist",
-        items.to_str().unwrap(),
+        items.to_str().expect("the path is text"),
     ];
     eventually(PATIENCE, "the port is free", || {
         Process::try_start(Program::CacheNode, &args)
