@@ -92,7 +92,7 @@ pub(super) const RULES: [(Rule, u64, CanMatter); 36] = [
     }),
     (Rule::Refill, 311, |plan| plan.cluster.weather == Weather::Rolling),
     (Rule::DeletesClaim, 116, |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, 0, |plan| {
+    (Rule::ChangesClearOtherOwners, 100_421, |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, 84, |plan| {
