@@ -301,11 +301,17 @@ fn a_replica_that_was_replaced_by_an_empty_one_is_read_again() {
     assert_eq!(replicas.metric(0, "router_invalidations_pending", 1), 50.0);
     replicas.restart_node(1);
     replicas.await_paid(0, 1);
-    for key in &keys {
-        client.set(key, "newer");
-        assert_eq!(client.get(key), Some(b"newer".to_vec()));
-    }
-    assert_eq!(held(&mut replicas.direct(1), &keys), 50);
+    // The pending deletes can reach the server before the client's thread has noticed that it is back.
+    eventually(PAID_WITHIN, "the replica gets all writes", || {
+        for key in &keys {
+            client.set(key, "newer");
+            assert_eq!(client.get(key), Some(b"newer".to_vec()));
+        }
+        match held(&mut replicas.direct(1), &keys) {
+            50 => Ok(()),
+            found => Err(found.to_string()),
+        }
+    });
 }
 
 #[test]
