@@ -277,6 +277,12 @@ impl Node {
         folders::save(&self.config, items, (self.identity, run), times)
     }
 
+    /// Whether `hearth list` and `hearth forget` are allowed. A selection can have all keys, so they would get around
+    /// `-X` and `-F`.
+    pub(crate) fn takes_selections(&self) -> bool {
+        self.config.dump_enabled && self.config.flush_enabled
+    }
+
     /// Removes some items that routers have told the node to forget. Returns false if there are none.
     pub(crate) fn forget_some(&self) -> bool {
         self.forgetting.step(&self.store, self.flash.as_deref())

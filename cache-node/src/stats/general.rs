@@ -49,7 +49,7 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
         .line("hearth_protocol_errors", ever.protocol_errors)
         .line("hearth_protocol_closes", ever.protocol_closes);
     // Routers send selections only to a node that reports these.
-    if node.config.dump_enabled {
+    if node.takes_selections() {
         lines
             .line("hearth_forget_done", node.forgetting.done())
             .line("hearth_forgotten_items", node.forgetting.removed_items());

@@ -145,13 +145,15 @@ fn pipelined_meta_gets_share_their_rounds_of_flash_reads() {
 }
 
 #[test]
-fn a_node_that_may_not_list_its_keys_takes_no_selection() {
-    let mut talk = Talk::with(|config| config.dump_enabled = false);
-    for verb in ["list", "forget"] {
-        assert!(
-            on_prefix(&mut talk, "", verb).starts_with("CLIENT_ERROR "),
-            "{verb}"
-        );
+fn a_node_that_may_not_list_or_flush_takes_no_selection() {
+    for allowed in [(false, true), (true, false)] {
+        let mut talk = Talk::with(|config| (config.dump_enabled, config.flush_enabled) = allowed);
+        for verb in ["list", "forget"] {
+            assert!(
+                on_prefix(&mut talk, "", verb).starts_with("CLIENT_ERROR "),
+                "{verb}, {allowed:?}"
+            );
+        }
+        assert!(!talk.text("stats\r\n").contains("hearth_forget_done"));
     }
-    assert!(!talk.text("stats\r\n").contains("hearth_forget_done"));
 }

@@ -63,10 +63,10 @@ impl Command {
 
     pub(super) fn execute(self, node: &Node, state: &mut State, out: &mut BytesMut) -> Next {
         let done = match self {
-            Self::List | Self::Forget if !node.config.dump_enabled => {
+            Self::List | Self::Forget if !node.takes_selections() => {
                 state.pieces = None;
                 Err(Refusal::Invalid(
-                    "-X forbids commands that go through all keys".to_owned(),
+                    "-X and -F forbid commands on a selection of keys".to_owned(),
                 ))
             }
             Self::Select(piece) => {
