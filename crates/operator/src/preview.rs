@@ -90,7 +90,7 @@ fn of_pool(pool: &Pool) -> String {
         None | Some([_, 0 | 1]) => String::new(),
         Some([fastest, slowest]) if fastest == slowest => format!(" Copying takes about {}.", time(fastest)),
         Some([fastest, slowest]) => format!(
-            " Copying takes about {}, or up to {} if it slows down for clients.",
+            " Copying takes from {} to {}. It is slower from memcached or flash, and under load.",
             time(fastest),
             time(slowest)
         ),
