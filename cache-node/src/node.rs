@@ -283,7 +283,7 @@ impl Node {
         self.config.dump_enabled && self.config.flush_enabled
     }
 
-    /// Removes some items that routers have told the node to forget. Returns false if there are none.
+    /// Does one step of removing the items that `hearth forget` has hidden. Returns false if no order is unfinished.
     pub(crate) fn forget_some(&self) -> bool {
         self.forgetting.step(&self.store, self.flash.as_deref())
     }

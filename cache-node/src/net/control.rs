@@ -226,7 +226,7 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
     }
 }
 
-/// Removes the items that routers have told the node to forget, for half of the time. Never returns.
+/// Removes the items that `hearth forget` has hidden. It works and pauses in turns of 2 ms. Never returns.
 async fn forget(node: Arc<Node>) {
     const TURN: Duration = Duration::from_millis(2);
     node.forgetting.has_work.notified().await;

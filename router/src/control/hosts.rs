@@ -59,8 +59,8 @@ pub(super) enum Candidate {
     Empty,
     /// It has items that this router has used.
     Own,
-    /// A memcached with items, on a machine that this router has left or uses for another server. Its `stats` cannot tell it from one that was
-    /// started at the same time.
+    /// A memcached with items, on a machine that this router has left or uses for another server. Two memcached that
+    /// started together can have the same `stats`, so the router goes by the IP address.
     Left,
     /// It has items, and was started after this router last saw the machine in use.
     New,

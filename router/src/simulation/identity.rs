@@ -152,7 +152,7 @@ impl Plan {
     }
 
     /// Whether no server joins and nothing forgets what the servers are. Otherwise the cluster may take another
-    /// application's server as its own: an operator's `force` says so, or nobody knows better.
+    /// application's server as its own, because an operator forces a change or the routers have lost their records.
     fn keeps_its_servers(&self) -> bool {
         self.cluster.extra != Extra::Ejection
             && !self.has(|what| match what {

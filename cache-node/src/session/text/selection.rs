@@ -41,7 +41,7 @@ pub(super) struct State {
 struct Pieces {
     json: Vec<u8>,
     ticket: Arc<()>,
-    /// Why the pieces are not kept. The router is told with the reply that it waits for.
+    /// Why the node has dropped the pieces. `hearth select` has no reply, so the next `list` or `forget` reports it.
     refusal: Option<Refusal>,
 }
 

@@ -186,7 +186,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         Ok(forgotten.map(|forgotten| (connection, forgotten)))
     }
 
-    /// Tells a node to forget the due keys, which are misses there at once. Returns `None` if the server cannot.
+    /// Sends `hearth forget` for the keys to delete. Returns how many items the node has removed so far, or `None` if the
+    /// server lacks that command.
     async fn order_to_forget(&self) -> io::Result<Option<u64>> {
         let Some(((mut connection, before), keys)) = self.selecting_node().await?.zip(self.due_keys()) else {
             return Ok(None);

@@ -1,6 +1,7 @@
 //! Remembers the keys that a pass over a key list has handled, in a fixed amount of memory.
 
-/// Bits for each item of the server, and their limits. With the most, 4 million keys are told apart well.
+/// The filter has this many bits for each item of the server, within the limits `BITS`. Above 4 million keys, it takes
+/// more and more new keys for handled ones.
 const BITS_PER_ITEM: u64 = 16;
 const BITS: (u64, u64) = (1 << 16, 1 << 26);
 

@@ -96,7 +96,8 @@ impl Accepted {
         !has_restarted(&self.identity, identity)
     }
 
-    /// Whether restored contents began empty after these were seen. Nobody may have seen their first process.
+    /// Whether the server's restored items were all stored after a router last saw the accepted contents. That happens
+    /// if the server restarts twice between two looks: first empty, then with saved items.
     fn are_older_than(&self, seen: &Sighting, look: Look) -> bool {
         seen.age.is_some_and(|age| match self.seen_at {
             Some(seen_at) => age < look.asked_at.saturating_duration_since(seen_at),
