@@ -1,20 +1,29 @@
-//! An HTTP(S) client with failover. It tries the server that answered last, then the others.
+//! An HTTP(S) client with failover. It tries the server that answered last, then the others. It keeps its
+//! connections open, and sends nothing for a while to servers that keep failing or ask for a pause.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use hyper::StatusCode;
+use parking_lot::Mutex;
+use servers::clock;
 use servers::stream::Stream;
 use servers::tls::{ServerFiles, ServerTls, Tls};
 pub use service::http::Answer;
 use service::http::Request;
 use tokio::net::TcpStream;
+use tokio::runtime::{self, Handle};
 use tokio::time::timeout;
 
+use super::backoff::{AWAY_PAUSE_MAX, Backoff, OVERLOADED_PAUSE_MAX};
+use super::connection::{Connection, Response};
 use super::store::StoreError;
 
 /// Timeout for connecting to the coordination store, and for its reply.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The most connections that stay open between requests.
+const IDLE_MAX: usize = 8;
 
 #[derive(Debug)]
 pub struct Servers {
@@ -23,6 +32,9 @@ pub struct Servers {
     /// Index of the server that answered last.
     preferred: AtomicUsize,
     secured: Option<Secured>,
+    /// Open connections, each with the index of its server and the runtime that owns its socket.
+    idle: Mutex<Vec<((usize, runtime::Id), Connection)>>,
+    backoff: Mutex<Backoff>,
 }
 
 /// The TLS settings and certificate files for these servers.
@@ -69,37 +81,106 @@ impl Servers {
             addresses,
             preferred: AtomicUsize::new(0),
             secured,
+            idle: Mutex::default(),
+            backoff: Mutex::default(),
         }
     }
 
     /// Returns the first usable response. Tries the next server after a connection error or status 502 to
-    /// 504.
+    /// 504. Fails at once during a pause.
     pub async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
+        if let Some(why) = self.backoff.lock().refusal(clock::now()) {
+            return Err(StoreError::Unreachable(why));
+        }
+        let mut asked_pause = None;
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
         for index in (0..self.addresses.len()).map(|turn| (first + turn) % self.addresses.len()) {
             let address = &self.addresses[index];
             let patience = question.patience;
-            let exchange = timeout(patience, self.exchange(address, question));
+            let exchange = timeout(patience, self.exchange(index, question));
             match exchange
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             {
-                Ok(answer)
+                Ok(Response { answer, retry_after })
                     if !(502..=504).contains(&answer.status.as_u16())
                         && !(question.is_elsewhere)(&answer) =>
                 {
                     self.preferred.store(index, Ordering::Relaxed);
+                    match answer.status {
+                        StatusCode::TOO_MANY_REQUESTS => {
+                            self.back_off(answer.text(), OVERLOADED_PAUSE_MAX, retry_after)
+                        }
+                        status if status.is_server_error() && retry_after.is_some() => {
+                            self.back_off(answer.text(), AWAY_PAUSE_MAX, retry_after)
+                        }
+                        _ => self.backoff.lock().succeeded(),
+                    }
                     return Ok(answer);
                 }
-                Ok(answer) => failures.push(format!("{address}: {}", answer.text())),
-                Err(error) => failures.push(format!("{address}: {error}")),
+                Ok(Response { answer, retry_after }) => {
+                    asked_pause = asked_pause.max(retry_after);
+                    failures.push(format!("{address}: {}", answer.text()));
+                }
+                Err(error) => {
+                    // The other connections to this server are probably dead too.
+                    self.idle.lock().retain(|((server, _), _)| *server != index);
+                    failures.push(format!("{address}: {error}"));
+                }
             }
         }
-        Err(StoreError::Unreachable(failures.join(", ")))
+        let why = failures.join(", ");
+        self.back_off(why.clone(), AWAY_PAUSE_MAX, asked_pause);
+        Err(StoreError::Unreachable(why))
     }
 
-    async fn exchange(&self, address: &str, question: Question<'_>) -> io::Result<Answer> {
+    fn back_off(&self, why: String, longest: Duration, retry_after: Option<Duration>) {
+        let (mut backoff, jitter, now) = (self.backoff.lock(), host::random::unit(), clock::now());
+        backoff.failed(why, longest, jitter, now);
+        if let Some(pause) = retry_after {
+            backoff.retry_after(pause, jitter, now);
+        }
+    }
+
+    async fn exchange(&self, index: usize, question: Question<'_>) -> io::Result<Response> {
+        let request = Request {
+            method: question.method,
+            path: question.path,
+            authorization: question.authorization,
+            body: question.body.unwrap_or_default(),
+            enough: question.enough,
+        };
+        let owner = (index, Handle::current().id());
+        // A watch is often cancelled, which closes its connection. So it takes none of the open ones.
+        let is_prompt = question.patience <= REPLY_TIMEOUT;
+        let kept = self
+            .idle
+            .lock()
+            .extract_if(.., |(of, _)| is_prompt && *of == owner)
+            .next();
+        // The server may have closed a kept connection. A second try is safe, because all writes are conditional.
+        if let Some((_, mut connection)) = kept
+            && let Ok(response) = connection.send(request).await
+        {
+            self.keep(owner, connection);
+            return Ok(response);
+        }
+        let mut connection = self.connect(&self.addresses[index]).await?;
+        let response = connection.send(request).await?;
+        self.keep(owner, connection);
+        Ok(response)
+    }
+
+    fn keep(&self, owner: (usize, runtime::Id), connection: Connection) {
+        if connection.is_open() {
+            let mut idle = self.idle.lock();
+            idle.insert(0, (owner, connection));
+            idle.truncate(IDLE_MAX);
+        }
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<Connection> {
         let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
@@ -115,13 +196,6 @@ impl Servers {
                 Box::new(tls.stream(&how, host, stream).await?)
             }
         };
-        let request = Request {
-            method: question.method,
-            path: question.path,
-            authorization: question.authorization,
-            body: question.body.unwrap_or_default(),
-            enough: question.enough,
-        };
-        request.send(stream, peer).await
+        Connection::over(stream, peer).await
     }
 }

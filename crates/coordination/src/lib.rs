@@ -15,6 +15,8 @@
 //! }
 //! ```
 
+mod backoff;
+mod connection;
 pub mod contents;
 pub mod store;
 

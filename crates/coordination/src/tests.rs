@@ -161,6 +161,38 @@ async fn another_routers_store_passes() {
     assert!(matches!(peer.read("/").await, Err(StoreError::Unreachable(_))));
 }
 
+#[tokio::test]
+async fn requests_share_a_connection_and_none_is_sent_during_retry_after() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    use super::http::{Question, Servers};
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let servers = Servers::new(vec![listener.local_addr().unwrap().to_string()], None);
+    // The server accepts one connection, and answers two requests there.
+    let server = std::thread::spawn(move || {
+        let (client, _) = listener.accept().unwrap();
+        drop(listener);
+        let mut lines = BufReader::new(&client).lines();
+        for status in ["200 OK", "429 Busy\r\nRetry-After: 60"] {
+            while !lines.next().unwrap().unwrap().is_empty() {}
+            write!(&client, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").unwrap();
+        }
+    });
+    for status in [200, 429] {
+        assert_eq!(
+            servers.ask(Question::new("/", None)).await.unwrap().status,
+            status
+        );
+    }
+    server.join().unwrap();
+    let refused = servers.ask(Question::new("/", None)).await;
+    assert!(
+        matches!(&refused, Err(StoreError::Unreachable(why)) if why.starts_with("429")),
+        "{refused:?}"
+    );
+}
+
 fn in_kubernetes(api: &::tests::kubernetes::Api) -> Kubernetes {
     let api = Api::new(Some(&api.url()), &servers::tls::Tls::default()).unwrap();
     Kubernetes::open(api, "shop", "cache").unwrap()
