@@ -353,6 +353,20 @@ impl Exchange {
             || self.out_of_touch(now).next().is_some()
     }
 
+    /// Whether this router's entry on the cache servers needs a heartbeat. It does not while all routers reach the
+    /// coordinator and know its pending deletes: an entry with those stays in the item without one.
+    pub(crate) fn needs_heartbeat(&self, state: &LedgerState, now: Instant) -> bool {
+        self.is_out_of_touch
+            || self.own.notices.is_empty()
+            || self.awaits_others(state, now)
+            || self.out_of_touch(now).next().is_some()
+    }
+
+    /// Whether this router has pending deletes, and another one may not have seen its latest announcement.
+    pub(crate) fn awaits_others(&self, state: &LedgerState, now: Instant) -> bool {
+        !self.own.notices.is_empty() && state.known(now) < Some(self.own.version)
+    }
+
     /// The live processes that do not reach the coordinator.
     pub(crate) fn out_of_touch(&self, now: Instant) -> impl Iterator<Item = &String> {
         let is_out = move |other: &Other| other.live_line(now).is_some_and(|line| line.is_out_of_touch);

@@ -241,3 +241,16 @@ fn a_late_statement_of_a_restarted_router_closes_the_server_only_until_its_sessi
         }
     }
 }
+
+#[test]
+fn known_pending_deletes_need_a_heartbeat_only_without_the_coordinator() {
+    let mut a = Router::new("a");
+    a.exchange.had_contact(&mut a.state, a.now + DEAD_AFTER);
+    a.state.add(0, b"a");
+    a.exchange.compose(&mut a.state, a.now);
+    assert!(a.exchange.needs_heartbeat(&a.state, a.now));
+    a.says();
+    assert!(!a.exchange.needs_heartbeat(&a.state, a.now));
+    a.exchange.is_out_of_touch = true;
+    assert!(a.exchange.needs_heartbeat(&a.state, a.now));
+}

@@ -1,6 +1,7 @@
 //! What routers announce to each other, and when each may rely on it.
 
 pub(crate) mod foreign;
+pub(crate) mod heartbeat;
 pub(crate) mod in_force;
 pub(crate) mod looks;
 pub(crate) mod outgoing;

@@ -1,9 +1,11 @@
 //! Reads and changes an item that several routers share on a server.
 
 use std::io;
+use std::time::{Duration, Instant};
 
 use client::ReplyKind;
-use protocol::{Exptime, Get, Key, Keys, Request, Response, Store, StoreVerb};
+use protocol::{Exptime, Get, Key, Keys, Request, Response, Store, StoreVerb, Touch};
+use servers::clock;
 use servers::plain::Connection;
 
 /// The cas unique that a server reports for every item when cas is disabled (`memcached -C`).
@@ -13,6 +15,8 @@ const NO_CAS: u64 = 0;
 const LOCK_SECONDS: i64 = 3;
 /// How often a router tries to change an item that others change at the same time.
 pub(crate) const TRIES: usize = 8;
+/// How often a router touches an item that it needs and does not write. The server would otherwise evict it as unused.
+const TOUCH_EVERY: Duration = Duration::from_secs(2);
 
 /// The value of an item and its cas unique.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +49,95 @@ pub(crate) async fn read(connection: &mut Connection, key: &str) -> io::Result<O
             Ok(Some(Item { value, cas }))
         }
         _ => Err(reply.unexpected()),
+    }
+}
+
+/// What a check has found, in comparison with the item that was read last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checked {
+    Missing,
+    Unchanged,
+    /// Only a read shows what the item holds.
+    Unknown,
+}
+
+/// Checks an item by its cas unique, with the meta command `me`. That transfers no value and counts no miss.
+///
+/// It belongs to one connection, because a server that restarts may repeat a cas unique.
+#[derive(Debug)]
+pub(crate) struct Checker {
+    has_me: bool,
+    touched_at: Instant,
+}
+
+impl Checker {
+    /// `may_have_me` is false for a server that may close the connection after an unknown command.
+    pub(crate) fn new(may_have_me: bool) -> Self {
+        Self {
+            has_me: may_have_me,
+            touched_at: clock::now(),
+        }
+    }
+
+    pub(crate) async fn check(
+        &mut self,
+        connection: &mut Connection,
+        key: &str,
+        known: Option<&Item>,
+    ) -> io::Result<Checked> {
+        if !self.has_me || known.is_some_and(|item| item.cas == NO_CAS) {
+            return Ok(Checked::Unknown);
+        }
+        connection
+            .ask_for_lines(format!("me {key}\r\n").as_bytes())
+            .await?;
+        let reply = connection.line().await?;
+        self.has_me = reply.starts_with(b"ME ") || reply[..] == *b"EN";
+        Ok(compare(&reply, known))
+    }
+
+    /// Notes a write of the item, which makes a touch unnecessary.
+    pub(crate) fn note_write(&mut self) {
+        self.touched_at = clock::now();
+    }
+
+    /// Keeps an unchanged item on the server, and sets its TTL. Its cas unique stays the same.
+    pub(crate) async fn keep(
+        &mut self,
+        connection: &mut Connection,
+        key: &str,
+        exptime: Exptime,
+    ) -> io::Result<()> {
+        if self.touched_at + TOUCH_EVERY <= clock::now() {
+            self.touched_at = clock::now();
+            let (key, noreply) = (key_of(key)?, false);
+            // The next check notices an item that is gone, so the reply does not matter.
+            connection
+                .ask(&Request::Touch(Touch {
+                    key,
+                    exptime,
+                    noreply,
+                }))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Compares the reply to `me` with a known item.
+fn compare(reply: &[u8], known: Option<&Item>) -> Checked {
+    let has_cas_of = |item: &Item| {
+        let word = format!("cas={}", item.cas);
+        reply
+            .split(|byte| *byte == b' ')
+            .any(|found| found == word.as_bytes())
+    };
+    if reply == b"EN" {
+        Checked::Missing
+    } else if reply.starts_with(b"ME ") && known.is_some_and(has_cas_of) {
+        Checked::Unchanged
+    } else {
+        Checked::Unknown
     }
 }
 
@@ -103,5 +196,25 @@ async fn store(
         ReplyKind::Stored => Ok(true),
         ReplyKind::Exists | ReplyKind::NotStored | ReplyKind::NotFound => Ok(false),
         _ => Err(io::Error::new(io::ErrorKind::Unsupported, reply.unexpected())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Checked, Item, compare};
+
+    #[test]
+    fn only_the_same_cas_unique_shows_an_unchanged_item() {
+        let (value, cas) = (String::new(), 12);
+        let item = Item { value, cas };
+        for (reply, known, expected) in [
+            ("ME k exp=9 la=1 cas=12 fetch=no", Some(&item), Checked::Unchanged),
+            ("ME k exp=9 la=1 cas=123 fetch=no", Some(&item), Checked::Unknown),
+            ("ME k exp=9 la=1 cas=12 fetch=no", None, Checked::Unknown),
+            ("ERROR", Some(&item), Checked::Unknown),
+            ("EN", Some(&item), Checked::Missing),
+        ] {
+            assert_eq!(compare(reply.as_bytes(), known), expected, "{reply}");
+        }
     }
 }

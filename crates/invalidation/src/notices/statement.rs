@@ -169,7 +169,7 @@ pub(crate) struct Statement {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
     pub statement: Statement,
-    /// A heartbeat counter that grows every second while the router process runs.
+    /// A heartbeat counter. It grows every second while other routers need it to see that the process runs.
     pub beat: u64,
     pub is_out_of_touch: bool,
     #[serde(flatten)]

@@ -22,7 +22,7 @@ use crate::tasks::cluster::Cluster;
 const RENEWAL: Duration = Duration::from_secs(2);
 /// The pause after a request to the coordinator has failed.
 const REST: Duration = Duration::from_millis(500);
-/// How often the router polls the coordinator while it has announced pending deletes, or reaches no server.
+/// How often the router polls the coordinator while others may not know its pending deletes, or no server answers.
 const BUSY_TICK: Duration = Duration::from_millis(250);
 /// How often the router reads the records of all other routers while none has pending deletes. This is rare
 /// because there may be a thousand routers.
@@ -396,7 +396,9 @@ impl Announcer {
         } = &*self.cluster;
         let own = records.statements.get(&membership.process);
         let has_notices = own.is_some_and(|(_, statement)| !statement.notices.is_empty());
-        let is_busy = has_notices || !self.cluster.reaches_servers.get();
+        let awaits_others =
+            (self.cluster.exchange.borrow()).awaits_others(&ledger.state.lock(), clock::now());
+        let is_busy = awaits_others || !self.cluster.reaches_servers.get();
         let rest = (renewed + RENEWAL).saturating_duration_since(clock::now());
         let [notices, marks, readers] = ["notice", "pending", "reader"].map(|kind| self.key(kind, ""));
         tokio::select! {

@@ -18,13 +18,17 @@ use tracing::{debug, info};
 
 use crate::ledger::{Ledger, ReplicatedPool};
 use crate::notices::read_lease::ReadLease;
-use crate::{keys::own_items, notices::shared_item, notices::stale_flags};
+use crate::notices::shared_item::{self, Checked, Checker, Item};
+use crate::pending::contents::Kind;
+use crate::{keys::own_items, notices::stale_flags};
 
 /// The bounds of the timeout for one poll of the stale flags. Within them, the timeout equals the read lease.
 const PATIENCE_MIN: Duration = Duration::from_millis(20);
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 /// The interval between polls of the stale flags while a request may be waiting for a flag to take effect.
 const URGENT_TICK: Duration = Duration::from_millis(50);
+/// Stale flags of up to this size are read without a check, whose reply would be as long.
+const SHORT_BYTES: usize = 64;
 
 fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
@@ -40,6 +44,27 @@ struct Pool {
     watch: RefCell<ReadLease>,
     /// The last restart of each server that `watch` knows of.
     restarts: RefCell<Vec<Option<Instant>>>,
+}
+
+/// A connection, and the stale flags that it has read last.
+struct Link {
+    connection: Connection,
+    checker: Checker,
+    item: Option<Item>,
+}
+
+impl Link {
+    /// Reads the stale flags. Their size grows with the number of routers, so long ones are read only after a change.
+    async fn read(&mut self) -> io::Result<Option<Item>> {
+        let (connection, key) = (&mut self.connection, stale_flags::KEY);
+        let known = self.item.take().filter(|item| item.value.len() > SHORT_BYTES);
+        if known.is_some() && self.checker.check(connection, key, known.as_ref()).await? == Checked::Unchanged
+        {
+            self.checker.keep(connection, key, Exptime(0)).await?;
+            return Ok(known);
+        }
+        shared_item::read(connection, key).await
+    }
 }
 
 pub(crate) struct Flagger {
@@ -100,9 +125,14 @@ impl Flagger {
         let patience = pool.lease.clamp(PATIENCE_MIN, PATIENCE_MAX);
         let mut connection = plain::connection(&pool.servers[self.at], &pool.ledger.tls, patience).await?;
         own_items::say_hello(&mut connection).await?;
+        let mut link = Link {
+            connection,
+            checker: Checker::new(true),
+            item: None,
+        };
         loop {
             let looked_for = pool.wanted();
-            timeout(patience, self.look(&mut connection)).await??;
+            timeout(patience, self.look(&mut link)).await??;
             *has_answered = true;
             let pause = if pool.judge() {
                 URGENT_TICK.min(pool.lease / 4)
@@ -123,13 +153,16 @@ impl Flagger {
     }
 
     /// Reads the stale flags on one server, and sets or removes those of this router.
-    async fn look(&mut self, connection: &mut Connection) -> io::Result<()> {
+    async fn look(&mut self, link: &mut Link) -> io::Result<()> {
         let pool = &self.pool;
         let router = &pool.ledger.router_id;
         let names = || pool.servers.iter().map(|server| server.name.as_str());
         for _ in 0..shared_item::TRIES {
             let asked_at = clock::micros();
-            let found = shared_item::read(connection, stale_flags::KEY).await?;
+            // The router may identify the server only after this connection has begun.
+            let kind = pool.ledger.state.lock().accounts[pool.accounts[self.at]].kind;
+            link.item.take_if(|_| !kind.is_some_and(Kind::is_greeted));
+            let found = link.read().await?;
             let stored = found.as_ref().map_or("", |item| item.value.as_str());
             let (has_entries, discards) = pool.wanted();
             let mut value = stored.to_owned();
@@ -158,13 +191,20 @@ impl Flagger {
             // server's statistics.
             let is_current = found.is_some() && value == stored;
             if is_current
-                || shared_item::replace(connection, stale_flags::KEY, found.as_ref(), &value, Exptime(0))
-                    .await?
+                || shared_item::replace(
+                    &mut link.connection,
+                    stale_flags::KEY,
+                    found.as_ref(),
+                    &value,
+                    Exptime(0),
+                )
+                .await?
             {
                 pool.watch
                     .borrow_mut()
                     .answered(self.at, asked_at, clock::micros(), by_others, &has_entries);
                 self.discards = discards;
+                link.item = found.filter(|_| is_current);
                 return Ok(());
             }
         }

@@ -1,7 +1,8 @@
 //! Exchanges the routers' announcements of pending deletes through a shared item on a few cache servers, so
 //! that they work without the coordinator.
 //!
-//! The item exists only while some router has pending deletes or is cut off from the coordinator.
+//! The item exists only while some router has pending deletes or is cut off from the coordinator. A router reads it
+//! only when its cas unique has changed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,9 +21,10 @@ use tracing::debug;
 
 use crate::keys::own_items;
 use crate::ledger::Peers;
+use crate::notices::heartbeat::Heartbeat;
 use crate::notices::in_force::InForce;
 use crate::notices::looks::{self, Outcome, Post};
-use crate::notices::shared_item;
+use crate::notices::shared_item::{self, Checked, Checker, Item};
 use crate::notices::statement::{Line, Lines, Statement};
 use crate::tasks::cluster::Cluster;
 use crate::tasks::task::Task;
@@ -55,6 +57,7 @@ struct Lookout {
     watchers: RefCell<Vec<Rc<Watcher>>>,
     /// An unfinished poll that began before this time counts as failed.
     overdue: Cell<Option<Instant>>,
+    heartbeat: RefCell<Heartbeat>,
 }
 
 /// The state of the task that polls the routers' shared item on one server.
@@ -66,11 +69,13 @@ struct Watcher {
     wake: Notify,
 }
 
-/// A connection, and whether the server supports the meta command `me`, which checks for an item without
-/// counting a miss.
+/// A connection, and what it has read and written.
 struct Link {
     connection: Connection,
-    has_me: bool,
+    checker: Checker,
+    /// The shared item as it was read last, and its entries.
+    item: Option<Item>,
+    lines: Lines,
     /// The records that were last written on this connection.
     told: InForce,
 }
@@ -88,6 +93,7 @@ pub(crate) async fn poll_servers(cluster: Rc<Cluster>) {
         key,
         watchers: RefCell::default(),
         overdue: Cell::new(None),
+        heartbeat: RefCell::default(),
     });
     let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
     loop {
@@ -253,11 +259,20 @@ impl Lookout {
     fn line(&self) -> Option<Line> {
         let (cluster, now) = (&self.cluster, clock::now());
         let (statement, is_out_of_touch) = (cluster.statement(), cluster.is_out_of_touch(now));
-        (is_out_of_touch || cluster.exchange.borrow().needs_line(now)).then(|| Line {
+        let exchange = cluster.exchange.borrow();
+        if !is_out_of_touch && !exchange.needs_line(now) {
+            return None;
+        }
+        let (mut heartbeat, second) = (self.heartbeat.borrow_mut(), (now - cluster.started).as_secs());
+        if exchange.needs_heartbeat(&cluster.ledger.state.lock(), now) {
+            heartbeat.prolong(second);
+        }
+        let in_force = cluster.ledger.in_force.lock().0.clone();
+        Some(Line {
             statement: Statement::clone(&statement),
-            beat: (now - cluster.started).as_secs(),
+            beat: heartbeat.at(second, &in_force),
             is_out_of_touch,
-            in_force: cluster.ledger.in_force.lock().0.clone(),
+            in_force,
         })
     }
 
@@ -274,18 +289,14 @@ impl Lookout {
                 }
                 Link {
                     connection,
-                    has_me: kind.is_greeted(),
+                    checker: Checker::new(kind.is_greeted()),
+                    item: None,
+                    lines: Lines::new(),
                     told: InForce::default(),
                 }
             }
         };
-        let outcome = match self.line().is_some() || self.may_have_item(&mut link).await? {
-            true => self.exchange_lines(&mut link.connection).await?,
-            false => Outcome::Answered {
-                had_line: false,
-                wrote: None,
-            },
-        };
+        let outcome = self.exchange_lines(&mut link).await?;
         self.share_records(watcher, &mut link).await?;
         *kept = Some(link);
         Ok(outcome)
@@ -315,38 +326,55 @@ impl Lookout {
         Ok(())
     }
 
-    async fn may_have_item(&self, link: &mut Link) -> io::Result<bool> {
-        if !link.has_me {
-            return Ok(true);
-        }
-        link.connection
-            .ask_for_lines(format!("me {}\r\n", self.key).as_bytes())
-            .await?;
-        let reply = link.connection.line().await?;
-        link.has_me = reply.starts_with(b"ME ") || reply[..] == *b"EN";
-        Ok(reply[..] != *b"EN")
+    /// Brings the link's copy of the shared item up to date.
+    async fn read(&self, link: &mut Link) -> io::Result<()> {
+        // A write needs the whole item, so a check would only add a round trip.
+        let must_write = link.lines.get(&self.cluster.membership.process) != self.line().as_ref();
+        let checked = match must_write {
+            true => Checked::Unknown,
+            false => {
+                (link
+                    .checker
+                    .check(&mut link.connection, &self.key, link.item.as_ref()))
+                .await?
+            }
+        };
+        link.item = match checked {
+            Checked::Unchanged => return Ok(()),
+            Checked::Missing => None,
+            Checked::Unknown => shared_item::read(&mut link.connection, &self.key).await?,
+        };
+        let parsed = (link.item.as_ref()).and_then(|item| serde_json::from_str(&item.value).ok());
+        link.lines = parsed.unwrap_or_default();
+        Ok(())
     }
 
-    async fn exchange_lines(&self, connection: &mut Connection) -> io::Result<Outcome> {
+    async fn exchange_lines(&self, link: &mut Link) -> io::Result<Outcome> {
         let (cluster, mut had_line) = (&self.cluster, true);
         let process = &cluster.membership.process;
         for _ in 0..shared_item::TRIES {
             let began = clock::now();
-            let found = shared_item::read(connection, &self.key).await?;
-            let parsed = found
-                .as_ref()
-                .and_then(|item| serde_json::from_str(&item.value).ok());
-            let mut lines: Lines = parsed.unwrap_or_default();
+            self.read(link).await?;
+            let lines = &mut link.lines;
             cluster
                 .exchange
                 .borrow_mut()
-                .hear_lines(&mut cluster.ledger.state.lock(), &lines, clock::now());
-            let (before, line) = (lines.remove(process), self.line());
-            had_line &= before.is_some();
-            let has_relayed = cluster.exchange.borrow().relay(&mut lines, clock::now());
-            if before == line && !has_relayed {
+                .hear_lines(&mut cluster.ledger.state.lock(), lines, clock::now());
+            let line = self.line();
+            had_line &= lines.contains_key(process);
+            let has_relayed = cluster.exchange.borrow().relay(lines, clock::now());
+            if lines.get(process) == line.as_ref() && !has_relayed {
+                if line.is_some() {
+                    (link
+                        .checker
+                        .keep(&mut link.connection, &self.key, Exptime(ITEM_SECONDS)))
+                    .await?;
+                }
                 break;
             }
+            // The copy is outdated after this write, and also if another router writes first.
+            let (found, mut lines) = (link.item.take(), std::mem::take(lines));
+            lines.remove(process);
             lines.retain(|process, _| cluster.exchange.borrow().keeps_line(process, began));
             let wrote = line.as_ref().map(|line| line.statement.version);
             lines.extend(line.map(|line| (process.clone(), line)));
@@ -360,7 +388,8 @@ impl Lookout {
             // Remove an empty shared item by storing it already expired. Unlike a delete, that write can be
             // conditional on the cas unique.
             let exptime = Exptime(if lines.is_empty() { -1 } else { ITEM_SECONDS });
-            if shared_item::replace(connection, &self.key, found.as_ref(), &value, exptime).await? {
+            if shared_item::replace(&mut link.connection, &self.key, found.as_ref(), &value, exptime).await? {
+                link.checker.note_write();
                 if wrote.is_some() {
                     let mut exchange = cluster.exchange.borrow_mut();
                     exchange.had_contact(&mut cluster.ledger.state.lock(), began);
