@@ -56,21 +56,22 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     }
     let wanted = want.map(|want| addresses(&want.servers)).unwrap_or_default();
     let mut cleaner = record.ring.clone();
-    let mut is_busy = false;
+    let (mut is_busy, mut is_proving) = (false, false);
     for address in addresses(&record.new).difference(&wanted) {
         let Some(order) = cleaning::of_record(pool, record, address) else {
             continue;
         };
         let is_unproven = order.of == Items::Unproven;
         match cleaning::need(round, order) {
-            None => is_busy = true,
+            None => (is_busy, is_proving) = (true, is_proving || is_unproven),
             Some(Outcome::Done) => cleaner = cleaner.cleaned(address),
             Some(Outcome::Failed(why) | Outcome::Refused(why)) if is_unproven => round.delay(why.clone()),
             Some(_) => {}
         }
     }
     let fence = want.and_then(|want| prepare(round, pool, record, want, &mut cleaner));
-    match fence {
+    // Once a server has left, none of its items belongs there. It would seem to be another cluster's when it returns.
+    match fence.filter(|_| !is_proving) {
         Some(fence) => round.write(("ring", pool), seen.revision, &fence),
         // Record all cleaned servers in one write, because each write of the pool's record has to reach every
         // router.

@@ -299,13 +299,22 @@ pub(super) async fn drain(world: &Rc<World>, router: usize, server: usize, lasts
     let [from, to] = [Process::Router(router), Process::Server(server)].map(|process| world.machine(process));
     let trap = from.set_trap(to, "get drained:", Duration::ZERO);
     let (mut client, until) = (Client::new(world, router), elapsed() + lasts);
+    // After a swap of machines, a router may still know this one as another server, which is not drained.
+    let is_another = || {
+        let (config, name) = (drained.shared.config.load(), format!("s{server}"));
+        let mut others = config.servers().filter(|(_, other)| other.name != name);
+        others.any(|(_, other)| other.at.iter().any(|at| at.ip() == to.address()))
+    };
+    let mut was_another = is_another();
     while elapsed() < until {
         sleep(PROBE_PAUSE).await;
         client.get("get", &keys("drained", 8)).await;
+        was_another |= is_another();
     }
     // A router does not save that a server is drained, so check the drain only if the router has not
     // restarted.
     if trap.has_sprung()
+        && !was_another
         && world
             .running(router)
             .is_some_and(|running| Rc::ptr_eq(&running, &drained))

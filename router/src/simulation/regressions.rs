@@ -1017,3 +1017,78 @@ fn the_tag_of_a_leaving_server_is_known_until_its_items_have_moved() {
         &[(300, 2218, restart(0)), (342, 198, removal)],
     );
 }
+
+#[test]
+fn a_server_that_leaves_a_new_cluster_is_known_when_it_returns() {
+    let cluster = Cluster {
+        copies: 2,
+        server_kind: ServerKind::Memcached,
+        latency_max_ms: 0,
+        ..cluster(Weather::Calm, 2)
+    };
+    let without = |server, way| What::List {
+        router: 1,
+        without: Some(server),
+        way,
+    };
+    let events = [
+        (123, 0, without(2, Way::ApiTwice)),
+        (3892, 0, without(1, Way::File)),
+    ];
+    keeps_the_promises_with([0, 1, 9_007_733], cluster, &events);
+}
+
+#[test]
+fn a_withdrawn_change_finds_the_tag_of_the_server_that_stays() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        on_partition: OnPartition::Miss,
+        server_kind: ServerKind::Memcached,
+        has_tags: true,
+        latency_max_ms: 10,
+        ..cluster(Weather::Storm, 2)
+    };
+    let removal = What::List {
+        router: 1,
+        without: Some(1),
+        way: Way::Api,
+    };
+    let events = [
+        (
+            300,
+            4049,
+            What::Links(1, Process::Router(0), Link::Holds, Link::Holds),
+        ),
+        (400, 0, removal),
+        (1632, 2290, What::NewAddresses),
+        (1637, 38, What::Routes(Edit::OtherKindOfPool)),
+    ];
+    keeps_the_promises_with([0, 1, 9_008_284], cluster, &events);
+}
+
+#[test]
+fn a_leaving_server_with_a_tag_is_watched_without_a_busy_loop() {
+    let cluster = Cluster {
+        copies: 2,
+        servers: 4,
+        has_tags: true,
+        names_ttl: Some(Duration::from_secs(1)),
+        server_kind: ServerKind::Memcached,
+        latency_max_ms: 10,
+        ..cluster(Weather::Storm, 1)
+    };
+    let without = |server, way| What::List {
+        router: 0,
+        without: Some(server),
+        way,
+    };
+    let restart = |end| What::Restart(Process::Router(0), end, Folder::Same);
+    let events = [
+        (3367, 2030, restart(End::PowerFailure)),
+        (3415, 1204, without(3, Way::ApiTwice)),
+        (3962, 837, without(2, Way::Api)),
+        (4017, 54, What::MoveName(3, OldMachine::HandsOver)),
+        (4811, 202, restart(End::KillAfter(15))),
+    ];
+    keeps_the_promises_with([0, 1, 9_011_995], cluster, &events);
+}

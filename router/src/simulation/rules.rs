@@ -1,5 +1,5 @@
-//! The rules that `host::without` can take out. Each has a seed that then fails, and a filter for the plans in which
-//! it can matter. The search for a new seed skips the other plans, only to save time.
+//! The rules that `host::without` can take out. Each has the seed and the timing of a plan that then fails, and a
+//! filter for the plans in which it can matter. The search for a new seed skips the other plans, only to save time.
 
 use std::time::Duration;
 
@@ -10,107 +10,109 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(Rule, u64, CanMatter); 36] = [
-    (Rule::ContentsAreChecked, 169, |plan| {
+pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
+    (Rule::ContentsAreChecked, (169, 0), |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
-    (Rule::ServeOnlyByTheRecord, 50, |plan| {
+    (Rule::ServeOnlyByTheRecord, (50, 0), |plan| {
         has(plan, lists) && overlap(plan, parts_from_coordinator, restarts_router)
     }),
-    (Rule::RoutesSwitchTogether, 30, |plan| {
+    (Rule::RoutesSwitchTogether, (30, 0), |plan| {
         plan.cluster.routers > 1 && has(plan, moves_keys)
     }),
-    (Rule::DeletesWaitUntilKnown, 14, |plan| {
+    (Rule::DeletesWaitUntilKnown, (14, 0), |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    (Rule::NoticesOnTheServers, 2970, |plan| {
+    (Rule::NoticesOnTheServers, (2970, 0), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
-    (Rule::CutOffRouterDoesNotRead, 438, |plan| {
+    (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
-    (Rule::Epochs, 2289, |plan| {
+    (Rule::Epochs, (2289, 0), |plan| {
         plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))
     }),
-    (Rule::LateWrites, 1515, |plan| has(plan, sticks)),
-    (Rule::LateWritesAreSaved, 1008, |plan| {
+    (Rule::LateWrites, (1515, 0), |plan| has(plan, sticks)),
+    (Rule::LateWritesAreSaved, (1008, 0), |plan| {
         plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
     }),
-    (Rule::OnlyAffectedKeysAreBlocked, 181, |plan| {
+    (Rule::OnlyAffectedKeysAreBlocked, (181, 0), |plan| {
         matches!(plan.cluster.weather, Weather::SickRouter(_))
     }),
-    (Rule::MovedKeysAreHeld, 108, |plan| {
+    (Rule::MovedKeysAreHeld, (108, 0), |plan| {
         plan.cluster.extra == Extra::Ejection || has(plan, moves_keys)
     }),
-    (Rule::CopyAgain, 534, |plan| {
+    (Rule::CopyAgain, (534, 0), |plan| {
         plan.cluster.weather == Weather::Bumpy && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
     }),
-    (Rule::RestartContinues, 15, |plan| {
+    (Rule::RestartContinues, (15, 0), |plan| {
         has(plan, restarts_router) && has(plan, lists)
     }),
-    (Rule::LastListWins, 608, |plan| {
+    (Rule::LastListWins, (608, 0), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, lists)
     }),
-    (Rule::GuardSparesDeadServers, 115, |plan| {
+    (Rule::GuardSparesDeadServers, (115, 0), |plan| {
         plan.events.len() <= 3 && has(plan, |what| *what == What::NewAddresses)
     }),
-    (Rule::StaleItemsAreNotCopied, 4, |plan| has(plan, lists)),
-    (Rule::ReloadRemembersWrites, 38, |plan| {
+    (Rule::StaleItemsAreNotCopied, (4, 0), |plan| has(plan, lists)),
+    (Rule::ReloadRemembersWrites, (38, 0), |plan| {
         plan.cluster.extra == Extra::NearCache
             && has(plan, |what| matches!(what, What::Late(_, Request::Set)))
     }),
-    (Rule::FailoverDeletesAtFirstChild, 443, |plan| {
+    (Rule::FailoverDeletesAtFirstChild, (443, 0), |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    (Rule::NoRouteDropsOwnDeletes, 0, |plan| {
+    (Rule::NoRouteDropsOwnDeletes, (0, 0), |plan| {
         plan.cluster.extra == Extra::RowsAndRateLimit
     }),
-    (Rule::TruncateFollowsChangedKeys, 36, |plan| {
+    (Rule::TruncateFollowsChangedKeys, (36, 0), |plan| {
         plan.cluster.extra == Extra::Rows
     }),
-    (Rule::KeysAreListedAgain, 25, |plan| {
+    (Rule::KeysAreListedAgain, (25, 0), |plan| {
         plan.cluster.has_rows() && plan.cluster.server_kind == ServerKind::Memcached
     }),
-    (Rule::RepeatedListChangesNothing, 15, |plan| {
+    (Rule::RepeatedListChangesNothing, (15, 0), |plan| {
         matches!(plan.cluster.weather, Weather::Calm | Weather::Bumpy)
     }),
-    (Rule::DrainLasts, 24, |plan| {
+    (Rule::DrainLasts, (24, 0), |plan| {
         has(plan, |what| matches!(what, What::Drain { .. }))
     }),
-    (Rule::RestartRemembersEjections, 216, |plan| {
+    (Rule::RestartRemembersEjections, (216, 0), |plan| {
         plan.cluster.extra == Extra::Ejection && has(plan, restarts_router)
     }),
-    (Rule::OneThreadWritesFiles, 2, |plan| {
+    (Rule::OneThreadWritesFiles, (2, 0), |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    (Rule::WritesGoOnWithoutCoordinator, 45, |plan| {
+    (Rule::WritesGoOnWithoutCoordinator, (45, 0), |plan| {
         plan.cluster.weather == Weather::ReplicaAway
     }),
-    (Rule::NoticeNamesKeys, 488, |plan| {
+    (Rule::NoticeNamesKeys, (488, 0), |plan| {
         plan.cluster.weather == Weather::ServerAway
     }),
-    (Rule::Refill, 311, |plan| plan.cluster.weather == Weather::Rolling),
-    (Rule::DeletesClaim, 116, |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, 100_421, |plan| {
+    (Rule::Refill, (311, 0), |plan| {
+        plan.cluster.weather == Weather::Rolling
+    }),
+    (Rule::DeletesClaim, (116, 0), |plan| plan.cluster.has_copies()),
+    (Rule::ChangesClearOtherOwners, (100_421, 0), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::SettingsTravel, 84, |plan| {
+    (Rule::SettingsTravel, (84, 0), |plan| {
         plan.cluster.has_tags && plan.cluster.routers > 1 && has(plan, lists)
     }),
-    (Rule::NamesAreAskedAgain, 24, |plan| {
+    (Rule::NamesAreAskedAgain, (24, 0), |plan| {
         plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
     }),
-    (Rule::RoutersAgreeOnMachines, 241, |plan| {
+    (Rule::RoutersAgreeOnMachines, (241, 0), |plan| {
         plan.cluster.routers > 1 && has(plan, moves_name)
     }),
-    (Rule::RoutersShareContents, 2742, |plan| {
+    (Rule::RoutersShareContents, (2742, 0), |plan| {
         plan.cluster.keeper().is_some() && has(plan, restores_snapshot) && has(plan, restarts_router)
     }),
-    (Rule::StrangersAreLeftAlone, 35, |plan| {
+    (Rule::StrangersAreLeftAlone, (35, 0), |plan| {
         has(plan, |what| matches!(what, What::Stranger(_)))
     }),
-    (Rule::RecordsNeverGoBack, 69, |plan| {
+    (Rule::RecordsNeverGoBack, (69, 0), |plan| {
         has(plan, lists)
             && has(plan, |what| {
                 matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))

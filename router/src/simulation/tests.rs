@@ -16,6 +16,8 @@ use super::world::Broken;
 
 /// The simulation seeds that every ordinary test run uses.
 const USUAL_SEEDS: Range<u64> = 0..100;
+/// How many timings of a rule's saved seed are tried before other seeds.
+const TIMINGS: u64 = 100;
 
 fn seeds() -> Range<u64> {
     let Some(seeds) = env::var("SEEDS").ok().filter(|seeds| !seeds.is_empty()) else {
@@ -102,11 +104,19 @@ fn broken_only_without(rule: Rule, plan: &Plan) -> Option<Broken> {
     (!Runner::default().run(plan).broken.contains_key(&promise)).then_some(promise)
 }
 
+/// The plan of a seed, with other delays in the network and other requests of the clients unless `timing` is 0.
+fn timed((seed, timing): (u64, u64)) -> Plan {
+    Plan {
+        seed: seed ^ (timing << 32),
+        ..Plan::of(seed)
+    }
+}
+
 #[test]
 fn the_saved_seed_of_each_rule_fails_without_it() {
     let passing = RULES
         .iter()
-        .filter(|(rule, seed, _)| broken_only_without(*rule, &Plan::of(*seed)).is_none());
+        .filter(|(rule, saved, _)| broken_only_without(*rule, &timed(*saved)).is_none());
     let passing = Vec::from_iter(passing.map(|(rule, ..)| rule));
     assert!(
         passing.is_empty(),
@@ -114,17 +124,23 @@ fn the_saved_seed_of_each_rule_fails_without_it() {
     );
 }
 
-/// Takes each rule out in turn, and looks for a seed that notices it.
+/// Takes each rule out in turn, and looks for a seed that notices it. Other timings of the saved seed come first,
+/// because a change of the code seldom does more than shift them.
 #[test]
 #[ignore = "it takes minutes in a release build"]
 fn the_simulation_notices_each_missing_rule() {
     let (only, mut unnoticed) = (env::var("WITHOUT").ok(), Vec::new());
-    for (rule, _, can_matter) in RULES {
+    for (rule, saved, can_matter) in RULES {
         if only.as_ref().is_some_and(|only| *only != format!("{rule:?}")) {
             continue;
         }
-        let mut plans = seeds().map(Plan::of).filter(can_matter);
-        let first = plans.find_map(|plan| Some((plan.seed, broken_only_without(rule, &plan)?)));
+        let timings = (0..TIMINGS).map(|timing| (saved.0, timing));
+        let others = seeds().filter(|seed| can_matter(&Plan::of(*seed)));
+        let mut runs = [saved]
+            .into_iter()
+            .chain(timings)
+            .chain(others.map(|seed| (seed, 0)));
+        let first = runs.find_map(|run| Some((run, broken_only_without(rule, &timed(run))?)));
         println!("without {rule:?}: {first:?}");
         unnoticed.extend(first.is_none().then_some(rule));
     }

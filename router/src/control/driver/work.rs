@@ -30,6 +30,8 @@ const GRACE: Duration = Duration::from_secs(2);
 /// If this router starts copying keys later than this after the phase began, it assumes that it has taken over
 /// from another router.
 const TAKEN_OVER_AFTER: Duration = Duration::from_secs(1);
+/// The least time between two failures of a job that cannot begin.
+const FAILS_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 const NO_POOL: &str = "this router does not have the pool";
 
@@ -97,10 +99,8 @@ impl Driver {
                 continue;
             }
             let copying = job.copies_in().map(|_| Arc::<Copying>::default());
-            let work = self.work_for(job, copying.as_ref()).unwrap_or_else(|why| {
-                let failed = std::future::ready(Outcome::Failed(why));
-                Box::pin(failed)
-            });
+            let work = self.work_for(job, copying.as_ref());
+            let work = work.unwrap_or_else(|why| self.failure(job, why));
             let name = job.clone();
             let task = self
                 .jobs
@@ -125,6 +125,18 @@ impl Driver {
                 },
             );
         }
+    }
+
+    /// Stands for a job that cannot begin. Some jobs are repeated as soon as they end, so a second failure waits.
+    fn failure(&self, job: &Job, why: String) -> Work {
+        let last = self.seen.outcomes.get(job).filter(|_| self.has_failed(job));
+        let ends = last.map(|(_, ended)| *ended + FAILS_AGAIN_AFTER);
+        Box::pin(async move {
+            if let Some(ends) = ends {
+                sleep_until(ends.into()).await;
+            }
+            Outcome::Failed(why)
+        })
     }
 
     /// Ends the copying of a single router that can no longer place keys as it did before the change. An edit of the
