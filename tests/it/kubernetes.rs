@@ -4,6 +4,7 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread;
+use std::time::Duration;
 
 use tests::{
     client::Client,
@@ -16,6 +17,9 @@ use tests::{
 use crate::dns::{PATIENCE, has_servers};
 use crate::rejoining_servers::{read, write};
 
+/// Each step of a change needs several writes.
+const SLOW_PATIENCE: Duration = Duration::from_secs(300);
+
 fn pods(nodes: &[Process], staying: usize) -> Vec<Pod> {
     let pod = |(number, node): (usize, &Process)| Pod {
         name: format!("node-{number}"),
@@ -25,7 +29,7 @@ fn pods(nodes: &[Process], staying: usize) -> Vec<Pod> {
     nodes.iter().enumerate().map(pod).collect()
 }
 
-fn router(api: &Api, coordinator: &str) -> Process {
+fn start_router(api: &Api, coordinator: &str) -> Process {
     let args = [
         ["--sharded", "k8s+shop/cache:memcached"],
         ["--coordinator", coordinator],
@@ -33,13 +37,19 @@ fn router(api: &Api, coordinator: &str) -> Process {
         ["--server-timeout", "8s"],
         ["-t", "1"],
     ];
-    let router = Process::start(Program::Router, args.as_flattened());
-    eventually(PATIENCE, "the router is ready", || {
-        match scrape::get(router.admin(), "/readyz") {
-            (200, _) => Ok(()),
-            (_, why) => Err(why),
-        }
-    });
+    Process::start(Program::Router, args.as_flattened())
+}
+
+fn is_ready(router: &Process) -> Result<(), String> {
+    match scrape::get(router.admin(), "/readyz") {
+        (200, _) => Ok(()),
+        (_, why) => Err(why),
+    }
+}
+
+fn router(api: &Api, coordinator: &str) -> Process {
+    let router = start_router(api, coordinator);
+    eventually(PATIENCE, "the router is ready", || is_ready(&router));
     router
 }
 
@@ -103,4 +113,23 @@ fn the_hook_asks_again_when_its_router_stops() {
     });
     let (code, _, errors) = run_to_end(Program::Loadtest, &["leave", "--router", &address, "node-2"]);
     assert_eq!(code, Some(0), "{errors}");
+}
+
+#[test]
+fn a_router_starts_and_changes_its_servers_while_writes_take_seconds() {
+    let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "16", "-t", "1"]));
+    let api = Api::start(&pods(&nodes[..1], 1));
+    api.delay_writes(Duration::from_millis(2200));
+    let router = start_router(&api, "kubernetes://shop/cache");
+    let mut client = Client::connect(router.addr());
+    eventually(SLOW_PATIENCE, "the router is ready", || is_ready(&router));
+    client.set("key", "value");
+    api.tell(&pods(&nodes, 2));
+    eventually(SLOW_PATIENCE, "the new node is in use", || {
+        assert_eq!(client.get("key"), Some(b"value".to_vec()));
+        match scrape::get(router.admin(), "/topology") {
+            (200, topology) if topology.contains("node-1") => Ok(()),
+            (_, topology) => Err(topology),
+        }
+    });
 }

@@ -22,8 +22,14 @@ fn failure(status: u16, message: &str) -> (u16, Value) {
 }
 
 impl ConfigMaps {
-    pub(crate) fn has_changed(&self, name: &str, since: u64) -> bool {
-        self.changed.get(name).is_some_and(|version| *version > since)
+    /// The version of an object's last change, if that is after `since`, and the event of a watch for it.
+    pub(crate) fn event(&self, name: &str, since: u64) -> Option<(u64, Value)> {
+        let version = *self.changed.get(name).filter(|version| **version > since)?;
+        let event = match self.objects.get(name) {
+            Some(object) => json!({"type": "MODIFIED", "object": object}),
+            None => json!({"type": "DELETED", "object": {"metadata": {"name": name}}}),
+        };
+        Some((version, event))
     }
 
     pub(crate) fn list(&self, name: &str) -> Value {

@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 
 use crate::config_maps::ConfigMaps;
 
+/// A watch ends when nothing has changed for this long.
+const WATCH_PATIENCE: Duration = Duration::from_secs(30);
+
 /// A pod as the fake API reports it.
 #[derive(Clone, Debug)]
 pub struct Pod {
@@ -32,6 +35,9 @@ struct State {
     config_maps: ConfigMaps,
     /// How many requests have written a `ConfigMap`, and how many have listed one.
     requests: (usize, usize),
+    /// How many watches of a `ConfigMap` have begun, and how many of the first ones report nothing any more.
+    watches: (usize, usize),
+    write_delay: Duration,
 }
 
 /// A fake Kubernetes API on loopback without TLS, as `kubectl proxy` offers it.
@@ -92,6 +98,21 @@ impl Api {
         self.state.0.lock().expect("no holder panics").requests
     }
 
+    /// How many watches of a `ConfigMap` have begun.
+    pub fn watches(&self) -> usize {
+        self.state.0.lock().expect("no holder panics").watches.0
+    }
+
+    /// Lets the open watches of `ConfigMap` objects fall silent, as behind a firewall that has dropped them.
+    pub fn silence_watches(&self) {
+        self.change(|state| state.watches.1 = state.watches.0);
+    }
+
+    /// Lets each write of a `ConfigMap` wait before it is made.
+    pub fn delay_writes(&self, delay: Duration) {
+        self.change(|state| state.write_delay = delay);
+    }
+
     /// Changes the state and notifies watchers.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let (state, changed) = &*self.state;
@@ -128,8 +149,38 @@ impl State {
     }
 }
 
+/// Sends the changes of a `ConfigMap` after the version `since`, until nothing has changed for a while.
+fn send_events(
+    mut client: TcpStream,
+    (state, changed): &(Mutex<State>, Condvar),
+    name: &str,
+    mut since: u64,
+) {
+    let lock = || state.lock().expect("no holder panics");
+    let number = {
+        let mut state = lock();
+        state.watches.0 += 1;
+        state.watches.0
+    };
+    let mut text = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n".to_owned();
+    while client.write_all(text.as_bytes()).is_ok() {
+        let next = |state: &State| {
+            state
+                .config_maps
+                .event(name, since)
+                .filter(|_| number > state.watches.1)
+        };
+        let waited = changed.wait_timeout_while(lock(), WATCH_PATIENCE, |state| next(state).is_none());
+        let Some((version, event)) = next(&waited.expect("no holder panics").0) else {
+            return;
+        };
+        (since, text) = (version, format!("{event}\n"));
+    }
+}
+
 /// Serves a single HTTP request and closes the connection.
-fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
+fn serve(mut client: TcpStream, shared: &(Mutex<State>, Condvar)) {
+    let (state, changed) = shared;
     let Ok(clone) = client.try_clone() else { return };
     let mut input = BufReader::new(clone);
     let head = input.by_ref().lines().map_while(Result::ok);
@@ -151,8 +202,12 @@ fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
         .strip_prefix("kubernetes.io%2Fservice-name%3D")
         .unwrap_or_default();
     let mut state = state.lock().expect("no holder panics");
+    if !request.starts_with("GET") {
+        let delay = state.write_delay;
+        let waited = changed.wait_timeout_while(state, delay, |state| !state.write_delay.is_zero());
+        state = waited.expect("no holder panics").0;
+    }
     let since: u64 = parameter("resourceVersion").map_or(0, |version| version.parse().unwrap_or(0));
-    let patience = Duration::from_secs(30);
     if let Some((method, rest)) = request.split_once(" /api/v1/namespaces/shop/configmaps") {
         let selected = parameter("fieldSelector").unwrap_or_default();
         let selected = selected.trim_start_matches("metadata.name%3D");
@@ -162,12 +217,8 @@ fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
             let name = rest.split(['/', ' ']).nth(1).unwrap_or_default();
             state.config_maps.write(method, name, body)
         } else if parameter("watch").is_some() {
-            let is_quiet = |state: &mut State| !state.config_maps.has_changed(selected, since);
-            state = changed
-                .wait_timeout_while(state, patience, is_quiet)
-                .expect("no holder panics")
-                .0;
-            (200, json!({"type": "MODIFIED"}))
+            drop(state);
+            return send_events(client, shared, selected, since);
         } else {
             state.requests.1 += 1;
             (200, state.config_maps.list(selected))
@@ -181,7 +232,7 @@ fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
         let _ = client.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
         return;
     } else if parameter("watch").is_some() {
-        let waited = changed.wait_timeout_while(state, patience, |state| state.version <= since);
+        let waited = changed.wait_timeout_while(state, WATCH_PATIENCE, |state| state.version <= since);
         state = waited.expect("no holder panics").0;
         let event = |slice| json!({"type": "MODIFIED", "object": slice}).to_string() + "\n";
         state.slices(service).into_iter().map(event).collect()

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header;
 use hyper_util::rt::TokioIo;
@@ -15,17 +16,28 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Maximum size of a response's body. It fits thousands of records.
 const ANSWER_MAX_BYTES: usize = 16 << 20;
 
+type Driver = Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>;
+
 pub(crate) struct Connection {
     sender: http1::SendRequest<String>,
-    /// Reads and writes the socket. `None` once the connection cannot carry another request.
-    driver: Option<Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>>,
+    /// Reads and writes the socket. `None` once the connection has ended.
+    driver: Option<Driver>,
     peer: SocketAddr,
 }
 
-/// A response, and the pause that its header `Retry-After` asks for.
 pub(crate) struct Response {
     pub answer: Answer,
+    /// The pause that the header `Retry-After` asks for.
     pub retry_after: Option<Duration>,
+    /// What follows the body of `answer`, if that was enough before its end.
+    rest: Option<(Connection, Incoming)>,
+}
+
+/// The lines of a response that goes on, such as the events of a watch.
+#[derive(Debug)]
+pub(crate) struct Lines {
+    buffer: Vec<u8>,
+    rest: Option<(Connection, Incoming)>,
 }
 
 impl fmt::Debug for Connection {
@@ -47,12 +59,8 @@ impl Connection {
         })
     }
 
-    pub(crate) const fn is_open(&self) -> bool {
-        self.driver.is_some()
-    }
-
-    pub(crate) async fn send(&mut self, request: Request<'_>) -> io::Result<Response> {
-        let mut driver = self.driver.take().ok_or(io::ErrorKind::NotConnected)?;
+    /// Also returns the connection, if it can carry another request.
+    pub(crate) async fn send(mut self, request: Request<'_>) -> io::Result<(Response, Option<Self>)> {
         let kind = match request.method {
             "PATCH" => "application/json-patch+json",
             _ => "application/json",
@@ -68,41 +76,84 @@ impl Connection {
             head = head.header(header::AUTHORIZATION, authorization);
         }
         let message = head.body(request.body.to_owned()).map_err(io::Error::other)?;
-        let sender = &mut self.sender;
-        let mut reply = pin!(async {
-            sender.ready().await.map_err(failure)?;
-            let mut response = sender.send_request(message).await.map_err(failure)?;
-            let mut body = Vec::new();
-            while !(request.enough)(&body)
-                && let Some(frame) = response.frame().await
-            {
-                body.extend(frame.map_err(failure)?.into_data().unwrap_or_default());
-                if body.len() > ANSWER_MAX_BYTES {
-                    return Err(io::Error::other("the answer is too long"));
-                }
-            }
-            let seconds = response.headers().get(header::RETRY_AFTER);
-            let seconds = seconds.and_then(|seconds| seconds.to_str().ok()?.parse().ok());
-            Ok(Response {
-                answer: Answer {
-                    status: response.status(),
-                    body,
-                },
-                retry_after: seconds.map(Duration::from_secs),
-            })
+        let Self { sender, driver, .. } = &mut self;
+        let response = driven(driver, async {
+            sender.ready().await?;
+            sender.send_request(message).await
         });
-        let ended = tokio::select! {
-            response = &mut reply => Some(response?),
-            _ = &mut driver => None,
+        let (head, mut incoming) = response.await.map_err(failure)?.into_parts();
+        let (status, mut body, mut has_ended) = (head.status, Vec::new(), false);
+        while !(has_ended || status.is_success() && (request.enough)(&body)) {
+            has_ended = !self.receive(&mut incoming, &mut body).await?;
+        }
+        let seconds = head.headers.get(header::RETRY_AFTER);
+        let seconds = seconds.and_then(|seconds| seconds.to_str().ok()?.parse().ok());
+        let (rest, free) = match has_ended {
+            true => (None, self.driver.is_some().then_some(self)),
+            false => (Some((self, incoming)), None),
         };
-        let Some(response) = ended else {
-            // The server has closed the connection, but its response may still be buffered.
-            drop(driver);
-            return reply.await;
+        let response = Response {
+            answer: Answer { status, body },
+            retry_after: seconds.map(Duration::from_secs),
+            rest,
         };
-        // The rest of a streaming response would precede the next one.
-        self.driver = (!(request.enough)(&response.answer.body)).then_some(driver);
-        Ok(response)
+        Ok((response, free))
+    }
+
+    /// Adds the next piece of a body to `buffer`. Returns false at its end.
+    async fn receive(&mut self, incoming: &mut Incoming, buffer: &mut Vec<u8>) -> io::Result<bool> {
+        let Some(frame) = driven(&mut self.driver, incoming.frame()).await else {
+            return Ok(false);
+        };
+        buffer.extend(frame.map_err(failure)?.into_data().unwrap_or_default());
+        if buffer.len() > ANSWER_MAX_BYTES {
+            return Err(io::Error::other("the answer is too long"));
+        }
+        Ok(true)
+    }
+}
+
+/// Awaits `work`, which needs the socket to be read and written.
+async fn driven<T>(driver: &mut Option<Driver>, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    if let Some(running) = driver {
+        tokio::select! {
+            done = &mut work => return done,
+            _ = running => {}
+        }
+    }
+    // The server has closed the connection, but its response may still be buffered.
+    *driver = None;
+    work.await
+}
+
+impl Response {
+    pub(crate) fn into_lines(self) -> Lines {
+        Lines {
+            buffer: self.answer.body,
+            rest: self.rest,
+        }
+    }
+}
+
+impl Lines {
+    /// The next whole line. `None` once the response has ended or failed. A call that is cancelled loses nothing.
+    pub(crate) async fn next(&mut self) -> Option<Vec<u8>> {
+        let mut searched = 0;
+        loop {
+            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+                return Some(self.buffer.drain(..=searched + end).collect());
+            }
+            searched = self.buffer.len();
+            let (connection, incoming) = self.rest.as_mut()?;
+            if !connection
+                .receive(incoming, &mut self.buffer)
+                .await
+                .unwrap_or(false)
+            {
+                self.rest = None;
+            }
+        }
     }
 }
 

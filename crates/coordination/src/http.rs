@@ -2,7 +2,7 @@
 //! connections open, and sends nothing for a while to servers that keep failing or ask for a pause.
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -22,6 +22,8 @@ use super::store::StoreError;
 
 /// Timeout for connecting to the coordination store, and for its reply.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A request with more patience than this is a watch.
+pub(crate) const PROMPT_MAX: Duration = Duration::from_secs(12);
 /// The most connections that stay open between requests.
 const IDLE_MAX: usize = 8;
 
@@ -35,6 +37,7 @@ pub struct Servers {
     /// Open connections, each with the index of its server and the runtime that owns its socket.
     idle: Mutex<Vec<((usize, runtime::Id), Connection)>>,
     backoff: Mutex<Backoff>,
+    failures: AtomicU64,
 }
 
 /// The TLS settings and certificate files for these servers.
@@ -83,12 +86,23 @@ impl Servers {
             secured,
             idle: Mutex::default(),
             backoff: Mutex::default(),
+            failures: AtomicU64::new(0),
         }
     }
 
     /// Returns the first usable response. Tries the next server after a connection error or status 502 to
     /// 504. Fails at once during a pause.
     pub async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
+        Ok(self.respond(question).await?.answer)
+    }
+
+    /// How often a server has failed. A connection that was open then may be dead too.
+    pub(crate) fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Self::ask`], with the rest of a response that goes on.
+    pub(crate) async fn respond(&self, question: Question<'_>) -> Result<Response, StoreError> {
         if let Some(why) = self.backoff.lock().refusal(clock::now()) {
             return Err(StoreError::Unreachable(why));
         }
@@ -103,10 +117,11 @@ impl Servers {
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             {
-                Ok(Response { answer, retry_after })
-                    if !(502..=504).contains(&answer.status.as_u16())
-                        && !(question.is_elsewhere)(&answer) =>
+                Ok(response)
+                    if !(502..=504).contains(&response.answer.status.as_u16())
+                        && !(question.is_elsewhere)(&response.answer) =>
                 {
+                    let (answer, retry_after) = (&response.answer, response.retry_after);
                     self.preferred.store(index, Ordering::Relaxed);
                     match answer.status {
                         StatusCode::TOO_MANY_REQUESTS => {
@@ -117,9 +132,11 @@ impl Servers {
                         }
                         _ => self.backoff.lock().succeeded(),
                     }
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                Ok(Response { answer, retry_after }) => {
+                Ok(Response {
+                    answer, retry_after, ..
+                }) => {
                     asked_pause = asked_pause.max(retry_after);
                     failures.push(format!("{address}: {}", answer.text()));
                 }
@@ -129,6 +146,7 @@ impl Servers {
                     failures.push(format!("{address}: {error}"));
                 }
             }
+            self.failures.fetch_add(1, Ordering::Relaxed);
         }
         let why = failures.join(", ");
         self.back_off(why.clone(), AWAY_PAUSE_MAX, asked_pause);
@@ -152,28 +170,28 @@ impl Servers {
             enough: question.enough,
         };
         let owner = (index, Handle::current().id());
-        // A watch is often cancelled, which closes its connection. So it takes none of the open ones.
-        let is_prompt = question.patience <= REPLY_TIMEOUT;
+        // A watch does not give its connection back, so it takes none of the open ones.
+        let is_prompt = question.patience <= PROMPT_MAX;
         let kept = self
             .idle
             .lock()
             .extract_if(.., |(of, _)| is_prompt && *of == owner)
             .next();
         // The server may have closed a kept connection. A second try is safe, because all writes are conditional.
-        if let Some((_, mut connection)) = kept
-            && let Ok(response) = connection.send(request).await
+        if let Some((_, connection)) = kept
+            && let Ok((response, free)) = connection.send(request).await
         {
-            self.keep(owner, connection);
+            self.keep(owner, free);
             return Ok(response);
         }
-        let mut connection = self.connect(&self.addresses[index]).await?;
-        let response = connection.send(request).await?;
-        self.keep(owner, connection);
+        let connection = self.connect(&self.addresses[index]).await?;
+        let (response, free) = connection.send(request).await?;
+        self.keep(owner, free);
         Ok(response)
     }
 
-    fn keep(&self, owner: (usize, runtime::Id), connection: Connection) {
-        if connection.is_open() {
+    fn keep(&self, owner: (usize, runtime::Id), free: Option<Connection>) {
+        if let Some(connection) = free {
             let mut idle = self.idle.lock();
             idle.insert(0, (owner, connection));
             idle.truncate(IDLE_MAX);

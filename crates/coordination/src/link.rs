@@ -1,6 +1,7 @@
 //! A router's link to the store of records. It keeps a session alive, reads the records when they change, and makes
 //! one write at a time. It runs as a task of its own, so that a store that hangs delays nothing else.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,8 @@ use super::store::{Record, SESSION_TTL, SessionId, Store, StoreError, Swap, Swap
 
 /// How often the session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);
+/// A write may delay a renewal by this much. After that, the two overlap.
+const RENEWAL_LATE: Duration = Duration::from_millis(500);
 /// How long to wait after the store has failed.
 const STORE_REST: Duration = Duration::from_millis(500);
 /// How long to wait after the store has refused a request. It is shorter than [`RENEWAL`], so that a refused
@@ -153,7 +156,7 @@ impl Link {
                 () = sleep_until(renewal.into()) => continue,
             };
             match request {
-                Request::Write { swap, free } => failed = self.write(swap, &free).await.err(),
+                Request::Write { swap, free } => failed = self.write(swap, &free, &reports).await.err(),
                 Request::Read => self.reading.note_change(News::Anything),
             }
         }
@@ -169,8 +172,15 @@ impl Link {
                 self.reading.note_change(News::Leader);
             }
             _ => {
-                self.session = Some((self.store.open_session(SESSION_TTL).await?, sent));
+                let session = self.store.open_session(SESSION_TTL).await?;
+                self.session = Some((session, sent));
                 self.reading.note_change(News::Anything);
+                // A slow store has used up much of the session's time.
+                let opened = clock::now();
+                if opened >= sent + RENEWAL {
+                    self.store.renew(session).await?;
+                    self.session = Some((session, opened));
+                }
             }
         }
         while let Some((news, key)) = self.reading.next(clock::now()) {
@@ -187,10 +197,46 @@ impl Link {
         Ok(self.reading.view())
     }
 
-    async fn write(&mut self, swap: Swap, free: &[String]) -> Result<(), LinkError> {
+    /// Renews the session and reports that, until it fails. Then it stays pending.
+    async fn keep_session(&mut self, reports: &mpsc::Sender<Report>) -> Infallible {
+        while let Some((session, renewed)) = self.session {
+            sleep_until((renewed + RENEWAL + RENEWAL_LATE).into()).await;
+            let sent = clock::now();
+            if sent >= renewed + SESSION_TTL || self.store.renew(session).await.is_err() {
+                break;
+            }
+            self.session = Some((session, sent));
+            self.reading.note_change(News::Leader);
+            let report = Report {
+                session: Some((session, sent + SESSION_TTL)),
+                view: Ok(self.reading.view()),
+                wrote: None,
+            };
+            if reports.send(report).await.is_err() {
+                break;
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn write(
+        &mut self,
+        swap: Swap,
+        free: &[String],
+        reports: &mpsc::Sender<Report>,
+    ) -> Result<(), LinkError> {
         self.wrote = Some(false);
-        expect_free(&*self.store, &self.prefix, free).await?;
-        match self.store.swap(swap.clone()).await? {
+        let (store, prefix) = (Arc::clone(&self.store), self.prefix.clone());
+        let swapped = async {
+            expect_free(&*store, &prefix, free).await?;
+            Ok::<_, LinkError>(store.swap(swap.clone()).await?)
+        };
+        let swapped = tokio::select! {
+            biased;
+            swapped = swapped => swapped?,
+            never = self.keep_session(reports) => match never {},
+        };
+        match swapped {
             Swapped::Done(revision) => {
                 self.wrote = Some(true);
                 self.reading.wrote(&swap, revision);

@@ -59,8 +59,9 @@ async fn until(store: &impl Store, prefix: &str, is_so: impl Fn(&Snapshot) -> bo
     timeout(PATIENCE, wait).await.expect("it comes to be so")
 }
 
-/// Checks the behaviour that every implementation of the coordination store must have.
-async fn check(store: &impl Store) {
+/// Checks the behaviour that every implementation of the coordination store must have. `other` leads to the same
+/// records.
+async fn check(store: &impl Store, other: &impl Store) {
     // A swap succeeds only with the record's current revision.
     assert_eq!(store.read("/suite/").await.unwrap().records, []);
     let first = write(store, "/suite/a", 0, r#"{"größe": "\"1\""}"#).await;
@@ -99,6 +100,28 @@ async fn check(store: &impl Store) {
         .expect("at once")
         .unwrap();
 
+    // Each kind of change shows in a read that follows another one, also if the store has kept that.
+    let kept = write(store, "/kept/a", 0, "1").await;
+    let newest = write(store, "/kept/b", 0, "2").await;
+    for _ in 0..2 {
+        assert_eq!(store.read("/kept/").await.unwrap().records.len(), 2);
+    }
+    let kept = write(other, "/kept/a", kept, "3").await;
+    until(store, "/kept/", |found| {
+        values(found) == [("/kept/a", "3"), ("/kept/b", "2")]
+    })
+    .await;
+    other.swap(swap("/kept/b", newest, None, None)).await.unwrap();
+    let found = until(store, "/kept/", |found| values(found) == [("/kept/a", "3")]).await;
+
+    // A watch that was given up misses nothing, and repeats nothing.
+    let is_quiet = async |since| timeout(TTL / 20, store.watch("/kept/", since)).await.is_err();
+    assert!(is_quiet(found.revision).await);
+    let last = write(other, "/kept/a", kept, "4").await;
+    let watched = timeout(PATIENCE, store.watch("/kept/", found.revision)).await;
+    watched.expect("in time").unwrap();
+    assert!(is_quiet(last).await);
+
     // A record bound to a session is deleted when the session ends, and not before.
     let session = store.open_session(TTL).await.unwrap();
     let bound = swap("/suite/alive", 0, Some("5"), Some(session));
@@ -120,13 +143,12 @@ async fn check(store: &impl Store) {
 
 #[tokio::test]
 async fn a_routers_own_store_passes_and_outlives_it() {
-    check(&Own::open(None)).await;
+    let own = Own::open(None);
+    check(&own, &own).await;
     let folder = tempfile::tempdir().unwrap();
-    check(&Own::open(Some((
-        &host::disk::Disk::start().unwrap(),
-        folder.path(),
-    ))))
-    .await;
+    let own = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())));
+    check(&own, &own).await;
+    drop(own);
     let before = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())))
         .read("/suite/")
         .await
@@ -155,7 +177,7 @@ async fn another_routers_store_passes() {
         service::admin::Access::default(),
     ));
     let peer = Peer::new(address.to_string(), None);
-    check(&peer).await;
+    check(&peer, &peer).await;
     server.abort();
     let _ = server.await;
     assert!(matches!(peer.read("/").await, Err(StoreError::Unreachable(_))));
@@ -202,7 +224,7 @@ fn in_kubernetes(api: &::tests::kubernetes::Api) -> Kubernetes {
 async fn kubernetes_passes_and_its_revisions_grow_after_it_lost_everything() {
     let api = ::tests::kubernetes::Api::start(&[]);
     let (store, other) = (in_kubernetes(&api), in_kubernetes(&api));
-    check(&store).await;
+    check(&store, &other).await;
     let before = until(&other, "/suite/", |found| values(found) == [("/suite/b", "4")]).await;
     let session = store.open_session(PATIENCE).await.unwrap();
 
@@ -252,6 +274,27 @@ async fn kubernetes_gets_one_request_for_a_renewal_and_few_for_reads() {
     }
     assert_eq!(api.requests().0, writes + 1);
     assert!(api.requests().1 < lists + 100);
+}
+
+#[tokio::test]
+async fn one_watch_brings_the_changes_of_other_routers_and_is_replaced_when_it_falls_silent() {
+    let api = ::tests::kubernetes::Api::start(&[]);
+    let (store, other) = (in_kubernetes(&api), in_kubernetes(&api));
+    let mut revision = 0;
+    let mut change = async || {
+        revision = write(&other, "/count", revision, "").await;
+        until(&store, "/count", |found| found.revision == revision).await;
+    };
+    for _ in 0..50 {
+        change().await;
+    }
+    let (lists, watches) = (api.requests().1, api.watches());
+    assert!(lists < 25 && watches < 25, "{lists} lists, {watches} watches");
+    api.silence_watches();
+    change().await;
+    while api.watches() == watches {
+        change().await;
+    }
 }
 
 #[tokio::test]
@@ -353,7 +396,7 @@ async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
     process.is_ready().await;
     // Nothing listens on the first address, and no other test can bind it.
     let etcd = Etcd::new(vec!["127.0.0.1:1".to_owned(), client.to_string()], None, None);
-    check(&etcd).await;
+    check(&etcd, &Etcd::new(vec![client.to_string()], None, None)).await;
 
     process.stop().await;
     assert!(matches!(

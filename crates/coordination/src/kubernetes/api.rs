@@ -4,10 +4,14 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use servers::clock;
 use servers::tls::{ReloadMode, ServerFiles, Tls};
+use tokio::time::timeout;
 use url::Url;
 
-use crate::http::{Answer, Question, Secured, Servers};
+use crate::connection::{Lines, Response};
+use crate::http::{Answer, PROMPT_MAX, Question, REPLY_TIMEOUT, Secured, Servers};
 use crate::store::StoreError;
 
 /// The folder with the token, the namespace and the CA certificate of the pod's service account.
@@ -19,6 +23,8 @@ const WATCH_MARGIN: Duration = Duration::from_secs(2);
 pub struct Api {
     servers: Servers,
     tls: Tls,
+    /// How long the last write took that succeeded or timed out.
+    write_time: Mutex<Duration>,
 }
 
 impl Api {
@@ -42,17 +48,48 @@ impl Api {
         Ok(Self {
             servers: Servers::new(vec![address], secured),
             tls: tls.clone(),
+            write_time: Mutex::default(),
         })
     }
 
     pub async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
+        let answer = self.respond(question).await.map(|response| response.answer);
+        if answer.is_err() {
+            // A server that does not answer reads either is not slow, but gone.
+            *self.write_time.lock() = Duration::ZERO;
+        }
+        answer
+    }
+
+    /// Sends a write. It has more patience if the last one was slow.
+    pub(super) async fn write(&self, method: &str, path: &str, body: &str) -> Result<Answer, StoreError> {
+        let patience = (self.write_time() * 3).clamp(REPLY_TIMEOUT, PROMPT_MAX);
+        let question = Question {
+            method,
+            patience,
+            ..Question::new(path, Some(body))
+        };
+        let sent = clock::now();
+        let answer = self.respond(question).await.map(|response| response.answer);
+        let took = clock::now() - sent;
+        if took >= patience || answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {
+            *self.write_time.lock() = took;
+        }
+        answer
+    }
+
+    pub(super) fn write_time(&self) -> Duration {
+        *self.write_time.lock()
+    }
+
+    async fn respond(&self, question: Question<'_>) -> Result<Response, StoreError> {
         // Read the token each time, because Kubernetes rotates it.
         let authorization = of_account("token").map(|token| format!("Bearer {token}"));
         let question = Question {
             authorization: authorization.as_deref(),
             ..question
         };
-        let answer = self.servers.ask(question).await;
+        let answer = self.servers.respond(question).await;
         if answer.is_err() {
             // The cluster may have a new CA certificate. An error in it is logged there.
             let _ = self.tls.reread(ReloadMode::IfChanged);
@@ -63,16 +100,27 @@ impl Api {
     /// Waits until an object of a list changes after the resource version `version`, or for at most `longest`.
     /// `list` is a path with a query. Returns false if the API ended the watch with an error.
     pub async fn watch(&self, list: &str, version: &str, longest: Duration) -> bool {
+        let is_sound = async {
+            let Some(mut events) = self.events(list, version, longest).await else {
+                return false;
+            };
+            let first = events.next().await;
+            first.is_none_or(|event| !event.starts_with(br#"{"type":"ERROR""#))
+        };
+        timeout(longest + WATCH_MARGIN, is_sound).await.unwrap_or(false)
+    }
+
+    /// The events of such a watch, one in each line. `None` if the API refuses it.
+    pub(super) async fn events(&self, list: &str, version: &str, longest: Duration) -> Option<Lines> {
         let seconds = longest.as_secs();
         let path = format!("{list}&watch=true&resourceVersion={version}&timeoutSeconds={seconds}");
         let question = Question {
-            enough: |answer| answer.contains(&b'\n'),
+            enough: |_| true,
             patience: longest + WATCH_MARGIN,
             ..Question::new(&path, None)
         };
-        let answer = self.ask(question).await;
-        answer
-            .is_ok_and(|answer| answer.status.is_success() && !answer.body.starts_with(br#"{"type":"ERROR""#))
+        let response = self.respond(question).await.ok()?;
+        response.answer.status.is_success().then(|| response.into_lines())
     }
 }
 

@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::api::Api;
+use crate::connection::Lines;
 use crate::http::{Answer, Question};
 use crate::store::StoreError;
 
@@ -23,6 +24,19 @@ pub(super) struct ConfigMap {
 pub(super) struct Object(Value);
 
 impl Object {
+    /// The object in an event of a watch, if the event has a new or changed one.
+    pub(super) fn in_event(line: &[u8]) -> Option<Self> {
+        let mut event: Value = serde_json::from_slice(line).ok()?;
+        let is_stored = matches!(event["type"].as_str(), Some("ADDED" | "MODIFIED"));
+        let object = Self(event.get_mut("object")?.take());
+        (is_stored && !object.version().is_empty()).then_some(object)
+    }
+
+    /// The resource version. It is empty if the object does not exist.
+    pub(super) fn version(&self) -> &str {
+        self.0["metadata"]["resourceVersion"].as_str().unwrap_or_default()
+    }
+
     pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
         let data = self.0["data"].as_object().into_iter().flatten();
         data.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
@@ -60,9 +74,13 @@ impl ConfigMap {
         Ok((Object(object), version.to_owned()))
     }
 
-    /// Waits for a change after `version`. Returns false if the watch failed.
-    pub(super) async fn watch(&self, version: &str, longest: Duration) -> bool {
-        self.api.watch(&self.list(), version, longest).await
+    /// The events after `version`. `None` if the watch failed.
+    pub(super) async fn watch(&self, version: &str, longest: Duration) -> Option<Lines> {
+        self.api.events(&self.list(), version, longest).await
+    }
+
+    pub(super) fn write_time(&self) -> Duration {
+        self.api.write_time()
     }
 
     /// Sets one entry of `known`. Returns `None` if the object has changed since it was read.
@@ -78,14 +96,10 @@ impl ConfigMap {
         object["data"] = data.into();
         object["apiVersion"] = "v1".into();
         object["kind"] = "ConfigMap".into();
-        let exists = object["metadata"]["resourceVersion"].is_string();
+        let exists = !known.version().is_empty();
         let answer = match exists {
             true => self.send("PUT", &object).await?,
-            false => {
-                self.api
-                    .ask(Question::new(&self.all, Some(&object.to_string())))
-                    .await?
-            }
+            false => self.api.write("POST", &self.all, &object.to_string()).await?,
         };
         match answer.status {
             StatusCode::CONFLICT => Ok(None),
@@ -105,12 +119,8 @@ impl ConfigMap {
     }
 
     async fn send(&self, method: &str, body: &Value) -> Result<Answer, StoreError> {
-        let (path, body) = (format!("{}/{}", self.all, self.name), body.to_string());
-        let question = Question {
-            method,
-            ..Question::new(&path, Some(&body))
-        };
-        self.api.ask(question).await
+        let path = format!("{}/{}", self.all, self.name);
+        self.api.write(method, &path, &body.to_string()).await
     }
 
     fn parse(&self, answer: &Answer) -> Result<Value, StoreError> {

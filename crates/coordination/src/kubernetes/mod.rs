@@ -14,20 +14,27 @@ mod config_map;
 mod heartbeats;
 mod records;
 
+mod slack;
+
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
+use servers::clock;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
+use super::own::table::Table;
 use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 use api::Api;
 use config_map::ConfigMap;
 use heartbeats::Heartbeats;
 use records::{Freshness, Records};
+use slack::Slack;
 
 /// How often a router looks for sessions that have ended.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
@@ -36,9 +43,33 @@ const SWEEP_EVERY: Duration = Duration::from_millis(500);
 struct Objects {
     records: Records,
     heartbeats: Heartbeats,
+    /// The sessions that were opened here.
+    slacks: Mutex<BTreeMap<SessionId, Slack>>,
 }
 
 impl Objects {
+    async fn beat(self: Arc<Self>, session: SessionId) -> Result<(), StoreError> {
+        let sent = clock::now();
+        let renewed = self.heartbeats.renew(session).await;
+        let mut slacks = self.slacks.lock();
+        if matches!(renewed, Err(StoreError::SessionEnded)) {
+            slacks.remove(&session);
+        } else if renewed.is_ok()
+            && let Some(slack) = slacks.get_mut(&session)
+            && slack.beat(sent, clock::now())
+        {
+            tokio::spawn(Arc::clone(&self).write_ttl(session, slack.ttl()));
+        }
+        renewed
+    }
+
+    async fn write_ttl(self: Arc<Self>, session: SessionId, ttl: Duration) {
+        let written = self.records.change(|table| table.set_ttl(session, ttl)).await;
+        if let Some(slack) = self.slacks.lock().get_mut(&session) {
+            slack.written(written.is_ok(), clock::now());
+        }
+    }
+
     /// Deletes the records of sessions that have ended.
     async fn sweep(&self) -> Result<(), StoreError> {
         let sessions = self
@@ -79,6 +110,7 @@ impl Kubernetes {
         let objects = Arc::new(Objects {
             records: Records::new(map("records")),
             heartbeats: Heartbeats::new(map("sessions")),
+            slacks: Mutex::default(),
         });
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -136,16 +168,26 @@ impl Store for Kubernetes {
 
     async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
         let (id, objects) = (SessionId(host::random::u64() >> 1), &self.objects);
+        let sent = clock::now();
         objects.heartbeats.begin(id).await?;
-        let now = servers::clock::now();
-        objects
-            .records
-            .change(|table| table.open_session(id, ttl, now))
-            .await?;
+        let slack = Slack::new(ttl, sent, clock::now());
+        let open = |table: &mut Table| table.open_session(id, slack.ttl(), sent);
+        objects.records.change(open).await?;
+        let mut slacks = objects.slacks.lock();
+        slacks.retain(|_, slack| !slack.has_ended(sent));
+        slacks.insert(id, slack);
         Ok(id)
     }
 
     async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
-        self.objects.heartbeats.renew(session).await
+        let covers = |slack: &Slack| slack.covers(clock::now());
+        let is_covered = self.objects.slacks.lock().get(&session).is_some_and(covers);
+        let beat = Arc::clone(&self.objects).beat(session);
+        if !is_covered {
+            return beat.await;
+        }
+        // If this heartbeat fails, a later renewal waits for its own and reports that.
+        tokio::spawn(beat);
+        Ok(())
     }
 }

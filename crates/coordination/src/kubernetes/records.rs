@@ -1,10 +1,12 @@
 //! The table of records, as one entry of a `ConfigMap`. Kubernetes refuses a write that is based on an outdated
 //! object, so all changes have one order. The table counts its own revisions.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use servers::clock;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -22,14 +24,16 @@ const TABLE_MAX_BYTES: usize = 1000 << 10;
 /// instead, which takes little room. The rest of the table stays free for the server lists.
 const CROWDED_BYTES: usize = 512 << 10;
 const SMALL_BYTES: usize = 16 << 10;
-/// How long a write is repeated while other routers keep writing first.
-const CONFLICTS_MAX: Duration = Duration::from_secs(2);
-/// The longest random pause after the first conflict. It doubles with each of the next four.
-const CONFLICT_REST_MS: usize = 10;
-/// How long one watch lasts. This is also how long a dead connection can hide a change.
-const WATCH_LASTS: Duration = Duration::from_secs(5);
-/// How long the last table that was read answers reads, while a watch reports no change.
-const COPY_LASTS: Duration = Duration::from_secs(7);
+/// How long a write is repeated while other routers keep writing first, besides the time of two writes.
+const CONFLICTS_MAX: Duration = Duration::from_secs(4);
+/// The bounds of the span in which a write is repeated after a conflict.
+const SPAN_MIN: Duration = Duration::from_millis(10);
+const SPAN_MAX: Duration = Duration::from_secs(1);
+const WATCH_LASTS: Duration = Duration::from_secs(600);
+/// How often a read checks the watch. This is how long a dead connection can hide a change.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// How long after such a read this router's copy answers reads.
+pub(super) const COPY_LASTS: Duration = Duration::from_secs(7);
 /// The pause after a watch or a read has failed.
 const FAILURE_REST: Duration = Duration::from_secs(1);
 
@@ -46,23 +50,37 @@ pub(super) enum Freshness {
 struct Known {
     object: Object,
     table: Table,
-    at: Instant,
+    /// A resource version at which the object was like this.
+    version: String,
+}
+
+#[derive(Debug, Default)]
+struct Kept {
+    known: Option<Arc<Known>>,
+    /// When the last read was sent. `None` after a request has failed.
+    read_at: Option<Instant>,
 }
 
 #[derive(Debug)]
 pub(super) struct Records {
     map: ConfigMap,
-    /// The last answer of the API. The lock is held during a request, so that an older answer never replaces a
-    /// newer one. A request that fails or is cancelled leaves `None`.
-    known: Mutex<Option<Known>>,
+    kept: Mutex<Kept>,
+    /// Held during a write, so that the writes of one router do not conflict with each other.
+    writing: tokio::sync::Mutex<()>,
     revision: watch::Sender<Revision>,
+}
+
+/// Resource versions are decimal numbers that grow.
+fn is_newer(version: &str, than: &str) -> bool {
+    (version.len(), version) > (than.len(), than)
 }
 
 impl Records {
     pub(super) fn new(map: ConfigMap) -> Self {
         Self {
             map,
-            known: Mutex::default(),
+            kept: Mutex::default(),
+            writing: tokio::sync::Mutex::default(),
             revision: watch::Sender::new(0),
         }
     }
@@ -70,22 +88,71 @@ impl Records {
     /// Keeps this router's copy up to date.
     pub(super) async fn follow(&self) {
         loop {
-            let version = self.refresh().await;
-            if version.is_err() || !self.map.watch(&version.unwrap_or_default(), WATCH_LASTS).await {
+            let is_sound = match self.fetch().await {
+                Ok(known) => tokio::select! {
+                    is_sound = self.apply_events(&known.version) => is_sound,
+                    is_sound = self.check_watch() => is_sound,
+                },
+                Err(_) => false,
+            };
+            if !is_sound {
                 sleep(FAILURE_REST).await;
             }
         }
     }
 
-    async fn refresh(&self) -> Result<String, StoreError> {
-        let mut known = self.known.lock().await;
-        *known = None;
-        let (object, version) = self.map.read().await?;
-        *known = Some(self.learn(object));
-        Ok(version)
+    /// Returns when the watch ends, or has an event without a new object. Returns false if it has failed.
+    async fn apply_events(&self, version: &str) -> bool {
+        let began = clock::now();
+        let Some(mut events) = self.map.watch(version, WATCH_LASTS).await else {
+            return false;
+        };
+        let mut has_worked = false;
+        while let Some(line) = events.next().await {
+            let Some(object) = Object::in_event(&line) else {
+                return !line.starts_with(br#"{"type":"ERROR""#);
+            };
+            self.learn(object.version().to_owned(), object, None);
+            has_worked = true;
+        }
+        has_worked || began + FAILURE_REST < clock::now()
     }
 
-    fn learn(&self, object: Object) -> Known {
+    /// Returns when a read finds a change that the watch has not reported, or false when one fails.
+    async fn check_watch(&self) -> bool {
+        loop {
+            sleep(CHECK_EVERY).await;
+            let before = self.known();
+            match (before, self.fetch().await) {
+                (Some(before), Ok(now)) if before.object.version() == now.object.version() => {}
+                (_, now) => return now.is_ok(),
+            }
+        }
+    }
+
+    fn known(&self) -> Option<Arc<Known>> {
+        self.kept.lock().known.clone()
+    }
+
+    /// This router's copy, unless it may be too old.
+    fn copy(&self) -> Option<Arc<Known>> {
+        let kept = self.kept.lock();
+        let is_recent = kept.read_at.is_some_and(|at| clock::now() < at + COPY_LASTS);
+        kept.known.clone().filter(|_| is_recent)
+    }
+
+    /// Takes `object` as the copy, unless a newer one has overtaken it, and returns the copy.
+    ///
+    /// An answer always replaces `before`, the copy at the time of its request. The API may have been restored, and
+    /// then has lower versions.
+    fn learn(&self, version: String, object: Object, before: Option<&Arc<Known>>) -> Arc<Known> {
+        let mut kept = self.kept.lock();
+        if let Some(known) = &kept.known
+            && !is_newer(&version, &known.version)
+            && before.is_none_or(|before| !Arc::ptr_eq(before, known))
+        {
+            return Arc::clone(known);
+        }
         let table = object.get(ENTRY).and_then(|text| {
             let damaged = |error: &_| {
                 warn!(config_map = self.map.name(), %error, "the records are damaged: the routers write them anew");
@@ -96,12 +163,24 @@ impl Records {
         let revision = table.revision();
         self.revision
             .send_if_modified(|known| std::mem::replace(known, revision) != revision);
-        let at = clock::now();
-        Known { object, table, at }
+        let known = Known {
+            object,
+            table,
+            version,
+        };
+        Arc::clone(kept.known.insert(Arc::new(known)))
     }
 
-    async fn fetch(&self) -> Result<Known, StoreError> {
-        Ok(self.learn(self.map.read().await?.0))
+    async fn fetch(&self) -> Result<Arc<Known>, StoreError> {
+        let (before, sent) = (self.known(), clock::now());
+        let (object, version) = self.map.read().await.inspect_err(|_| self.distrust())?;
+        let known = self.learn(version, object, before.as_ref());
+        self.kept.lock().read_at = Some(sent);
+        Ok(known)
+    }
+
+    fn distrust(&self) {
+        self.kept.lock().read_at = None;
     }
 
     pub(super) async fn look<T>(
@@ -109,14 +188,11 @@ impl Records {
         freshness: Freshness,
         work: impl FnOnce(&Table) -> T,
     ) -> Result<T, StoreError> {
-        let mut kept = self.known.lock().await;
-        let is_usable =
-            |known: &Known| freshness == Freshness::Watched && clock::now() < known.at + COPY_LASTS;
-        let known = match kept.take().filter(is_usable) {
+        let known = match self.copy().filter(|_| freshness == Freshness::Watched) {
             Some(known) => known,
             None => self.fetch().await?,
         };
-        Ok(work(&kept.insert(known).table))
+        Ok(work(&known.table))
     }
 
     /// Waits until the table has another revision than `since`. A table that was restored has a lower one.
@@ -127,15 +203,17 @@ impl Records {
 
     /// Runs `work` on the current table and saves the result. `work` runs again if another router was faster.
     pub(super) async fn change<T>(&self, work: impl Fn(&mut Table) -> T) -> Result<T, StoreError> {
-        let (until, mut conflicts) = (clock::now() + CONFLICTS_MAX, 0);
+        let (began, mut outdated) = (clock::now(), None);
         loop {
-            let mut kept = self.known.lock().await;
-            let copy = kept.take().filter(|_| conflicts == 0);
+            let writing = self.writing.lock().await;
+            let is_usable = |copy: &Arc<Known>| outdated.as_deref() != Some(copy.object.version());
+            let copy = self.copy().filter(is_usable);
             let is_current = copy.is_none();
             let known = match copy {
                 Some(known) => known,
                 None => self.fetch().await?,
             };
+            outdated = Some(known.object.version().to_owned());
             let before = match known.table.revision() {
                 0 => Table::after_all_earlier(),
                 _ => known.table.clone(),
@@ -145,7 +223,6 @@ impl Records {
             if table == before {
                 // An outdated copy may refuse what the current table accepts.
                 if is_current {
-                    *kept = Some(known);
                     return Ok(outcome);
                 }
                 continue;
@@ -153,23 +230,25 @@ impl Records {
             let text = serde_json::to_string(&table).expect("all keys of its maps are text or numbers");
             if !has_room(known.object.get(ENTRY).map_or(0, str::len), text.len()) {
                 let (name, kibibytes) = (self.map.name(), text.len() >> 10);
-                *kept = Some(known);
                 return Err(StoreError::Refused(format!(
                     "ConfigMap {name} has no room for {kibibytes} KiB of records: use etcd for a cluster of this size"
                 )));
             }
-            if let Some(object) = self.map.set(&known.object, ENTRY, text).await? {
-                *kept = Some(self.learn(object));
+            let written = self.map.set(&known.object, ENTRY, text).await;
+            if let Some(object) = written.inspect_err(|_| self.distrust())? {
+                self.learn(object.version().to_owned(), object, Some(&known));
                 return Ok(outcome);
             }
-            drop(kept);
-            if until <= clock::now() {
+            drop(writing);
+            if began + CONFLICTS_MAX + self.map.write_time() * 2 <= clock::now() {
                 let why = format!("ConfigMap {}: other routers keep writing first", self.map.name());
                 return Err(StoreError::Unreachable(why));
             }
-            let rest_ms = host::random::below(CONFLICT_REST_MS << conflicts.min(4));
-            sleep(Duration::from_millis(rest_ms as u64)).await;
-            conflicts += 1;
+            // After a change, all routers write at once. If they spread over a span in which each one's write fits
+            // several times, the number of tries does not grow with their number.
+            let writers = u32::try_from(known.table.sessions().len()).unwrap_or(u32::MAX);
+            let span = self.map.write_time().saturating_mul(writers.saturating_mul(2));
+            sleep(span.clamp(SPAN_MIN, SPAN_MAX).mul_f64(host::random::unit())).await;
         }
     }
 }

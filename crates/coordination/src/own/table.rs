@@ -129,6 +129,11 @@ impl Table {
         self.ends.insert(id, now + ttl);
     }
 
+    /// Changes the TTL of a session, unless it has ended.
+    pub(crate) fn set_ttl(&mut self, session: SessionId, ttl: Duration) {
+        self.sessions.entry(session).and_modify(|known| *known = ttl);
+    }
+
     pub fn renew(&mut self, session: SessionId, now: Instant) -> Result<(), StoreError> {
         let ttl = self.sessions.get(&session).ok_or(StoreError::SessionEnded)?;
         self.ends.insert(session, now + *ttl);

@@ -1,6 +1,9 @@
 //! A client for the JSON gateway of etcd 3.4 or newer. The gateway encodes 64-bit numbers as strings and keys
 //! and values as base64, and omits zero and false fields.
 
+mod watches;
+
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -15,18 +18,25 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::connection::Response;
 use super::http::{Answer, Question, Secured, Servers};
 use super::store::{Record, Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
+use watches::{Watch, Watches};
 
 /// gRPC status codes, as the gateway reports them.
 const NOT_FOUND: u64 = 5;
 const DEADLINE_EXCEEDED: u64 = 4;
 const UNAVAILABLE: u64 = 14;
+/// The most prefixes whose records are kept between two reads.
+const KEPT_MAX: usize = 16;
 
 #[derive(Debug)]
 pub struct Etcd {
     servers: Servers,
     login: Option<Login>,
+    watches: Watches,
+    /// The records that were last read under each prefix, until a change is likely.
+    kept: Mutex<BTreeMap<String, Vec<Record>>>,
 }
 
 /// etcd credentials, and the current authentication token.
@@ -70,6 +80,9 @@ struct RangeAnswer {
     header: Header,
     #[serde(default)]
     kvs: Vec<KeyValue>,
+    /// The number of keys in the range, whatever the request's filters are.
+    #[serde(default, deserialize_with = "number")]
+    count: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -188,18 +201,22 @@ fn range(prefix: &str) -> Value {
 impl Etcd {
     /// Creates a client for the etcd cluster with these client `addresses` (`HOST:PORT`).
     pub fn new(addresses: Vec<String>, secured: Option<Secured>, login: Option<Login>) -> Self {
-        let servers = Servers::new(addresses, secured);
-        Self { servers, login }
+        Self {
+            servers: Servers::new(addresses, secured),
+            login,
+            watches: Watches::default(),
+            kept: Mutex::default(),
+        }
     }
 
     /// Sends an authenticated request, and logs in again if the token has expired.
-    async fn ask_as_user(&self, question: Question<'_>) -> Result<Answer, StoreError> {
+    async fn ask_as_user(&self, question: Question<'_>) -> Result<Response, StoreError> {
         let question = Question {
             is_elsewhere: is_learner,
             ..question
         };
         let Some(login) = &self.login else {
-            return self.servers.ask(question).await;
+            return self.servers.respond(question).await;
         };
         let known = login.token.lock().clone();
         let is_known = known.is_some();
@@ -213,13 +230,13 @@ impl Etcd {
                 authorization,
                 ..question
             };
-            self.servers.ask(question).await
+            self.servers.respond(question).await
         };
-        let answer = ask(token).await?;
-        if is_known && is_outdated_token(&answer) {
+        let response = ask(token).await?;
+        if is_known && is_outdated_token(&response.answer) {
             return ask(self.log_in(login).await?).await;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn log_in(&self, login: &Login) -> Result<String, StoreError> {
@@ -237,8 +254,8 @@ impl Etcd {
 
     async fn ask<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T, StoreError> {
         let body = body.to_string();
-        let answer = self.ask_as_user(Question::new(path, Some(&body))).await?;
-        read_answer(path, &answer)
+        let response = self.ask_as_user(Question::new(path, Some(&body))).await?;
+        read_answer(path, &response.answer)
     }
 }
 
@@ -289,30 +306,78 @@ impl Etcd {
         })
     }
 
-    async fn watch_range(&self, mut watched: Value, since: Revision) -> Result<(), StoreError> {
+    /// The store's revision, if `known` still are all records under `prefix`. The answer does not grow with them.
+    ///
+    /// A write gives a record a higher revision than the newest known one, and a delete lowers the number of keys.
+    /// After a return from a backup, the newest known record is missing.
+    async fn confirm(&self, prefix: &str, known: &[Record]) -> Result<Option<Revision>, StoreError> {
+        let Some(newest) = known.iter().max_by_key(|record| record.revision) else {
+            return Ok(None);
+        };
+        let mut newer = range(prefix);
+        newer["min_mod_revision"] = json!(newest.revision.to_string());
+        newer["keys_only"] = json!(true);
+        let found: RangeAnswer = self.ask("/v3/kv/range", &newer).await?;
+        let is_same = matches!(&found.kvs[..], [only]
+            if only.mod_revision == newest.revision && only.key == encode_base64(&newest.key));
+        Ok((is_same && found.count == known.len() as u64).then_some(found.header.revision))
+    }
+
+    async fn watch_range(&self, watched: Value, since: Revision) -> Result<(), StoreError> {
+        let (slot, failures) = (self.watches.slot(&watched), self.servers.failures());
+        let mut slot = slot.lock().await;
+        slot.take_if(|watch| !watch.covers(since, failures));
+        let changed = async {
+            let watch = match &mut *slot {
+                Some(watch) => watch,
+                None => slot.insert(self.open_watch(watched, since, failures).await?),
+            };
+            watch.changed(since).await;
+            self.kept.lock().clear();
+            Ok(())
+        };
+        // The caller reads again after a timeout too.
+        timeout(WATCH_MAX, changed).await.unwrap_or(Ok(()))
+    }
+
+    async fn open_watch(
+        &self,
+        mut watched: Value,
+        since: Revision,
+        failures: u64,
+    ) -> Result<Watch, StoreError> {
         watched["start_revision"] = json!((since + 1).to_string());
         let body = json!({"create_request": watched}).to_string();
         let question = Question {
-            // The first line confirms the watch. The second reports changes, or that the revision was
-            // compacted.
-            enough: |answer| answer.iter().filter(|byte| **byte == b'\n').count() >= 2,
+            enough: |answer| answer.contains(&b'\n'),
             patience: Duration::MAX,
             ..Question::new("/v3/watch", Some(&body))
         };
-        match timeout(WATCH_MAX, self.ask_as_user(question)).await {
-            Ok(Err(error)) => Err(error),
-            Ok(Ok(_)) | Err(_) => Ok(()),
-        }
+        let lines = self.ask_as_user(question).await?.into_lines();
+        Ok(Watch::new(lines, since, failures))
     }
 }
 
 #[async_trait]
 impl Store for Etcd {
     async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
-        self.read_range(&range(prefix)).await
+        let known = self.kept.lock().remove(prefix).unwrap_or_default();
+        let found = match self.confirm(prefix, &known).await? {
+            Some(revision) => Snapshot {
+                revision,
+                records: known,
+            },
+            None => self.read_range(&range(prefix)).await?,
+        };
+        let mut kept = self.kept.lock();
+        if found.records.len() > 1 && kept.len() < KEPT_MAX {
+            kept.insert(prefix.to_owned(), found.records.clone());
+        }
+        Ok(found)
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
+        self.kept.lock().clear();
         let key = encode_base64(&swap.key);
         let change = match swap.value {
             Some(value) => json!({"request_put": {
