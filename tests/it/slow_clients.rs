@@ -230,7 +230,7 @@ fn greedy_requests(number: usize) -> Vec<u8> {
 fn clients_that_stop_halfway_or_do_not_read_share_a_bounded_memory_of_a_node() {
     let args = ["-t", "2", "-m", "16", "--connection-memory", "16MiB"];
     let node = Process::start(Program::CacheNode, &args);
-    // A long request can wait for several groups of stalled clients, and each group takes 5 s.
+    // A long request waits until the node closes a stalled client, which takes 5 s.
     let mut honest = Client::try_connect(node.addr(), Duration::from_secs(60)).expect("a connection");
     honest.set("big", vec![b'b'; 1_000_000]);
     let before = node.rss();

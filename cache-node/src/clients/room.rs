@@ -70,8 +70,9 @@ pub(super) struct Shortage {
 #[derive(Clone, Copy)]
 enum First {
     Oldest,
-    /// Clients often stall together. A new client must not wait until each of them has had its turn.
-    Newest,
+    /// The shortest claim, and of equal ones the newest. Clients often stall together, and another client must not
+    /// wait until each of them has had its turn.
+    Shortest,
 }
 
 /// A connection's place in the queue, and then its reservation. Dropping it passes the room on.
@@ -139,7 +140,7 @@ impl Room {
         }
         queue.moving_bytes -= freed_bytes;
         queue.admit(if freed_bytes > 0 {
-            First::Newest
+            First::Shortest
         } else {
             First::Oldest
         });
@@ -162,7 +163,7 @@ impl Queue {
         loop {
             let next = match first {
                 First::Oldest => self.waiting.first_key_value(),
-                First::Newest => self.waiting.last_key_value(),
+                First::Shortest => self.waiting.iter().rev().min_by_key(|(_, claim)| claim.bytes),
             };
             let fits = |claim: &Claim| {
                 self.moving_bytes + claim.turn_bytes <= self.moving_bytes_max() && self.has_memory_for(claim)
@@ -214,7 +215,7 @@ impl Drop for Ticket<'_> {
             queue.moving_bytes -= claim.turn_bytes;
             queue.reserved_bytes -= claim.bytes;
             if claim.slow_ticks >= STALL_TICKS {
-                first = First::Newest;
+                first = First::Shortest;
             }
         }
         queue.admit(first);
@@ -264,6 +265,17 @@ mod tests {
         drop(tickets);
         let queue = room.0.lock();
         assert_eq!((queue.moving_bytes, queue.reserved_bytes), (0, 0));
+    }
+
+    #[test]
+    fn a_short_claim_amid_long_ones_gets_the_room_of_the_first_stalled_connection() {
+        let (room, _budget) = room();
+        let mut tickets = Vec::from([90, 90, 90, 20, 90, 90].map(|bytes| room.reserve(0, bytes)));
+        for _ in 0..STALL_TICKS {
+            room.tick();
+        }
+        tickets.remove(0);
+        assert_eq!(admitted(&mut tickets), [true, false, true, false, false]);
     }
 
     #[test]
