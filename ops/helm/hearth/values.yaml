@@ -15,7 +15,8 @@ nodes:
   cpu: 500m
   extraArgs: []
   # Time limit for copying the items of a stopping node to the other nodes.
-  handOverSeconds: 600
+  # null: 60 s for each GiB of memory and of flash, and at least 600 s.
+  handOverSeconds: null
   # After a node is lost, the other nodes get its keys after this time.
   absentSeconds: 60
   # Each node saves its items on a volume when it stops, and loads them when it starts. It then hands nothing over.

@@ -195,6 +195,15 @@ livenessProbe:
 {{ add (include "hearth.mebibytes" . | trim | int) (div (include "hearth.mebibytes" . | trim | int) 4) 64 }}Mi
 {{- end }}
 
+{{/* Time limit of a hand-over. A GiB holds about 5 million small items, which take 60 s at a third of the full pace. */}}
+{{- define "hearth.handOverSeconds" -}}
+{{- if kindIs "invalid" .handOverSeconds }}
+{{- $mebibytes := add (include "hearth.memory" .memory) (include "hearth.memory" ((.flash).size | default "0Mi")) }}
+{{- max 600 (div (mul $mebibytes 60) 1024) }}
+{{- else }}{{ int .handOverSeconds }}
+{{- end }}
+{{- end }}
+
 {{/* Client buffers may use half of a router's memory. The rest is for servers, pending deletes and the process itself. */}}
 {{- define "hearth.clientMemory" -}}
 {{ div (include "hearth.mebibytes" . | trim | int) 2 }}MiB

@@ -46,7 +46,7 @@ spec:
     metadata: {{ include "hearth.podMetadata" $pod | nindent 6 }}
     spec: {{ include "hearth.pod" $pod | nindent 6 }}
       # This is the time for handing the items over, or for saving them.
-      terminationGracePeriodSeconds: {{ add $nodes.handOverSeconds 30 }}
+      terminationGracePeriodSeconds: {{ add (include "hearth.handOverSeconds" $nodes) 30 }}
       containers:
         - name: node
           {{- include "hearth.container" $pod | nindent 10 }}
@@ -86,7 +86,7 @@ spec:
                   - leave
                   - --router={{ .Release.Name }}-router-admin:9311
                   - --admin-token=/etc/hearth/token
-                  - --within={{ .Values.nodes.handOverSeconds }}s
+                  - --within={{ include "hearth.handOverSeconds" $nodes }}s
           {{- end }}
           resources:
             requests: { {{ with $nodes.cpu }}cpu: {{ . }}, {{ end }}memory: {{ include "hearth.limit" .Values.nodes.memory }} }
