@@ -72,6 +72,8 @@ struct Cluster {
     full: BTreeSet<String>,
     /// A server that makes every copy fail, because it does not take the items.
     failing_target: Option<&'static str>,
+    /// A server whose cleaning does not end.
+    slow: Option<&'static str>,
     /// How often each server has restarted.
     restarts: BTreeMap<String, u32>,
     /// A log for tests to assert on: the resize phases entered and the jobs run, except probes, in order.
@@ -90,6 +92,7 @@ impl Cluster {
             silent: BTreeSet::new(),
             full: BTreeSet::new(),
             failing_target: None,
+            slow: None,
             restarts: BTreeMap::new(),
             story: Vec::new(),
         };
@@ -196,6 +199,9 @@ impl Cluster {
         seen.outcomes.retain(|job, _| decision.consulted.contains(job));
         let mut is_busy = decision.action.is_some();
         for job in decision.jobs {
+            if matches!(&job, Job::Clean(cleaning) if Some(&*cleaning.address) == self.slow) {
+                continue;
+            }
             let outcome = self.outcome(&job);
             let outcomes = &mut self.routers[at].seen.outcomes;
             // Jobs that watch a server repeat for ever, so they count as progress only if their result
@@ -307,6 +313,29 @@ fn a_server_is_added_in_the_same_phases_by_one_router_and_by_three() {
         assert_eq!(cluster.story, [&phases[..], afterwards].concat(), "{mode:?}");
         assert!(cluster.view().wants.is_empty() && cluster.view().rings["main"].record.unclean.is_empty());
     }
+}
+
+#[test]
+fn a_server_of_a_new_pool_leaves_only_after_its_first_check() {
+    let mut cluster = Cluster::of(1, Mode::Cluster, "a b");
+    let seen = cluster.view().rings["main"].clone();
+    let mut record = seen.record;
+    (record.ring.unclean, record.ring.unproven) = (["b".to_owned()].into(), ["b".to_owned()].into());
+    let unchecked = Swap {
+        key: format!("{}ring/main", cluster.routers[0].terms.prefix),
+        expected: seen.revision,
+        value: serde_json::to_string(&record).ok(),
+        session: None,
+    };
+    cluster.store.swap(unchecked).unwrap();
+    cluster.slow = Some("b");
+    cluster.want(0, "a", |want| want.force = true);
+    cluster.run(1);
+    assert_eq!(cluster.ring(), "steady: a b");
+    cluster.slow = None;
+    cluster.run(1);
+    assert_eq!(cluster.ring(), "steady: a");
+    assert!(cluster.view().rings["main"].record.unproven.is_empty());
 }
 
 #[test]
