@@ -36,8 +36,8 @@ fn await_replayed(router: &Process) {
     });
 }
 
-/// Starts a router in front of `inner`. With its replay rate, more than 30 pending deletes would normally
-/// make it flush the server.
+/// Starts a router in front of `inner`. With its replay rate, more than 30 pending deletes make
+/// it flush a server that has few items.
 fn outer(inner: &Process) -> Process {
     let list = server_list(std::slice::from_ref(inner));
     let args = [
@@ -195,5 +195,26 @@ fn a_set_that_a_proxy_refuses_leaves_no_old_value() {
         assert_eq!(client.get("k").is_none(), deletes > 0.0, "{error}");
         busy.store(false, Ordering::Relaxed);
         await_replayed(&router);
+    }
+}
+
+#[test]
+fn a_long_replay_spares_a_server_with_many_items_and_empties_one_with_few() {
+    for (items, is_kept) in [(400, true), (50, false)] {
+        let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+        let router = outer(&server);
+        let mut client = Client::connect(router.addr());
+        for index in 0..items {
+            client.set(&format!("key-{index}"), "old");
+        }
+        server.freeze();
+        for index in 0..40 {
+            client.ask(&format!("delete key-{index}"));
+        }
+        assert_eq!(pending(&router), 40.0);
+        server.signal(Signal::CONT);
+        await_replayed(&router);
+        assert_eq!(client.get("key-0"), None);
+        assert_eq!(client.get("key-49").is_some(), is_kept, "{items} items");
     }
 }

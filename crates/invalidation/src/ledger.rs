@@ -721,12 +721,7 @@ impl Ledger {
 
     /// Pending deletes that were added since the start.
     pub fn enqueued(&self) -> u64 {
-        self.state
-            .lock()
-            .accounts
-            .iter()
-            .map(|account| account.totals.enqueued)
-            .sum()
+        self.state.lock().enqueued
     }
 
     /// The size of the segment files, and why the last write failed, if it did.

@@ -715,7 +715,8 @@ pub struct Options {
     pub max_shadow_requests: usize,
     /// Size limit for the pending deletes of all servers
     ///
-    /// The router empties a server that has missed more, when the server is back.
+    /// The router empties a server that has missed more, when the server is back. In a container, the default is at
+    /// most a quarter of its memory limit.
     ///
     /// Example: --spool-limit 1GiB
     #[arg(long, default_value = "256MiB", value_parser = bytes, value_name = "SIZE")]

@@ -262,6 +262,10 @@ impl Storage {
                 .segments
                 .entry(account)
                 .or_insert_with(|| self.spool.segments(&part.server));
+            if !segments.are_of(&part.server) {
+                // The account was freed, and another server has its number now.
+                *segments = self.spool.segments(&part.server);
+            }
             let highest = part.added.iter().copied().max().unwrap_or(0);
             if highest.max(segments.highest()) > part.settled
                 && let Err(error) = segments.append(files, &part.bytes, highest, survives)
@@ -302,7 +306,7 @@ fn restore(state: &mut LedgerState, recovered: Recovered) -> usize {
     let number = state.number(&Address::written(server));
     state.with_backlog(number, |account| {
         for (sequence, since_unix, key) in recovered.enqueued {
-            account.backlog.restore(sequence, key.into(), since_unix);
+            account.backlog.restore(sequence, &key, since_unix);
         }
         account.backlog.continue_after(recovered.last_sequence);
         account.outgoing.promise(recovered.last_sequence);

@@ -9,21 +9,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ahash::AHashMap;
+use ahash::RandomState;
 
-/// The memory and disk space that an entry takes beside its key, roughly.
+use super::packed::Packed;
+
+/// The memory that an entry takes beside its key, with its place in the index. On disk it takes less.
 const ENTRY_BYTES: u64 = 64;
 
 /// The empty key, which no item has. A pending delete of it means that the whole server must be flushed.
 pub(crate) const EVERYTHING: &[u8] = b"";
-
-#[derive(Debug)]
-struct Entry {
-    key: Arc<[u8]>,
-    since_unix: u64,
-    /// Whether the last attempt to save this pending delete to disk failed.
-    is_unsaved: bool,
-}
 
 /// The pending delete, new or existing, that covers a write that the server missed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,9 +29,13 @@ pub(crate) struct Added {
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    entries: BTreeMap<u64, Entry>,
-    /// For each key, the sequence number of its newest pending delete.
-    newest: AHashMap<Arc<[u8]>, u64>,
+    entries: Packed,
+    /// For the hash of each key, the sequence number of its newest pending delete. Two keys with one hash cost a miss
+    /// at worst. A hash table would stall all requests when it grows.
+    newest: BTreeMap<u64, u64>,
+    hasher: RandomState,
+    /// The sequence number of the pending flush.
+    flush: Option<u64>,
     handed_out: u64,
     settled: u64,
     last: u64,
@@ -46,22 +44,15 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     /// Restores a pending delete from the state files. Call this for the oldest one first.
-    pub(crate) fn restore(&mut self, sequence: u64, key: Arc<[u8]>, since_unix: u64) {
-        if *key == *EVERYTHING {
-            self.remove(u64::MAX);
+    pub(crate) fn restore(&mut self, sequence: u64, key: &[u8], since_unix: u64) {
+        if key == EVERYTHING {
+            (self.entries, self.newest, self.bytes) = Default::default();
+            self.flush = Some(sequence);
         }
         self.continue_after(sequence);
         self.bytes += key.len() as u64 + ENTRY_BYTES;
-        self.newest.insert(Arc::clone(&key), sequence);
-        let is_unsaved = false;
-        self.entries.insert(
-            sequence,
-            Entry {
-                key,
-                since_unix,
-                is_unsaved,
-            },
-        );
+        self.newest.insert(self.hasher.hash_one(key), sequence);
+        self.entries.push(sequence, since_unix, key);
     }
 
     /// Makes new pending deletes get sequence numbers above `sequence`.
@@ -71,35 +62,32 @@ impl Backlog {
 
     /// Records that the server missed a write of `key`.
     pub(crate) fn add(&mut self, key: &[u8], now_unix: u64, room_bytes: u64) -> Added {
-        let mut covering = [EVERYTHING, key]
-            .into_iter()
-            .filter_map(|key| self.newest.get(key).copied());
+        let newest = self.newest.get(&self.hasher.hash_one(key)).copied();
+        let mut covering = [self.flush, newest].into_iter().flatten();
         if let Some(sequence) = covering.find(|sequence| *sequence > self.handed_out)
-            && let Some(entry) = self.entries.get_mut(&sequence)
+            && let Some((entry, pending)) = self.entries.find(sequence)
+            && (pending == key || pending == EVERYTHING)
         {
-            let to_save = std::mem::take(&mut entry.is_unsaved).then(|| Arc::clone(&entry.key));
+            let to_save = std::mem::take(&mut entry.is_unsaved).then(|| pending.into());
             return Added { sequence, to_save };
         }
         let fits = key.len() as u64 + ENTRY_BYTES <= room_bytes;
-        let key: Arc<[u8]> = if fits { key } else { EVERYTHING }.into();
-        let sequence = self.last + 1;
-        self.restore(sequence, Arc::clone(&key), now_unix);
-        let to_save = Some(key);
+        let (key, sequence) = (if fits { key } else { EVERYTHING }, self.last + 1);
+        self.restore(sequence, key, now_unix);
+        let to_save = Some(key.into());
         Added { sequence, to_save }
     }
 
     pub(crate) fn not_saved(&mut self, sequence: u64) {
-        if let Some(entry) = self.entries.get_mut(&sequence) {
+        if let Some((entry, _)) = self.entries.find(sequence) {
             entry.is_unsaved = true;
         }
     }
 
     /// The pending deletes, oldest first. Call [`Self::hand_out`] for those that are passed to the delete task
     /// or to other routers.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Arc<[u8]>)> {
-        self.entries
-            .iter()
-            .map(|(sequence, entry)| (*sequence, &entry.key))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        self.entries.iter()
     }
 
     pub(crate) fn hand_out(&mut self, upto: u64) {
@@ -119,32 +107,33 @@ impl Backlog {
     }
 
     fn remove(&mut self, upto: u64) -> u64 {
-        let mut count = 0;
-        while let Some(oldest) = self.entries.first_entry().filter(|oldest| *oldest.key() <= upto) {
-            let (sequence, entry) = oldest.remove_entry();
-            self.bytes -= entry.key.len() as u64 + ENTRY_BYTES;
-            if self.newest.get(&entry.key) == Some(&sequence) {
-                self.newest.remove(&entry.key);
+        let before = self.len();
+        self.flush.take_if(|flush| *flush <= upto);
+        if upto >= self.last {
+            (self.entries, self.newest, self.bytes) = Default::default();
+        }
+        while let Some((entry, key)) = self.entries.first().filter(|(entry, _)| entry.sequence <= upto) {
+            self.bytes -= key.len() as u64 + ENTRY_BYTES;
+            let hash = self.hasher.hash_one(key);
+            if self.newest.get(&hash) == Some(&entry.sequence) {
+                self.newest.remove(&hash);
             }
-            count += 1;
+            self.entries.remove_first();
         }
-        if self.entries.is_empty() {
-            self.newest.shrink_to_fit();
-        }
-        count
+        before - self.len()
     }
 
     /// Whether the server may have an old value of `key`.
     pub(crate) fn has(&self, key: &[u8]) -> bool {
-        self.newest.contains_key(key) || self.is_everything()
+        self.is_everything() || self.newest.contains_key(&self.hasher.hash_one(key))
     }
 
-    pub(crate) fn is_everything(&self) -> bool {
-        self.newest.contains_key(EVERYTHING)
+    pub(crate) const fn is_everything(&self) -> bool {
+        self.flush.is_some()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.first().is_none()
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -157,7 +146,7 @@ impl Backlog {
 
     /// The sequence number of the oldest pending delete.
     pub(crate) fn first(&self) -> Option<u64> {
-        self.entries.keys().next().copied()
+        self.entries.first().map(|(entry, _)| entry.sequence)
     }
 
     /// The highest sequence number that was ever given to a pending delete of this server.
@@ -166,7 +155,7 @@ impl Backlog {
     }
 
     pub(crate) fn oldest_unix(&self) -> Option<u64> {
-        self.entries.values().next().map(|entry| entry.since_unix)
+        self.entries.first().map(|(entry, _)| entry.since_unix)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Keys and sets of keys, which the other folders keep, announce and save.
 
+mod packed;
+
 pub(crate) mod backlog;
 pub mod own_items;
 pub(crate) mod scope;

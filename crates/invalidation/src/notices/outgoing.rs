@@ -129,7 +129,7 @@ impl Outgoing {
                 next = Some(sequence);
                 break;
             }
-            keys.insert(Text(key.clone()));
+            keys.insert(Text(key.into()));
             upto = sequence;
         }
         backlog.hand_out(upto);

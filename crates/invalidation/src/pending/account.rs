@@ -150,6 +150,8 @@ pub(crate) struct Account {
     /// Whether the server has left its pool. It is emptied before it rejoins, so it needs no pending deletes.
     pub is_dismissed: bool,
     pub totals: Totals,
+    /// Since when [`Self::is_idle`] has been true.
+    pub idle_since: Option<Instant>,
     /// Whether the last job applied another router's pending deletes.
     has_helped: bool,
 }
@@ -182,6 +184,7 @@ impl Account {
             started_unix: None,
             is_dismissed: false,
             totals: Totals::default(),
+            idle_since: None,
             has_helped: false,
         }
     }
@@ -217,6 +220,17 @@ impl Account {
         self.server
             .as_ref()
             .is_some_and(|server| server.address == self.gate.address)
+    }
+
+    /// Whether the server is gone, and nothing refers to it or waits for it.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.server.is_none()
+            && self.to_identify.is_none()
+            && !self.has_entries()
+            && self.holds.is_empty()
+            && self.foreign.is_empty()
+            && !self.is_marked
+            && Arc::strong_count(&self.gate) == 1
     }
 
     /// Whether to ask the server for its contents, although no client may do that.
@@ -404,7 +418,7 @@ impl Account {
             .backlog
             .iter()
             .take(count)
-            .map(|(sequence, key)| (sequence, Text(Arc::clone(key))))
+            .map(|(sequence, key)| (sequence, Text(key.into())))
             .unzip();
         let Some(last) = sequences.last() else {
             return fence.map(|(at, ..)| Job::Wait(at));

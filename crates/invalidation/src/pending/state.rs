@@ -27,6 +27,9 @@ const LATE_KEYS_MAX: usize = 100_000;
 /// The size limit of one server's pending deletes by pattern, in bytes. Above it, the server is emptied.
 pub(crate) const PATTERNS_MAX_BYTES: usize = 16 * 1024;
 
+/// The most servers that are gone and keep their accounts. The ledger recognises their contents if they return.
+const IDLE_MAX: usize = 256;
+
 /// Wakes the ledger's tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Wakers {
@@ -148,6 +151,10 @@ pub(crate) struct Placement {
 pub(crate) struct LedgerState {
     pub accounts: Vec<Account>,
     by_address: AHashMap<Address, usize>,
+    /// The accounts that are blank, for the next new servers.
+    free: BTreeSet<usize>,
+    /// The highest sequence number of the freed accounts. Other routers may still report it as applied.
+    freed_sequence: u64,
     /// The account in use for each twin.
     twin_users: BTreeMap<usize, usize>,
     pub placement: Placement,
@@ -165,6 +172,8 @@ pub(crate) struct LedgerState {
     /// The number of requests that failed because their pending deletes could not be saved and announced to the
     /// other routers in time.
     pub overdue: u64,
+    /// The pending deletes that were added since the start.
+    pub enqueued: u64,
     waiters: Vec<Waiter>,
     /// The outcome that a request gets once its pending delete is saved and announced to the other routers.
     success: AckOutcome,
@@ -179,6 +188,8 @@ impl LedgerState {
         Self {
             accounts: Vec::new(),
             by_address: AHashMap::new(),
+            free: BTreeSet::new(),
+            freed_sequence: 0,
             twin_users: BTreeMap::new(),
             placement: Placement::default(),
             journal: Journal::default(),
@@ -188,6 +199,7 @@ impl LedgerState {
             wakers: Arc::default(),
             flushes: Arc::default(),
             overdue: 0,
+            enqueued: 0,
             waiters: Vec::new(),
             success,
             limit_bytes,
@@ -205,17 +217,55 @@ impl LedgerState {
         if let Some(number) = self.by_address.get(address) {
             return *number;
         }
-        let number = self.accounts.len();
-        let mut account = Account::new(ServerBacklog::new(address.clone(), number));
+        let number = self.free.pop_first().unwrap_or(self.accounts.len());
+        let mut account = self.new_account(address.clone(), number);
         account.lacks_mark = self
             .standing
             .as_ref()
             .is_some_and(|standing| standing.has_old_routers);
-        self.accounts.push(account);
+        match self.accounts.get_mut(number) {
+            Some(blank) => *blank = account,
+            None => self.accounts.push(account),
+        }
         self.by_address.insert(address.clone(), number);
         self.refresh(number);
         self.pair_twins();
         number
+    }
+
+    fn new_account(&self, address: Address, number: usize) -> Account {
+        let mut account = Account::new(ServerBacklog::new(address, number));
+        account.backlog.continue_after(self.freed_sequence);
+        account.backlog.settle(self.freed_sequence);
+        account
+    }
+
+    /// Frees the accounts of the servers that have been gone longest, above [`IDLE_MAX`] of them.
+    pub(crate) fn free_accounts(&mut self, has_task: impl Fn(usize) -> bool, now: Instant) {
+        // Changes on their way to the disk name accounts by their numbers.
+        let is_saving = !self.journal.changes.is_empty() || self.journal.written < self.journal.taken;
+        if self.by_address.len() <= IDLE_MAX || is_saving {
+            return;
+        }
+        let mut idle = Vec::new();
+        for (number, account) in self.accounts.iter_mut().enumerate() {
+            let is_idle = account.is_idle() && !self.free.contains(&number) && !has_task(number);
+            account.idle_since = is_idle.then(|| account.idle_since.unwrap_or(now));
+            idle.extend(account.idle_since.map(|since| (since, number)));
+        }
+        idle.sort_unstable();
+        idle.truncate(idle.len().saturating_sub(IDLE_MAX));
+        for (_, number) in &idle {
+            self.freed_sequence = self.freed_sequence.max(self.accounts[*number].backlog.last());
+            let blank = self.new_account(Address::written(""), *number);
+            let gone = std::mem::replace(&mut self.accounts[*number], blank);
+            self.by_address.remove(&gone.gate.address);
+            self.free.insert(*number);
+        }
+        if !idle.is_empty() {
+            self.pair_twins();
+            self.save_doubts();
+        }
     }
 
     /// Finds the addresses `HOST/IP:PORT` that stand for the same machine as `HOST:PORT`. Routers go from one to the
@@ -278,7 +328,7 @@ impl LedgerState {
             let name = &account.name;
             assert_eq!(
                 self.by_address.get(&account.gate.address),
-                Some(&number),
+                (!self.free.contains(&number)).then_some(&number),
                 "{name} has one account"
             );
             assert!(
@@ -397,6 +447,7 @@ impl LedgerState {
         let sequence = added.sequence;
         if let Some(key) = added.to_save {
             self.accounts[account].totals.enqueued += 1;
+            self.enqueued += 1;
             self.save(Change::Added {
                 account,
                 sequence,
@@ -628,5 +679,40 @@ impl LedgerState {
 
     pub(crate) const fn waiting(&self) -> usize {
         self.waiters.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AckOutcome, Address, IDLE_MAX, LedgerState, Report, clock};
+
+    #[test]
+    fn servers_that_come_and_go_leave_a_bounded_number_of_accounts() {
+        let mut state = LedgerState::new(1 << 20, AckOutcome::InMemory);
+        let address = |pod: usize| Address::written(&format!("pod-{pod}:11211"));
+        let waiting = state.number(&address(0));
+        state.add(waiting, b"kept");
+        let mut reported = 0;
+        for pod in 1..4 * IDLE_MAX {
+            let number = state.number(&address(pod));
+            let upto = state.add(number, b"key");
+            state.remove(number, &Report::of_keys(upto));
+            reported = if pod == 1 { upto } else { reported };
+            state.free_accounts(|_| false, clock::now());
+            state.check_invariants();
+        }
+        assert!(state.accounts.len() <= IDLE_MAX + 2);
+        assert!(
+            state
+                .find(&address(0))
+                .is_some_and(|account| account.forbids(b"kept"))
+        );
+        assert!(state.find(&address(1)).is_none() && state.find(&address(4 * IDLE_MAX - 1)).is_some());
+
+        // Another router's report from the first life of an address settles nothing in its second.
+        let returned = state.number(&address(1));
+        state.add(returned, b"new");
+        state.remove(returned, &Report::of_keys(reported));
+        assert!(state.accounts[returned].forbids(b"new"));
     }
 }

@@ -28,8 +28,10 @@ use crate::tasks::connections::is_outdated;
 use crate::tasks::contents::was_other_server;
 use crate::tasks::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target, needs_flush};
 
-/// A server whose pending deletes would take longer than this is emptied instead, unless it is a proxy.
+/// A server is emptied if its pending deletes would take longer than this, and it has at most this many items for
+/// each of them. Refilling a server with more items would cost more misses than the wait.
 const REPLAY_MAX_SECONDS: u64 = 30;
+const ITEMS_FOR_A_DELETE_MAX: u64 = 2;
 /// The shortest timeout for a batch of deletes.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// How long a delete by pattern leaves the thread to its announcement, and how often it checks whether that is done.
@@ -213,11 +215,11 @@ impl Deleter {
             .server_timeout
             .max(PATIENCE_MIN * (1 << (*failures).min(2)));
         let (mut connection, _) = self.ledger.open_connection(server, patience).await?;
-        let mut is_proxy = None;
+        let mut has_weighed = false;
         while self.server().as_ref() == Some(server) {
-            if self.is_backlog_long() && is_proxy != Some(true) {
-                is_proxy = Some(self.ledger.is_proxy(server).await?);
-                if is_proxy == Some(false) {
+            if let Some(deletes) = self.long_backlog().filter(|_| !has_weighed) {
+                has_weighed = true;
+                if !self.ledger.is_proxy(server).await? && has_few_items(&mut connection, deletes).await? {
                     self.ledger.state.lock().add(self.gate.number, EVERYTHING);
                 }
             }
@@ -255,12 +257,13 @@ impl Deleter {
         Ok(())
     }
 
-    /// Whether deleting the keys one by one would take too long.
-    fn is_backlog_long(&self) -> bool {
+    /// The number of pending deletes, if sending them would take long and the router may empty the server.
+    fn long_backlog(&self) -> Option<u64> {
         let state = self.ledger.state.lock();
         let backlog = &state.accounts[self.gate.number].backlog;
         let keys_max = u64::from(self.ledger.limits.replay_rate) * REPLAY_MAX_SECONDS;
-        backlog.len() > keys_max && !backlog.is_everything() && self.ledger.own_keys.are_all()
+        let is_long = backlog.len() > keys_max && !backlog.is_everything();
+        (is_long && self.ledger.own_keys.are_all()).then(|| backlog.len())
     }
 
     async fn begin_quiet_period(&self, connection: &mut Connection, doubts: &[u64]) -> io::Result<()> {
@@ -344,6 +347,15 @@ impl Deleter {
         state.carried_out(number, owner, report);
         Ok(())
     }
+}
+
+/// Whether emptying a server loses few items besides those of its pending `deletes`.
+async fn has_few_items(connection: &mut Connection, deletes: u64) -> io::Result<bool> {
+    let stats = connection.stats().await?;
+    let items = stats
+        .get("curr_items")
+        .and_then(|items| items.parse::<u64>().ok());
+    Ok(items.is_some_and(|items| items <= deletes * ITEMS_FOR_A_DELETE_MAX))
 }
 
 /// Returns the keys whose deletes the server answered with an error.

@@ -95,6 +95,8 @@ impl Ledger {
                     flaggers.push((pool, tasks.collect()));
                 }
             }
+            let has_task = |number| tasks.keys().any(|(of, _)| *of == number);
+            self.state.lock().free_accounts(has_task, clock::now());
             let news = self.wakers.supervisor.notified();
             if has_deadlines {
                 let _ = timeout(TICK, news).await;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use host::disk::{Files, Survives};
 
-use crate::disk::record::Record;
+use crate::disk::record::{HEAD_BYTES, Record};
 
 /// A segment of this size takes no more records.
 const SEGMENT_MAX_BYTES: u64 = 8 * 1024 * 1024;
@@ -42,6 +42,10 @@ impl Segments {
             is_open: false,
             next_number: 1,
         }
+    }
+
+    pub(crate) fn are_of(&self, server: &str) -> bool {
+        self.header[HEAD_BYTES..] == *server.as_bytes()
     }
 
     /// Adopts the segment files that an earlier router process left.
