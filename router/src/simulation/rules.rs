@@ -26,7 +26,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
     (Rule::NoticesOnTheServers, (2970, 0), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
-    (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
+    (Rule::CutOffRouterDoesNotRead, (438, 3), |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
@@ -94,7 +94,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
         plan.cluster.weather == Weather::Rolling
     }),
     (Rule::DeletesClaim, (116, 0), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100_421, 0), |plan| {
+    (Rule::ChangesClearOtherOwners, (100_421, 12), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 0), |plan| {
