@@ -231,12 +231,14 @@ impl Source {
             let copies = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
             (copied, lists) = (copied + copies.copied, lists + 1);
             let is_last = copies.failure.is_some() || copies.are_refused || self.copying.is_stopped();
-            let is_whole = is_exact || copies.new == 0 && lists > 1;
+            // With too many keys to remember, a second pass offers all of them to their new servers again.
+            let has_forgotten = seen.as_ref().is_some_and(Seen::is_overfull);
+            let is_whole = is_exact || (copies.new == 0 || has_forgotten) && lists > 1;
             let has_claims = has_claims || !self.moving.claims_are_over();
             if is_last || is_whole && !has_claims || lists == LISTS_MAX {
                 return Ok(Copies { copied, ..copies });
             }
-            is_first = has_claims;
+            is_first = has_claims || has_forgotten;
             let until = clock::now() + LEASE + CLAIMS_TICK;
             while !self.moving.claims_are_over() && !self.copying.is_stopped() && clock::now() < until {
                 sleep(CLAIMS_TICK).await;
