@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster::transition::ResizeRecord;
 use coordination::records::PoolRecord;
 
 use crate::decision::{Cleaning, Items, Job, Outcome};
@@ -72,8 +73,8 @@ pub(crate) fn await_outcome<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Op
 
 /// Returns the pool's record with a much newer epoch, if a server has refused the present one as too old.
 ///
-/// Then either this router has not seen the latest record, and its write will fail. Or the store has returned from
-/// a backup, and no server would take orders any more.
+/// Then either this router has not seen the latest record, and its write will fail. Or the store or a lone router's
+/// folder has returned from a backup, and no server would take orders any more.
 pub(crate) fn after_rollback(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
     let mut refused = round
         .seen
@@ -81,13 +82,20 @@ pub(crate) fn after_rollback(round: &mut Round<'_>, pool: &str, record: &PoolRec
         .iter()
         .filter(|(_, (outcome, _))| *outcome == Outcome::Outdated);
     let (job, _) = refused.find(|(job, _)| match job {
-        Job::Clean(order) => order.pool == pool && order.epoch == record.epoch && !round.is_alone(),
+        Job::Clean(order) => order.pool == pool && order.epoch == record.epoch,
         Job::Copy { pool: of, epoch, .. } => of == pool && *epoch == record.epoch,
         _ => false,
     })?;
     // Another write may come first. The refusal must outlast it.
     round.decision.consulted.insert(job.clone());
-    let mut ring = record.distrusted();
+    // A lone router tracks stale keys itself.
+    let mut ring = match round.is_alone() && matches!(job, Job::Clean(_)) {
+        true => ResizeRecord {
+            epoch: record.epoch + 1,
+            ..record.ring.clone()
+        },
+        false => record.distrusted(),
+    };
     ring.epoch = ring.epoch.max(round.seen.unix_ms / 1000);
     Some(record.with(ring))
 }

@@ -76,7 +76,14 @@ impl<'r> Requests<'r> {
     /// Queues the lists that follow from `request`, and returns them by pool.
     pub fn submit(&mut self, request: Request) -> Result<BTreeMap<String, Want>, Refusal> {
         let queued = match request {
-            Request::List(pool, want) => {
+            Request::List(pool, mut want) => {
+                // The record never learns of an edit that is replaced here, so the two count as one.
+                let replaced = self.seen.wants.get(&pool).and_then(|queued| queued.edit.as_ref());
+                if let (Some((first, between)), Some((before, _))) = (replaced, &mut want.edit)
+                    && before == between
+                {
+                    before.clone_from(first);
+                }
                 BTreeMap::from_iter(self.is_needed(&pool, &want).then_some((pool, *want)))
             }
             Request::Force => self.forced(),

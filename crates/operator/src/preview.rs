@@ -114,7 +114,7 @@ fn warning(pool: &Pool, server: &Server) -> Option<String> {
             "{name} is a proxy, so no items are copied: each moved key is missed once. It must not lead back to these routers."
         )),
         (None, Role::Joins) if server.foreign_items > 0 => Some(format!(
-            "{name} holds {} items that this cluster did not store. {} will be deleted.",
+            "{name} holds {} items that may be old or another application's. {} will be deleted.",
             count(server.foreign_items),
             if server.is_shared {
                 "Those with a prefix of --own-keys"

@@ -59,6 +59,15 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
     }
     let stats = open(server, tls).await?.stats().await?;
     let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
+    let are_saved = number("contents_restored") == Some(1);
+    if are_saved
+        && shared
+            .invalidations
+            .has_saved_items(&Stats::from_iter(stats.clone()))
+    {
+        // These items are the cluster's own, so emptying the server needs no operator. It has missed writes.
+        return Ok(Outcome::Items { count: 0, are_saved });
+    }
     let mut count = number("curr_items").unwrap_or(0);
     if (1..=ROUTERS_ITEMS_MAX).contains(&count) {
         match has_items_of_clients(server, tls).await {
@@ -70,7 +79,6 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
     if count > 0 {
         count -= u64::from(other_routers::has_record(server, tls).await?);
     }
-    let are_saved = number("contents_restored") == Some(1);
     Ok(Outcome::Items { count, are_saved })
 }
 
@@ -106,7 +114,8 @@ pub(super) async fn compare_machines(
     let is_young = |stats: &Stats| number(stats, "uptime") < REUSED_WITHIN.as_secs();
     let old = old.filter(|stats| !(past.is_old_claimed && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
-    let was_left = past.was_left || is_taken;
+    let was_another = |stats: &Stats| shared.invalidations.has_met_elsewhere(&server.address, stats);
+    let was_left = past.was_left || is_taken || new.as_ref().is_some_and(was_another);
     let is_like_old = |stats: &Stats| {
         let run = |stats: &Stats| Run::of(|name| stats.get(name));
         old.as_ref().is_some_and(|old| run(old).is_same(&run(stats)))

@@ -1092,3 +1092,66 @@ fn a_leaving_server_with_a_tag_is_watched_without_a_busy_loop() {
     ];
     keeps_the_promises_with([0, 1, 9_011_995], cluster, &events);
 }
+
+/// Memcached behind host names whose answers expire after a second.
+fn named_memcached(routers: usize) -> Cluster {
+    Cluster {
+        server_kind: ServerKind::Memcached,
+        names_ttl: Some(Duration::from_secs(1)),
+        ..cluster(Weather::Storm, routers)
+    }
+}
+
+#[test]
+fn a_memcached_that_another_server_has_left_is_emptied_when_a_name_moves_to_it() {
+    let events = [
+        (300, 0, list(Some(0))),
+        (543, 840, What::SwapNames(2)),
+        (803, 0, list(None)),
+    ];
+    keeps_the_promises_with(
+        [11_007_897],
+        Cluster {
+            copies: 2,
+            ..named_memcached(2)
+        },
+        &events,
+    );
+}
+
+#[test]
+fn a_server_that_is_ejected_before_it_was_emptied_is_emptied_when_it_returns() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        extra: Extra::Ejection,
+        latency_max_ms: 10,
+        ..named_memcached(1)
+    };
+    let events = [
+        (530, 82, What::SwapNames(1)),
+        (2093, 2635, What::Isolate(Process::Server(1), Link::Refuses)),
+        (
+            3498,
+            2432,
+            What::Links(0, Process::Server(2), Link::Refuses, Link::Refuses),
+        ),
+    ];
+    keeps_the_promises_with([0, 11_008_409], cluster, &events);
+}
+
+#[test]
+fn a_file_that_is_edited_twice_without_the_coordinator_may_return_to_an_earlier_list() {
+    let file = |without| What::List {
+        router: 0,
+        without,
+        way: Way::File,
+    };
+    let events = [
+        (300, 0, file(Some(1))),
+        (826, 0, file(None)),
+        (2345, 4228, What::Isolate(Process::Coordinator, Link::Refuses)),
+        (2553, 0, file(Some(0))),
+        (4604, 0, file(Some(1))),
+    ];
+    keeps_the_promises_with([0], cluster(Weather::Storm, 2), &events);
+}

@@ -332,7 +332,12 @@ impl Story {
                 let others = world.processes().into_iter().filter(|other| *other != process);
                 let links: Vec<(_, _, Link)> =
                     others.flat_map(|other| both_ways(process, other, link)).collect();
+                // A machine that a name has left may still run, and is out of reach too.
+                let (own, left) = (world.machine(process), world.left_machines.borrow().clone());
+                let set = |link| left.iter().for_each(|(_, machine)| own.set_link(*machine, link));
+                set(link);
                 faults.spoil_links(&links, lasts).await;
+                set(Link::Open);
             }
             What::Stick(router, peer, direction, mask) => {
                 for (number, connection) in connections(router, peer).into_iter().enumerate() {

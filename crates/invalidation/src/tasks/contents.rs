@@ -14,6 +14,7 @@ use crate::ledger::Ledger;
 use crate::pending::accepted::{Accepted, Look, Verdict};
 use crate::pending::contents::{Identity, Kind, Sighting, has_restarted};
 use crate::pending::state::LedgerState;
+use crate::pending::unanswered::Unanswered;
 
 /// How many origins of items a router remembers for an address, also after the server has left.
 const MET_MAX: usize = 8;
@@ -151,6 +152,49 @@ impl Ledger {
             Some(Verdict::Continued) | None => Origin::New,
             Some(Verdict::Older | Verdict::Unknown) => Origin::Unknown,
         }
+    }
+
+    /// Whether the cluster has used the items of a machine with these `stats` at another address than `address`.
+    pub fn has_met_elsewhere(&self, address: &Address, stats: &BTreeMap<String, String>) -> bool {
+        let state = self.state.lock();
+        let own = state.find(address).map(|account| account.gate.number);
+        Sighting::read(stats, Some("")).is_some_and(|seen| has_met(&state, &seen.identity, own))
+    }
+
+    /// Whether a `cache-node` with these `stats` has loaded the items that a server of this cluster saved when it
+    /// stopped, and the cluster has not used it since.
+    pub fn has_saved_items(&self, stats: &BTreeMap<String, String>) -> bool {
+        let (state, saved_by) = (self.state.lock(), stats.get("contents_saved_by"));
+        let is_saver = |last: &Identity| matches!(last, Identity::Node { run, .. } if Some(run) == saved_by);
+        let own = state
+            .accounts
+            .iter()
+            .filter_map(|account| account.process.as_ref());
+        let mut known = own.chain(state.recorded.values().map(|accepted| &accepted.identity));
+        known.any(is_saver)
+    }
+
+    /// Lets the server at `to` wait for the timed-out writes of the one at `from`, whose machine it takes over.
+    pub fn share_late_writes(&self, from: &Address, to: &Address) {
+        let (mut state, now) = (self.state.lock(), clock::now());
+        let (from, to) = (state.number(from), state.number(to));
+        for doubt in state.accounts[from].doubts.clone().into_values() {
+            let is_same = |known: &Unanswered| known.writes == doubt.writes && known.sent_to == doubt.sent_to;
+            if !state.accounts[to].doubts.values().any(is_same) {
+                let late =
+                    Unanswered::inherited(doubt.writes, doubt.since_unix, now, clock::unix().as_secs());
+                let sent_to = doubt.sent_to;
+                state.add_doubt(to, Unanswered { sent_to, ..late });
+            }
+        }
+    }
+
+    /// Whether this router has yet to empty the server at `address`.
+    pub fn awaits_flush(&self, address: &Address) -> bool {
+        let state = self.state.lock();
+        state
+            .find(address)
+            .is_some_and(|account| account.backlog.is_everything())
     }
 
     /// Takes the accepted contents that the cluster's record has, by address.

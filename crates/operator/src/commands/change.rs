@@ -141,7 +141,7 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
         let silent = preview::joining(&preview).find_map(|server| {
             let (name, address, why) = (&server.name, &server.address, server.error.as_ref()?);
             Some(format!(
-                "{name} does not answer at {address}: {why}. Nothing was changed. Start the server first"
+                "{name} does not answer at {address}: {why}. Nothing was changed. Start the server first, or add :ascii:tls if it uses TLS"
             ))
         });
         match silent {

@@ -131,8 +131,42 @@ impl Driver {
         }
         if let Some(served) = self.serving.followed() {
             self.doubt_what_became_old(&served);
+        } else if self.seen.heard > 0 && !self.is_alone() {
+            self.doubt_outdated_lists(&before);
         }
         Ok(())
+    }
+
+    /// Marks keys as possibly stale if another router has replaced the records `served` with newer ones. This router
+    /// had them from a coordinator that was restored, so its writes went to the wrong servers.
+    ///
+    /// No change passes a router that is in touch, so nothing else lets the epoch jump with another placement.
+    fn doubt_outdated_lists(&mut self, served: &Records) {
+        for (pool, was) in served.iter().filter(|(_, was)| was.phase == Phase::Steady) {
+            let has_jumped = |now: &&PoolRecord| {
+                now.epoch >= was.epoch + EPOCHS_OF_A_CHANGE && Placement::after(now) != Placement::after(was)
+            };
+            if let Some(now) = self.seen.followed.get(pool).filter(has_jumped).cloned() {
+                warn!(
+                    pool,
+                    "another router knew a newer list of servers than the coordinator: deleting values that may be old"
+                );
+                self.doubt_all_but(pool, Some(was), &now);
+                self.watch_doubts();
+            }
+        }
+    }
+
+    /// Marks the keys on the servers of `now` as possibly stale, except those that `was` placed there too.
+    fn doubt_all_but(&mut self, pool: &str, was: Option<&PoolRecord>, now: &PoolRecord) {
+        let placed = was.and_then(|was| self.builder.find(&self.base(), pool, &Placement::after(was)));
+        let ring = placed.and_then(|placed| placed.view.ring().cloned());
+        let owners = was.map(|was| addresses(&was.new)).unwrap_or_default();
+        for address in &addresses(&now.new) | &addresses(&now.old) {
+            let kept = ring.clone().filter(|_| owners.contains(&address));
+            let doubt = StaleKeys::new(&address, vec![Share::Any], Vec::from_iter(kept.map(Share::Of)));
+            self.moved.doubt_astray(address, doubt);
+        }
     }
 
     /// Carries a server's state over to its new address when a pool record writes the same address differently.
@@ -191,15 +225,8 @@ impl Driver {
             );
             // If this router missed several changes of servers, any key may have moved away and back, so all
             // keys count as possibly stale.
-            let placed = self.builder.find(&self.base(), pool, &Placement::after(was));
-            let ring = placed.and_then(|placed| placed.view.ring().cloned());
-            let ring = ring.filter(|_| steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady);
-            for address in &addresses(&now.new) | &addresses(&now.old) {
-                let ring = ring.clone().filter(|_| addresses(&was.new).contains(&address));
-                let kept = Vec::from_iter(ring.map(Share::Of));
-                let doubt = StaleKeys::new(&address, vec![Share::Any], kept);
-                self.moved.doubt_astray(address, doubt);
-            }
+            let is_one_change = steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady;
+            self.doubt_all_but(pool, is_one_change.then_some(was), &now);
         }
         self.watch_doubts();
     }
@@ -597,7 +624,14 @@ impl Driver {
         self.publish_machines();
         self.seen.routes.paused = self.serving.pausing().unwrap_or(0);
         for address in self.moved.requests_ended(clock::now()) {
-            self.shared.invalidations.dismiss(&Address::written(&address));
+            let server = Address::written(&address);
+            if self.shared.invalidations.awaits_flush(&server) {
+                // It may also hold keys that it has never owned, and own them when it returns.
+                self.moved
+                    .doubt(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
+                self.watch_doubts();
+            }
+            self.shared.invalidations.dismiss(&server);
         }
     }
 

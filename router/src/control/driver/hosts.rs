@@ -160,6 +160,7 @@ impl Driver {
             }
             machines.insert(address, ips.clone());
         }
+        self.pass_on_late_writes(&machines);
         let hosts = &mut self.sources.hosts;
         hosts.is_waiting = machines.values().any(Vec::is_empty);
         if *self.builder.machines != machines {
@@ -177,6 +178,24 @@ impl Driver {
             self.names_changed();
             // The machine of a leaving server is not part of the configuration.
             self.is_stale |= self.builder.all_moving().next().is_some();
+        }
+    }
+
+    /// A timed-out write can still reach a machine that a name leaves. If another name gets that machine, its server
+    /// must wait for the write too.
+    fn pass_on_late_writes(&self, next: &Machines) {
+        let machines = self.builder.machines.iter();
+        for (from, left) in machines.filter(|(address, used)| next.get(*address) != Some(used)) {
+            let gets_it = |to: &&String| {
+                let machine = self.sources.entries.machine(to);
+                *to != from
+                    && port_of(to) == port_of(from)
+                    && machine.is_some_and(|machine| machine.ips.iter().any(|ip| left.contains(ip)))
+            };
+            for to in next.keys().filter(gets_it) {
+                let ledger = &self.shared.invalidations;
+                ledger.share_late_writes(&Address::written(from), &Address::written(to));
+            }
         }
     }
 

@@ -106,7 +106,10 @@ impl<'v> Checker<'v> {
         if let Some(tags) = &settings.tags
             && tags.len() != pool.names.len()
         {
-            let why = format!("{} tags for {} servers", tags.len(), pool.names.len());
+            let (tags, servers) = (tags.len(), pool.names.len());
+            let why = format!(
+                "{tags} tags for {servers} servers: change the servers and their tags together, in the configuration file"
+            );
             return Err(ConfigError::here(why));
         }
         let wrong = |error| ConfigError::here(format_args!("pool {:?}: {error}", pool.name));
