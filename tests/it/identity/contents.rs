@@ -102,3 +102,17 @@ fn a_new_router_notices_a_snapshot_that_is_older_than_what_another_one_has_seen(
     assert_eq!(read(&second, "new"), (0, 0));
     stores(&second, "later");
 }
+
+#[test]
+fn the_cluster_s_saved_items_at_a_new_address_need_no_confirmation() {
+    let items = TempDir::new().expect("a folder");
+    let before = node(None, items.path());
+    let router = router(before.addr(), "own");
+    stores(&router, "old");
+    stop(before);
+    let after = node(None, items.path());
+    let list = format!(r#"{{"servers": ["b={}"]}}"#, after.addr());
+    scrape::post(router.admin(), "/topology", &list);
+    stores(&router, "new");
+    assert_eq!(read(&router, "new"), (KEYS, 0));
+}

@@ -105,6 +105,32 @@ fn a_coordinator_from_a_backup_gets_the_newer_record_back() {
 }
 
 #[test]
+fn writes_by_the_list_of_a_backup_are_not_undone_when_the_newer_list_returns() {
+    if tests::etcd::Etcd::start().is_err() {
+        return crate::skipped("a backup of etcd", "there is no etcd on PATH");
+    }
+    let mut fleet = fleet(Agreement::Etcd, 3, &[], &[0, 1]);
+    stores(fleet.router(0).unwrap(), "first");
+    fleet.stop_router(1);
+    let backup = fleet.etcd.as_mut().unwrap().back_up();
+    let new = fleet.link(2).addr().to_string();
+    let router = fleet.router(0).unwrap();
+    status_says(router, 0, "");
+    assert_eq!(hearth(router, &format!("replace n1={new} --yes")).0, 0);
+    stores(router, "old");
+    fleet.stop_router(0);
+    fleet.etcd.as_mut().unwrap().kill();
+    fleet.etcd.as_mut().unwrap().restart_from(backup);
+    fleet.start_router(1, &[0, 1]);
+    stores(fleet.router(1).unwrap(), "new");
+    fleet.start_router(0, &[0, 1]);
+    for router in fleet.running() {
+        status_says(router, 0, &new);
+        until("no old value is left", || read(router, "new").1 == 0);
+    }
+}
+
+#[test]
 fn a_router_that_missed_a_crash_and_a_restart_empties_no_server() {
     // Routers keep their notices on five servers, and so notice each restart of those.
     let all = Vec::from_iter(0..7);

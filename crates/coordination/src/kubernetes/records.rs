@@ -26,9 +26,12 @@ const CROWDED_BYTES: usize = 512 << 10;
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a write is repeated while other routers keep writing first, besides the time of two writes.
 const CONFLICTS_MAX: Duration = Duration::from_secs(4);
-/// The bounds of the span in which a write is repeated after a conflict.
+/// The bounds of the span over which routers spread their writes.
 const SPAN_MIN: Duration = Duration::from_millis(10);
 const SPAN_MAX: Duration = Duration::from_secs(1);
+/// With more sessions than this, a write that follows another router's this closely would most likely conflict.
+const FEW_SESSIONS: usize = 16;
+const CLOSELY: Duration = Duration::from_millis(100);
 const WATCH_LASTS: Duration = Duration::from_secs(600);
 /// How often a read checks the watch. This is how long a dead connection can hide a change.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -59,6 +62,8 @@ struct Kept {
     known: Option<Arc<Known>>,
     /// When the last read was sent. `None` after a request has failed.
     read_at: Option<Instant>,
+    /// When the watch last brought the write of another router.
+    overtaken_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -153,6 +158,9 @@ impl Records {
         {
             return Arc::clone(known);
         }
+        if before.is_none() {
+            kept.overtaken_at = Some(clock::now());
+        }
         let table = object.get(ENTRY).and_then(|text| {
             let damaged = |error: &_| {
                 warn!(config_map = self.map.name(), %error, "the records are damaged: the routers write them anew");
@@ -204,6 +212,13 @@ impl Records {
     /// Runs `work` on the current table and saves the result. `work` runs again if another router was faster.
     pub(super) async fn change<T>(&self, work: impl Fn(&mut Table) -> T) -> Result<T, StoreError> {
         let (began, mut outdated) = (clock::now(), None);
+        let is_busy = (self.kept.lock().overtaken_at).is_some_and(|at| began < at + CLOSELY);
+        if let Some(known) = self
+            .known()
+            .filter(|known| is_busy && known.table.sessions().len() > FEW_SESSIONS)
+        {
+            self.await_turn(&known.table).await;
+        }
         loop {
             let writing = self.writing.lock().await;
             let is_usable = |copy: &Arc<Known>| outdated.as_deref() != Some(copy.object.version());
@@ -244,12 +259,16 @@ impl Records {
                 let why = format!("ConfigMap {}: other routers keep writing first", self.map.name());
                 return Err(StoreError::Unreachable(why));
             }
-            // After a change, all routers write at once. If they spread over a span in which each one's write fits
-            // several times, the number of tries does not grow with their number.
-            let writers = u32::try_from(known.table.sessions().len()).unwrap_or(u32::MAX);
-            let span = self.map.write_time().saturating_mul(writers.saturating_mul(2));
-            sleep(span.clamp(SPAN_MIN, SPAN_MAX).mul_f64(host::random::unit())).await;
+            self.await_turn(&known.table).await;
         }
+    }
+
+    /// After a change, all routers write at once. If they spread over a span in which each one's write fits several
+    /// times, the number of tries does not grow with their number.
+    async fn await_turn(&self, table: &Table) {
+        let writers = u32::try_from(table.sessions().len()).unwrap_or(u32::MAX);
+        let span = self.map.write_time().saturating_mul(writers.saturating_mul(2));
+        sleep(span.clamp(SPAN_MIN, SPAN_MAX).mul_f64(host::random::unit())).await;
     }
 }
 
