@@ -317,7 +317,7 @@ fn a_server_is_added_in_the_same_phases_by_one_router_and_by_three() {
 
 #[test]
 fn a_server_of_a_new_pool_leaves_only_after_its_first_check() {
-    let mut cluster = Cluster::of(1, Mode::Cluster, "a b");
+    let mut cluster = Cluster::of(1, Mode::Cluster, "a b c");
     let seen = cluster.view().rings["main"].clone();
     let mut record = seen.record;
     (record.ring.unclean, record.ring.unproven) = (["b".to_owned()].into(), ["b".to_owned()].into());
@@ -329,12 +329,12 @@ fn a_server_of_a_new_pool_leaves_only_after_its_first_check() {
     };
     cluster.store.swap(unchecked).unwrap();
     cluster.slow = Some("b");
-    cluster.want(0, "a", |want| want.force = true);
+    cluster.want(0, "a c", |_| {});
     cluster.run(1);
-    assert_eq!(cluster.ring(), "steady: a b");
+    assert_eq!(cluster.ring(), "steady: a b c");
     cluster.slow = None;
     cluster.run(1);
-    assert_eq!(cluster.ring(), "steady: a");
+    assert_eq!(cluster.ring(), "steady: a c");
     assert!(cluster.view().rings["main"].record.unproven.is_empty());
 }
 
