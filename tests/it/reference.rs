@@ -31,8 +31,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
 const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
 /// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.
-const OF_OTHER_PROGRAMS: [&str; 5] = [
+const OF_OTHER_PROGRAMS: [&str; 7] = [
+    "--auto-compaction-retention",
     "--profile",
+    "--quota-backend-bytes",
     "--reuse-values",
     "--set-gtid-purged",
     "--shared-pool",

@@ -43,7 +43,8 @@ pub fn request(admin: SocketAddr, method: &str, path: &str, headers: &str, body:
 /// Sends a request and returns the connection without reading the response.
 pub fn ask(admin: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&admin, REPLY_DEADLINE)?;
-    stream.set_read_timeout(Some(REPLY_DEADLINE))?;
+    // The router itself lets some requests wait for 10 s.
+    stream.set_read_timeout(Some(REPLY_DEADLINE * 3))?;
     let length = body.len();
     let host = if headers.contains("Host: ") {
         String::new()
