@@ -77,7 +77,7 @@ impl<'r> Requests<'r> {
     pub fn submit(&mut self, request: Request) -> Result<BTreeMap<String, Want>, Refusal> {
         let queued = match request {
             Request::List(pool, mut want) => {
-                // The record never learns of an edit that is replaced here, so the two count as one.
+                // This edit of the file replaces one that never reached the store, so it starts where that one did.
                 let replaced = self.seen.wants.get(&pool).and_then(|queued| queued.edit.as_ref());
                 if let (Some((first, between)), Some((before, _))) = (replaced, &mut want.edit)
                     && before == between

@@ -13,7 +13,7 @@ use super::{KeyValue, Streamed};
 use crate::connection::Lines;
 use crate::store::{Revision, WATCH_MAX};
 
-/// A watch that nobody has waited on for this long is closed, so that its events do not pile up.
+/// The client closes a watch that it has not used for this long. Otherwise unread events would fill its socket.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 
 type Slot = Arc<tokio::sync::Mutex<Option<Watch>>>;
