@@ -214,7 +214,9 @@ fn a_long_replay_spares_a_server_with_many_items_and_empties_one_with_few() {
         assert_eq!(pending(&router), 40.0);
         server.signal(Signal::CONT);
         await_replayed(&router);
-        assert_eq!(client.get("key-0"), None);
-        assert_eq!(client.get("key-49").is_some(), is_kept, "{items} items");
+        // Ask the server itself. The router may still count it as down, and answer with a miss.
+        let mut direct = Client::connect(server.addr());
+        assert_eq!(direct.get("key-0"), None);
+        assert_eq!(direct.get("key-49").is_some(), is_kept, "{items} items");
     }
 }

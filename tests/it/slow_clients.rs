@@ -71,10 +71,15 @@ fn a_router_lets_writers_of_large_values_wait_for_memory() {
     for writer in &mut writers {
         writer.send(begin);
     }
-    for writer in &mut writers {
-        writer.send(end);
-        writer.expect("STORED\r\n");
-    }
+    // The router may admit the writers in any order, so none of them waits for another.
+    thread::scope(|threads| {
+        for writer in &mut writers {
+            threads.spawn(move || {
+                writer.send(end);
+                writer.expect("STORED\r\n");
+            });
+        }
+    });
     assert_eq!(closed_for_memory(&router), 0.0);
 }
 
