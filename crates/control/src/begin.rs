@@ -65,7 +65,10 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
         match cleaning::need(round, order) {
             None => (is_busy, is_proving) = (true, is_proving || is_unproven),
             Some(Outcome::Done) => cleaner = cleaner.cleaned(address),
-            Some(Outcome::Failed(why) | Outcome::Refused(why)) if is_unproven => round.delay(why.clone()),
+            Some(outcome) if is_unproven => {
+                let server = record.new.iter().find(|server| server.address == *address);
+                cleaning::report(round, server.map_or(address, |server| &server.name), outcome);
+            }
             Some(_) => {}
         }
     }
@@ -201,7 +204,7 @@ fn prepare(
             let may_stay_down = members.contains(&server.address) || want.force;
             let timer = format!("clean/{}/{}", server.address, record.epoch);
             let is_down = probes.is_silent(&server.address) || round.has_lasted(timer, CLEANING_FAILS_MAX);
-            are_clean &= is_cleaned(round, order, may_stay_down && is_down);
+            are_clean &= is_cleaned(round, &server.name, order, may_stay_down && is_down);
         }
         *cleaner = cleaner.cleaned(&server.address);
     }
@@ -213,18 +216,18 @@ fn prepare(
     Some(fence(round, &record.with(cleaner.clone()), want, &probes))
 }
 
-fn is_cleaned(round: &mut Round<'_>, order: Cleaning, may_stay_down: bool) -> bool {
+fn is_cleaned(round: &mut Round<'_>, server: &str, order: Cleaning, may_stay_down: bool) -> bool {
     // The change need not wait for a server that is down: this router does not read the possibly stale keys
     // there until they are deleted.
     let is_held = order.of == Items::Doubted && may_stay_down;
     match cleaning::await_outcome(round, order) {
         Some(Outcome::Done) => true,
         Some(Outcome::Failed(_)) if is_held => true,
-        Some(Outcome::Failed(why) | Outcome::Refused(why)) => {
-            round.delay(why.clone());
+        Some(outcome) => {
+            cleaning::report(round, server, outcome);
             false
         }
-        _ => false,
+        None => false,
     }
 }
 

@@ -44,9 +44,21 @@ pub(crate) fn need<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r 
     let is_awaited = cleaning.is_awaited;
     round.need(Job::Clean(cleaning), |outcome| match outcome {
         Outcome::Refused(_) if !is_awaited => Some(REFUSED_REST),
-        Outcome::Refused(_) | Outcome::Outdated | Outcome::Failed(_) => Some(rest),
+        Outcome::Refused(_) | Outcome::Outdated | Outcome::Failed(_) | Outcome::Items { .. } => Some(rest),
         _ => None,
     })
+}
+
+/// Names a failed cleanup of `server` as the reason why a change waits.
+pub(crate) fn report(round: &mut Round<'_>, server: &str, outcome: &Outcome) {
+    match outcome {
+        Outcome::Items { count, .. } => round.delay_until_forced(format!(
+            "{count} items of {server}, which are most of them, do not belong there: it may be the server of another \
+             cluster. To delete them, send POST /topology with the same servers and \"force\": true"
+        )),
+        Outcome::Failed(why) | Outcome::Refused(why) => round.delay(why.clone()),
+        _ => {}
+    }
 }
 
 /// Runs a cleanup that a server list change waits for. Moved keys are first deleted one by one. If that fails,

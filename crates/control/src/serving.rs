@@ -209,7 +209,8 @@ impl Serving {
             Gate::OpenUntil(until) => Some(until),
             _ => None,
         };
-        if open_until.is_some_and(|until| until <= now) {
+        // The signs of newer records vanish when the coordinator returns, which is before this router follows it.
+        if open_until.is_some_and(|until| until <= now) || self.state == State::Outdated {
             self.looks_until = Some(now + LOOK_AGAIN);
         }
         // The other routers switch routes without a router that is stopped, suspended or cut off.

@@ -32,6 +32,8 @@ const SILENT_TICK: Duration = Duration::from_secs(1);
 const PROXY_TICK: Duration = Duration::from_secs(60);
 /// An answer of DNS is used for at most this long.
 const REUSED_WITHIN: Duration = Duration::from_secs(300);
+/// How much too high a server's `uptime` can be. memcached begins to count at 2.
+const UPTIME_ERROR: Duration = Duration::from_secs(3);
 /// If a server reports at most this many items, they may all be the routers' own bookkeeping items instead of
 /// client data.
 const ROUTERS_ITEMS_MAX: u64 = 4;
@@ -89,6 +91,8 @@ pub(super) struct Past {
     pub was_left: bool,
     /// Whether another server's name now leads to the old machine.
     pub is_old_claimed: bool,
+    /// The old machine has answered a request within this time.
+    pub answered_within: Option<Duration>,
 }
 
 /// Looks at the machine that a server's host name stood for, and at the one with the addresses `answer`.
@@ -122,6 +126,12 @@ pub(super) async fn compare_machines(
     };
     // Two memcached in containers can have the same process id and start time.
     let has_id = |stats: &Stats| stats.contains_key("contents_id");
+    // Such a process has not taken the place of the old one, so its items come from somebody else.
+    let ran_beside_old = |stats: &Stats| {
+        let uptime = Duration::from_secs(number(stats, "uptime"));
+        past.answered_within
+            .is_some_and(|ago| uptime > ago + UPTIME_ERROR)
+    };
     let new = match new {
         None => Candidate::Silent,
         Some(stats) if !stats.contains_key("curr_items") || has_id(&stats) && is_like_old(&stats) => {
@@ -133,7 +143,7 @@ pub(super) async fn compare_machines(
             Origin::Met if was_left && !has_id(&stats) => Candidate::Left,
             Origin::New if was_left && !has_id(&stats) && old.is_none() => Candidate::Left,
             Origin::Met if !is_like_old(&stats) => Candidate::Own,
-            Origin::New => Candidate::New,
+            Origin::New if !ran_beside_old(&stats) => Candidate::New,
             _ => Candidate::Foreign,
         },
     };
@@ -261,19 +271,21 @@ pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> Swe
 }
 
 /// Fails if most of a server's items have keys that it does not own. Such a server probably belongs to another
-/// cluster.
+/// cluster, and the outcome has the number of those items.
 pub(super) async fn expect_its_own(
     shared: &Shared,
     server: &Server,
     doubt: &StaleKeys,
-) -> Result<(), String> {
+) -> Result<(), Outcome> {
     let name = &server.name;
     match survey(shared, server, doubt).await {
-        Ok((foreign, all)) if foreign * 2 > all => Err(format!(
-            "{foreign} of {all} items of {name} do not belong there: it may be the server of another cluster. To delete them, \
-             send POST /topology with the same servers and \"force\": true"
-        )),
-        Err(error) if error.is_retryable() => Err(format!("cannot delete old values from {name}: {error}")),
+        Ok((foreign, all)) if foreign * 2 > all => Err(Outcome::Items {
+            count: foreign,
+            are_saved: false,
+        }),
+        Err(error) if error.is_retryable() => Err(Outcome::Failed(format!(
+            "cannot delete old values from {name}: {error}"
+        ))),
         // A server that refuses to list its keys passes the check, because the cleanup deletes only listed
         // keys.
         Ok(_) | Err(_) => Ok(()),

@@ -831,6 +831,29 @@ fn seeds_that_once_failed_pass() {
             1_134_551,
             "a router returned during a switch of routes, and used the former ones",
         ),
+        (11_001_230, "two names swapped their machines during a change"),
+        (
+            12_003_880,
+            "an isolated router kept a machine that a name had left",
+        ),
+        (12_007_410, "a late write followed its machine to another name"),
+        (
+            12_010_021,
+            "no server took the orders of a single router with an older folder",
+        ),
+        (
+            13_007_651,
+            "a list was lost when a newer record replaced a restored one",
+        ),
+        (13_009_771, "a change needed force and did not say so"),
+        (
+            14_004_963,
+            "a backup lacked a router, and a change did not wait for it",
+        ),
+        (
+            14_007_196,
+            "an outdated router served just before it reached its coordinator",
+        ),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,
@@ -1154,4 +1177,15 @@ fn a_file_that_is_edited_twice_without_the_coordinator_may_return_to_an_earlier_
         (4604, 0, file(Some(1))),
     ];
     keeps_the_promises_with([0], cluster(Weather::Storm, 2), &events);
+}
+
+#[test]
+fn the_name_of_a_server_without_requests_is_followed() {
+    let cluster = Cluster {
+        extra: Extra::Failover,
+        names_ttl: Some(Duration::from_secs(300)),
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [(2309, 788, What::MoveName(2, OldMachine::HandsOver))];
+    keeps_the_promises_with([13_000_032], cluster, &events);
 }

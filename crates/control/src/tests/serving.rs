@@ -14,6 +14,7 @@ enum Step {
     NoSession,
     Happens(Event),
     OtherIsAhead,
+    SignsVanish,
     Wait(u64),
 }
 
@@ -35,6 +36,7 @@ fn serves_after(on_partition: OnPartition, steps: &[Step]) -> bool {
             Step::NoSession => router.seen.session = None,
             Step::Happens(event) => drop(serving.on(*event, now)),
             Step::OtherIsAhead => others.one_is_ahead = true,
+            Step::SignsVanish => others.one_is_ahead = false,
             Step::Wait(seconds) => (0..*seconds).for_each(|_| {
                 now += Duration::from_secs(1);
                 serving.decide(&router.terms, &router.seen, others, now);
@@ -47,9 +49,14 @@ fn serves_after(on_partition: OnPartition, steps: &[Step]) -> bool {
 
 #[test]
 fn a_router_serves_only_while_its_records_can_be_the_newest() {
-    use Step::{Happens, NoSession, OtherIsAhead, Session, Wait};
+    use Step::{Happens, NoSession, OtherIsAhead, Session, SignsVanish, Wait};
     let (lost, works) = (Happens(Event::NetworkLost), Happens(Event::NetworkWorks));
-    let rows: [(&str, &[Step], bool); 9] = [
+    let rows: [(&str, &[Step], bool); 10] = [
+        (
+            "it was outdated a moment ago",
+            &[OtherIsAhead, Wait(9), SignsVanish],
+            false,
+        ),
         ("it has just started", &[Wait(2)], false),
         ("it has checked the servers", &[Wait(3)], true),
         (

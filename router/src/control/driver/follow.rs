@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
 use control::{Job, Move, Offer};
-use coordination::records::PoolRecord;
+use coordination::records::{PoolRecord, Want};
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
 use servers::clock;
@@ -153,6 +153,14 @@ impl Driver {
                 );
                 self.doubt_all_but(pool, Some(was), &now);
                 self.watch_doubts();
+                if was.wanted_unix_ms > now.wanted_unix_ms {
+                    // The restored record happened to have the list of a later request, which counted as done.
+                    self.seen.wants.entry(pool.clone()).or_insert_with(|| Want {
+                        spread: Some(was.spread.clone()),
+                        unix_ms: was.wanted_unix_ms,
+                        ..Want::nothing_but(was.new.clone(), &was.cause)
+                    });
+                }
             }
         }
     }

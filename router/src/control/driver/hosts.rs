@@ -296,12 +296,24 @@ impl Driver {
         }
         if self.sources.hosts.asked_at.is_none_or(|at| now >= at + ASK_AGAIN) {
             self.sources.hosts.asked_at = Some(now);
-            self.ask_dns_again();
+            let idle = self.count_replies(now);
+            self.ask_dns_again(idle);
         }
     }
 
-    /// Looks up the names of servers that fail, or that are in question.
-    fn ask_dns_again(&self) {
+    /// Notes which servers with host names have answered, and returns those that have long been idle.
+    fn count_replies(&mut self, now: Instant) -> Vec<String> {
+        let (config, machines) = (self.shared.config.load(), &self.builder.machines);
+        let counts = config.servers().filter_map(|(_, server)| {
+            let address = server.address.to_string();
+            let replies = || self.shared.registry.seen(&server.name).replies;
+            machines.contains_key(&address).then(|| (address, replies()))
+        });
+        self.sources.hosts.answers.count(counts, now)
+    }
+
+    /// Looks up the names of servers that fail, are in question or are `idle`.
+    fn ask_dns_again(&self, idle: Vec<String>) {
         let config = self.shared.config.load();
         let fails = |name: &str| {
             matches!(
@@ -318,7 +330,8 @@ impl Driver {
             .questions
             .keys()
             .cloned()
-            .chain(self.shared.invalidations.strangers());
+            .chain(self.shared.invalidations.strangers())
+            .chain(idle);
         let mut names: BTreeSet<String> = addresses.map(|address| host_of(&address)).collect();
         let probes = self.seen.outcomes.keys().filter(|job| self.has_failed(job));
         names.extend(probes.filter_map(|job| match job {
@@ -433,6 +446,7 @@ impl Driver {
                 let past = Past {
                     was_left,
                     is_old_claimed: claimed.contains(address),
+                    answered_within: hosts.answers.within(address, now),
                 };
                 let (address, answer) = (address.clone(), question.answer.clone());
                 hosts.looks.spawn_local(host::ordered(async move {

@@ -219,6 +219,7 @@ impl Driver {
         }
         self.seen.session = session;
         self.seen.knew_until = self.in_touch_until().or(self.seen.knew_until);
+        let was_reachable = self.serving.is_reachable();
         let event = if view.is_ok() {
             Event::StoreAnswered
         } else {
@@ -233,14 +234,19 @@ impl Driver {
             }
         };
         let was_listed = self.view.routers.contains_key(&self.place.terms.id);
-        if !view.routers.contains_key(&self.place.terms.id) || view.revision < self.seen.heard {
+        let is_forgotten =
+            !view.routers.contains_key(&self.place.terms.id) || view.revision < self.seen.heard;
+        if is_forgotten {
             (self.seen.heard, self.seen.confirmed) = (0, 0);
             self.serving.on(Event::Unlisted, clock::now());
-            if was_listed && self.place.terms.mode == Mode::Cluster {
-                // The coordinator may have lost its data. Start no change until the sessions of other routers
-                // expire, because they may still use the lost records.
-                self.seen.rests_until = Some(clock::now() + SESSION_TTL);
-            }
+        }
+        // A backup can be new enough for this router, and lack one that has joined since.
+        let lacks_router = || self.view.routers.keys().any(|id| !view.routers.contains_key(id));
+        let may_be_older = !was_reachable && (view.revision < self.view.revision || lacks_router());
+        if (is_forgotten || may_be_older) && was_listed && self.place.terms.mode == Mode::Cluster {
+            // The coordinator may have lost its data. Start no change until the sessions of other routers
+            // expire, because they may still use the lost records.
+            self.seen.rests_until = Some(clock::now() + SESSION_TTL);
         }
         self.file.is_unsaved |= self.is_alone() && view.wants != self.view.wants;
         if let Some(cluster) = &self.shared.cluster {

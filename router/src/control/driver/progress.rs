@@ -198,9 +198,9 @@ impl Driver {
         let obstacle = match is_waiting {
             true if !self.serving.is_reachable() => Some("this router does not reach its coordinator"),
             true if self.file.error.is_some() => Some("this router cannot write to its --state folder"),
-            true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => Some(
-                "the coordinator has forgotten this router, and maybe others: they get a few seconds to notice",
-            ),
+            true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => {
+                Some("the coordinator may have forgotten routers: they get a few seconds to notice")
+            }
             _ => None,
         };
         delays.extend(obstacle.map(|why| Delay {

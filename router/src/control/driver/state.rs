@@ -23,7 +23,7 @@ use crate::control::copy_keys::{Allowance, Copying};
 use crate::control::copy_limit::CopyLimit;
 use crate::control::entries::{Entries, Machine};
 use crate::control::error::ChangeError;
-use crate::control::hosts::{Look, Machines, Question};
+use crate::control::hosts::{Answered, Look, Machines, Question};
 use crate::control::layout::{Layout, Placement};
 use crate::control::moved_keys::MovedKeys;
 use crate::control::order::Answer;
@@ -116,6 +116,7 @@ pub(super) struct Hosts {
     /// The addresses that are being looked at, and when the last look at the others has ended.
     pub looked_at: BTreeMap<String, Option<Instant>>,
     pub asked_at: Option<Instant>,
+    pub answers: Answered,
     /// The machine that this router uses for each name, or waits to use. It sends no requests to another one.
     pub published: BTreeMap<String, IpAddr>,
     /// The machines that should take the place of those in the record.

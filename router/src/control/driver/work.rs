@@ -333,9 +333,9 @@ impl Driver {
                         return Outcome::Failed(error.to_string());
                     }
                     if of == Items::Unproven
-                        && let Err(why) = jobs::expect_its_own(&shared, &server, &doubt).await
+                        && let Err(outcome) = jobs::expect_its_own(&shared, &server, &doubt).await
                     {
-                        return Outcome::Failed(why);
+                        return outcome;
                     }
                     jobs::clean(&shared, &server, doubt, jobs::sweep_order(is_awaited, epoch)).await
                 }))

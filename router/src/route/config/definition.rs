@@ -182,10 +182,17 @@ impl Definition {
         self.pool(pool).into_iter().chain(written)
     }
 
-    /// Replaces a pool's servers. If all of them are known, they keep their tags and other labels. Otherwise the
-    /// labels stay in their places.
+    /// Replaces a pool's servers. If all of them are known, they keep their tags and other labels. In a list of the
+    /// same length, the labels otherwise stay in their places. In any other list, a new server's tag is its name.
     pub(crate) fn with_list(self, pool: &str, list: ServerList) -> Self {
-        self.with_labelled_list(pool, list, &[])
+        let length = self.pool(pool).iter().flat_map(entries).count();
+        let tagged = |entry: &String| {
+            let name = name_of(Listed::read(entry).ok()).filter(|_| length != list.servers.len())?;
+            let labels = [("tags".to_owned(), Value::from(name))].into_iter().collect();
+            Some(Settings { tls: None, labels })
+        };
+        let tagged = Vec::from_iter(list.servers.iter().map(tagged));
+        self.with_labelled_list(pool, list, &Vec::from_iter(tagged.iter().map(Option::as_ref)))
     }
 
     /// `recorded` has the labels of servers that this configuration does not know, in the order of `list`.
@@ -404,6 +411,22 @@ mod tests {
         let expected = json!({"servers": ["b=h:2"], "weights": [2], "tags": ["y"]});
         assert_eq!(rest.to_json()["pools"]["A"], expected);
         assert_eq!(rest.written()["pools"]["A"], pool, "the document stays as it is");
+    }
+
+    #[test]
+    fn a_server_that_is_added_to_a_pool_with_tags_has_its_name_as_its_tag() {
+        let pool = json!({"servers": ["a=h:1", "b=h:2"], "tags": ["x", "y"]});
+        for (servers, tags) in [
+            (&["a=h:1", "b=h:2", "c=h:3"][..], json!(["x", "y", "c"])),
+            (&["a=h:1", "c=h:3"], json!(["x", "y"])),
+        ] {
+            let list = super::ServerList {
+                servers: servers.iter().map(|server| (*server).to_owned()).collect(),
+                weights: None,
+            };
+            let changed = definition(&pool).with_list("A", list);
+            assert_eq!(changed.to_json()["pools"]["A"]["tags"], tags, "{servers:?}");
+        }
     }
 
     #[test]
