@@ -1,4 +1,4 @@
-//! Writes to a replicated pool: one key of which several memcached servers hold copies, as `router/src/route/handles/replicated` writes it.
+//! Writes to one key of which several servers hold copies, as `router/src/route/pool/copies` makes them.
 //!
 //! Commands to different servers overlap in every order and take any time, and a server may evict the key at any moment. Gets need no
 //! operations of their own: at every moment somebody may read any server. A design is
@@ -8,7 +8,7 @@
 //!
 //! `rustc -O --edition 2021 writes.rs && ./writes [--ops 4] [--servers 3] [--trace]`
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashSet, VecDeque};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Item {
@@ -28,6 +28,8 @@ enum Kind {
     Fill,
     /// A get that finds nothing at another server than the leader, and copies what the leader has.
     Copy,
+    /// An `incr` or `replace`. The other servers keep their items, and get the result by compare-and-swap.
+    Change,
 }
 
 /// What holds the design together. Each is left out once.
@@ -38,6 +40,9 @@ enum Rule {
     AcknowledgeLast,
     DeleteAtLeaderFirst,
     CopyFromLeaderOnly,
+    CompareAndSwap,
+    ReadLeaderAgain,
+    TryAgain,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -50,6 +55,18 @@ enum Command {
     Delete,
 }
 
+impl Command {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Set => "sets",
+            Self::Claim => "claims",
+            Self::Store => "stores, if its claim is there,",
+            Self::GiveBack => "gives back its claim",
+            Self::Delete => "deletes",
+        }
+    }
+}
+
 enum Step {
     /// At all these servers, in any order.
     Do(Command, u8),
@@ -58,6 +75,16 @@ enum Step {
 }
 
 const LEADER: u8 = 1;
+/// How often a change tries to store its result at another server.
+const STORES: u8 = 3;
+
+/// The steps of a change.
+const LOOK: u8 = 0;
+const DECIDE: u8 = 1;
+const READ: u8 = 2;
+const STORE: u8 = 3;
+/// The value of a change that found none at the leader.
+const NO_VALUE: u8 = u8::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Op {
@@ -73,6 +100,9 @@ struct Op {
     value: u8,
     /// The server that a copy is for.
     place: u8,
+    /// The servers whose cas unique is still the one that a change has seen.
+    unchanged: u8,
+    stores: u8,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -82,6 +112,24 @@ struct State {
     /// Sets of values.
     known: u8,
     dead: u8,
+}
+
+/// What an operation does at a server. An eviction has no operation.
+type Event = (Option<usize>, &'static str, usize);
+
+impl State {
+    fn put(&mut self, server: usize, item: Item) {
+        self.items[server] = item;
+        self.ops.iter_mut().for_each(|op| op.unchanged &= !(1 << server));
+    }
+
+    fn end(&mut self, number: usize) {
+        self.ops[number] = Op {
+            begun: true,
+            ended: true,
+            ..Op::default()
+        };
+    }
 }
 
 struct Design<'d> {
@@ -123,7 +171,7 @@ impl Design<'_> {
                 (Some(Delete), op.refused),
                 (None, 0),
             ],
-            Kind::Copy => &[],
+            Kind::Copy | Kind::Change => &[],
         };
         match steps.get(usize::from(op.step)) {
             Some((Some(Delete), servers))
@@ -155,26 +203,20 @@ impl Design<'_> {
                     state.known |= value;
                     op.knew = 0;
                 }
-                Step::End => {
-                    *op = Op {
-                        begun: true,
-                        ended: true,
-                        ..Op::default()
-                    }
-                }
+                Step::End => state.end(number),
             }
             state.ops[number].step += u8::from(!state.ops[number].ended);
         }
     }
 
     /// All that may happen next, and what it is called.
-    fn successors(&self, state: &State) -> Vec<(String, State)> {
+    fn successors(&self, state: &State) -> Vec<(Event, State)> {
         let mut found = Vec::new();
         for server in 0..self.servers {
             if state.items[server] != Item::Nothing {
                 let mut after = state.clone();
-                after.items[server] = Item::Nothing;
-                found.push((format!("server {server} evicts it"), after));
+                after.put(server, Item::Nothing);
+                found.push(((None, "the item is evicted", server), after));
             }
         }
         for (number, kind) in self.mix.iter().enumerate() {
@@ -183,6 +225,10 @@ impl Design<'_> {
             }
             if *kind == Kind::Copy {
                 self.copy(state, number, &mut found);
+                continue;
+            }
+            if *kind == Kind::Change {
+                self.change(state, number, &mut found);
                 continue;
             }
             let mut begun = state.clone();
@@ -195,8 +241,8 @@ impl Design<'_> {
                 };
                 if *kind == Kind::Fill {
                     if state.items[0] == Item::Nothing {
-                        begun.items[0] = Item::Claim(number as u8);
-                        found.push((format!("{number} Fill: its client misses"), begun));
+                        begun.put(0, Item::Claim(number as u8));
+                        found.push(((Some(number), "its client misses", 0), begun));
                     }
                     continue;
                 }
@@ -207,32 +253,29 @@ impl Design<'_> {
             };
             for server in (0..self.servers).filter(|server| begun.ops[number].todo >> server & 1 != 0) {
                 let mut after = begun.clone();
-                let (item, op) = (&mut after.items[server], &mut after.ops[number]);
-                let (mine, bit) = (*item == Item::Claim(number as u8), 1 << server);
-                op.todo &= !bit;
+                let (item, value) = (after.items[server], after.ops[number].value);
+                let (mine, bit) = (item == Item::Claim(number as u8), 1 << server);
+                after.ops[number].todo &= !bit;
                 match command {
-                    Command::Set => *item = Item::Value(op.value),
-                    Command::Claim => *item = Item::Claim(number as u8),
-                    Command::Store if mine => *item = Item::Value(op.value),
+                    Command::Set => after.put(server, Item::Value(value)),
+                    Command::Claim => after.put(server, Item::Claim(number as u8)),
+                    Command::Store if mine => after.put(server, Item::Value(value)),
                     // At the leader of a fill an item that is gone is a refusal, too; elsewhere there is nothing to delete then.
-                    Command::Store => {
-                        op.refused |= if *item != Item::Nothing || server == 0 {
-                            bit
-                        } else {
-                            0
-                        }
+                    Command::Store if item != Item::Nothing || server == 0 => {
+                        after.ops[number].refused |= bit
                     }
+                    Command::Store => {}
                     Command::GiveBack if !mine => {}
-                    Command::GiveBack | Command::Delete => *item = Item::Nothing,
+                    Command::GiveBack | Command::Delete => after.put(server, Item::Nothing),
                 }
                 self.advance(&mut after, number);
-                found.push((format!("{number} {kind:?}: {command:?} at {server}"), after));
+                found.push(((Some(number), command.name(), server), after));
             }
         }
         found
     }
 
-    fn copy(&self, state: &State, number: usize, found: &mut Vec<(String, State)>) {
+    fn copy(&self, state: &State, number: usize, found: &mut Vec<(Event, State)>) {
         let op = state.ops[number];
         let claim = Item::Claim(number as u8);
         for server in 0..self.servers {
@@ -242,13 +285,13 @@ impl Design<'_> {
                 0 if state.items[server] == Item::Nothing
                     && (server > 0 || !self.has(Rule::CopyFromLeaderOnly)) =>
                 {
-                    after.items[server] = claim;
                     *then = Op {
                         begun: true,
                         step: 1,
                         place: server as u8,
                         ..op
                     };
+                    after.put(server, claim);
                     "claims"
                 }
                 1 if server != usize::from(op.place)
@@ -256,30 +299,105 @@ impl Design<'_> {
                 {
                     match state.items[server] {
                         Item::Value(value) => *then = Op { step: 2, value, ..op },
-                        _ => {
-                            *then = Op {
-                                begun: true,
-                                ended: true,
-                                ..Op::default()
-                            }
-                        }
+                        _ => after.end(number),
                     }
                     "reads"
                 }
                 2 if server == usize::from(op.place) => {
                     if state.items[server] == claim {
-                        after.items[server] = Item::Value(op.value);
+                        after.put(server, Item::Value(op.value));
                     }
-                    after.ops[number] = Op {
-                        begun: true,
-                        ended: true,
-                        ..Op::default()
-                    };
+                    after.end(number);
                     "stores, if its claim is there,"
                 }
                 _ => continue,
             };
-            found.push((format!("{number} Copy: {what} at {server}"), after));
+            found.push(((Some(number), what, server), after));
+        }
+    }
+
+    /// A change looks at the other servers, runs at the leader, reads the result there, and stores it at the others.
+    fn change(&self, state: &State, number: usize, found: &mut Vec<(Event, State)>) {
+        let mut begun = state.clone();
+        if !state.ops[number].begun {
+            begun.ops[number] = Op {
+                begun: true,
+                knew: state.known,
+                todo: ((1 << self.servers) - 1) & !LEADER,
+                ..Op::default()
+            };
+        }
+        let op = begun.ops[number];
+        let servers = if op.todo == 0 { LEADER } else { op.todo };
+        for server in (0..self.servers).filter(|server| servers >> server & 1 != 0) {
+            let mut after = begun.clone();
+            let what = match op.step {
+                LOOK => self.look(&mut after, number, server),
+                DECIDE => self.decide(&mut after, number),
+                READ => {
+                    let then = &mut after.ops[number];
+                    then.value = match state.items[0] {
+                        _ if op.stores > 0 && !self.has(Rule::ReadLeaderAgain) => op.value,
+                        Item::Value(value) => value,
+                        Item::Nothing | Item::Claim(_) => NO_VALUE,
+                    };
+                    (then.step, then.todo, then.refused) = (STORE, op.refused, 0);
+                    "reads"
+                }
+                _ => self.store(&mut after, number, server),
+            };
+            found.push(((Some(number), what, server), after));
+        }
+    }
+
+    /// Notes the cas unique of another server. A missing key has none, so it is claimed.
+    fn look(&self, state: &mut State, number: usize, server: usize) -> &'static str {
+        if state.items[server] == Item::Nothing {
+            state.put(server, Item::Claim(number as u8));
+        }
+        let op = &mut state.ops[number];
+        op.unchanged |= 1 << server;
+        op.refused |= 1 << server;
+        op.todo &= !(1 << server);
+        if op.todo == 0 {
+            op.step = if op.stores == 0 { DECIDE } else { READ };
+        }
+        "looks"
+    }
+
+    fn decide(&self, state: &mut State, number: usize) -> &'static str {
+        if !matches!(state.items[0], Item::Value(_)) {
+            state.end(number);
+            return "is refused";
+        }
+        state.put(0, Item::Value(number as u8 + 1));
+        state.ops[number].step = READ;
+        "runs"
+    }
+
+    fn store(&self, state: &mut State, number: usize, server: usize) -> &'static str {
+        let Op { value, unchanged, .. } = state.ops[number];
+        let wins = unchanged >> server & 1 != 0 || !self.has(Rule::CompareAndSwap);
+        match (wins, value) {
+            (true, NO_VALUE) => state.put(server, Item::Nothing),
+            (true, value) => state.put(server, Item::Value(value)),
+            (false, _) => state.ops[number].refused |= 1 << server,
+        }
+        let op = &mut state.ops[number];
+        op.todo &= !(1 << server);
+        if op.todo == 0 {
+            op.stores += 1;
+            if op.refused != 0 && op.stores < STORES && self.has(Rule::TryAgain) {
+                (op.step, op.todo, op.refused) = (LOOK, op.refused, 0);
+            } else {
+                state.dead |= op.knew;
+                state.end(number);
+            }
+        }
+        if wins {
+            "stores"
+        } else {
+            "finds another item"
         }
     }
 
@@ -301,26 +419,34 @@ impl Design<'_> {
             known: 1,
             dead: 0,
         };
-        let mut seen: HashMap<State, Option<(State, String)>> = HashMap::from([(first.clone(), None)]);
-        let mut queue = VecDeque::from([first]);
-        while let Some(state) = queue.pop_front() {
+        let mut seen = HashSet::from([first.clone()]);
+        // For each state in the order of the search: the one before it, and the event between them.
+        let mut ways: Vec<Option<(usize, Event)>> = vec![None];
+        let mut queue = VecDeque::from([(0, first)]);
+        while let Some((number, state)) = queue.pop_front() {
             if let Some(wrong) = self.judge(&state) {
-                let (mut story, mut at) = (Vec::new(), &state);
-                while let Some((before, event)) = &seen[at] {
-                    story.insert(0, event.clone());
-                    at = before;
-                }
+                let way = std::iter::successors(ways[number], |(before, _)| ways[*before]);
+                let mut story = Vec::from_iter(way.map(|(_, event)| self.tell(event)));
+                story.reverse();
                 return (seen.len(), Some((wrong, story)));
             }
             for (event, mut after) in self.successors(&state) {
                 after.known |= values(&after.items);
-                if !seen.contains_key(&after) {
-                    seen.insert(after.clone(), Some((state.clone(), event)));
-                    queue.push_back(after);
+                if !seen.contains(&after) {
+                    seen.insert(after.clone());
+                    queue.push_back((ways.len(), after));
+                    ways.push(Some((number, event)));
                 }
             }
         }
         (seen.len(), None)
+    }
+
+    fn tell(&self, (number, what, server): Event) -> String {
+        let who = number.map_or(String::new(), |number| {
+            format!("{number} {:?}: ", self.mix[number])
+        });
+        format!("{who}{what} at {server}")
     }
 }
 
@@ -334,7 +460,14 @@ fn values(items: &[Item]) -> u8 {
 
 /// Every choice of up to `most` operations.
 fn mixes(most: usize) -> Vec<Vec<Kind>> {
-    const KINDS: [Kind; 5] = [Kind::Set, Kind::Delete, Kind::Alone, Kind::Fill, Kind::Copy];
+    const KINDS: [Kind; 6] = [
+        Kind::Set,
+        Kind::Delete,
+        Kind::Alone,
+        Kind::Fill,
+        Kind::Copy,
+        Kind::Change,
+    ];
     let mut all = vec![(0, Vec::new())];
     let mut at = 0;
     while let Some((from, mix)) = all.get(at).cloned() {
@@ -361,6 +494,9 @@ fn main() {
         Some(Rule::AcknowledgeLast),
         Some(Rule::DeleteAtLeaderFirst),
         Some(Rule::CopyFromLeaderOnly),
+        Some(Rule::CompareAndSwap),
+        Some(Rule::ReadLeaderAgain),
+        Some(Rule::TryAgain),
     ] {
         let (mut states, mut wrong) = (0, None);
         for mix in &mixes(most) {

@@ -15,6 +15,7 @@ use std::{
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::TempDir;
 use tests::{
+    clock::now,
     database::{Database, Kind, Sql},
     eventually,
     process::{Process, Program},
@@ -27,6 +28,7 @@ const UPDATES: u32 = 10_000;
 /// Readers store `mail:…` without a miss of that key, so only `refill_after` protects it.
 const RULES: &str =
     "refill_after = '300ms'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']\n";
+const REFILL_AFTER: Duration = Duration::from_millis(300);
 
 /// A client of the cache that survives restarts of the router.
 pub(crate) struct Cache {
@@ -106,10 +108,15 @@ impl Cache {
 fn read(cache: &mut Cache, sql: &mut Sql, id: u32) -> Option<()> {
     let key = format!("user:{id}");
     if let Ok(None) = cache.get(&key) {
+        let began = now();
         let row = sql.try_query(&format!("SELECT mail FROM users WHERE id = {id}"))?;
         if let Some(mail) = row.first() {
             let _ = cache.set(&key, mail);
             let _ = cache.set(&format!("mail:{mail}"), &id.to_string());
+            // A store without a miss is protected only for `refill_after`, and this thread may have been held up.
+            if now() - began >= REFILL_AFTER {
+                let _ = cache.delete(&format!("mail:{mail}"));
+            }
         }
     }
     Some(())

@@ -32,6 +32,7 @@ mod drain;
 mod ejection;
 mod eviction;
 mod expiry;
+mod failed_writes;
 mod failover;
 mod failover_route;
 mod flash;

@@ -26,6 +26,8 @@ pub struct Pending {
     pub closed: bool,
     /// Whether the deletes cannot be applied: the server does not list its keys, and the router may not empty it.
     pub stuck: bool,
+    /// Whether the server is so slow or unsteady that the router uses only the other copies.
+    pub set_aside: bool,
     #[serde(flatten)]
     pub more: crate::More,
 }

@@ -53,8 +53,8 @@ pub(crate) fn need<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r 
 pub(crate) fn report(round: &mut Round<'_>, server: &str, outcome: &Outcome) {
     match outcome {
         Outcome::Items { count, .. } => round.delay_until_forced(format!(
-            "{count} items of {server}, which are most of them, do not belong there: it may be the server of another \
-             cluster. To delete them, send POST /topology with the same servers and \"force\": true"
+            "{count} items of {server}, which are most of them, do not belong there: \
+             it may be the server of another cluster. To delete them, send POST /topology with the same servers and \"force\": true"
         )),
         Outcome::Failed(why) | Outcome::Refused(why) => round.delay(why.clone()),
         _ => {}

@@ -101,8 +101,12 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         );
     }
     let own_delays = round.decision.delays.clone();
-    if view.leader() == Some(&terms.id) && !seen.is_astray {
-        lead(round);
+    if !seen.is_astray {
+        let is_leader = view.leader() == Some(&terms.id);
+        expel(round, is_leader);
+        if is_leader {
+            lead(round);
+        }
     }
     // The router writes its own status before it acts as leader, so that the leader's work cannot delay its
     // confirmation of a change.
@@ -235,10 +239,8 @@ fn remove_predecessor(round: &mut Round<'_>) {
     }
 }
 
-/// Does the leader's work: removes dead routers, ends route switches, and advances the server list change of
-/// each pool.
+/// Does the leader's work: ends route switches, and advances the server list change of each pool.
 fn lead(round: &mut Round<'_>) {
-    expel(round);
     routes::end_switches(round);
     for (pool, seen) in &round.view.rings {
         if round.is_alone() && !round.seen.pools.contains_key(pool) {
@@ -272,8 +274,9 @@ fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     begin::steady(round, pool, seen);
 }
 
-/// Removes routers that are gone, so that changes no longer wait for them.
-fn expel(round: &mut Round<'_>) {
+/// Removes routers that are gone, so that changes no longer wait for them. A router that does not lead removes only
+/// those that an operator has named to it.
+fn expel(round: &mut Round<'_>, is_leader: bool) {
     let view = round.view;
     for (id, router) in view
         .routers
@@ -281,12 +284,13 @@ fn expel(round: &mut Round<'_>) {
         .filter(|(_, router)| !view.is_alive(&router.record))
     {
         let goes_on = router.record.on_partition == OnPartition::Serve;
-        if goes_on && round.seen.out_of_touch.contains(id) {
+        let is_given_up = round.has_given_up(id);
+        if goes_on && round.seen.out_of_touch.contains(id) || !(is_leader || is_given_up) {
             continue;
         }
         // A router whose partition policy is `miss` stopped serving before its session ended, so there is no
         // need to wait for it.
-        let patience = if goes_on {
+        let patience = if goes_on && !is_given_up {
             round.terms.lost_router_after
         } else {
             Duration::ZERO

@@ -16,6 +16,13 @@ use crate::observed::{Mode, Observed, Terms};
 #[derive(Debug, Default)]
 pub struct Timers(BTreeMap<String, Instant>);
 
+impl Timers {
+    /// Lets the next decision remove the lost router `id` without waiting for its return.
+    pub fn give_up(&mut self, id: &str, now: Instant) {
+        self.0.insert(format!("gone/{id}"), now);
+    }
+}
+
 pub(crate) struct Round<'r> {
     pub terms: &'r Terms,
     pub view: &'r View,
@@ -91,6 +98,10 @@ impl<'r> Round<'r> {
         let since = self.earlier.0.get(&name).copied().unwrap_or(self.now);
         self.timers.0.insert(name, since);
         since
+    }
+
+    pub(crate) fn has_given_up(&self, id: &str) -> bool {
+        self.earlier.0.contains_key(&format!("gone/{id}"))
     }
 
     /// Whether `time` has been reached. If not, schedules another run of the control logic for that time.

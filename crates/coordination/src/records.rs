@@ -312,7 +312,10 @@ impl Want {
 }
 
 /// The feature level of this release, see [`Router::knows`].
-pub const KNOWS: u32 = 6;
+pub const KNOWS: u32 = 7;
+
+/// The feature level from which a router waits before it copies an item from another owner than the key's leader.
+pub const KNOWS_FOLLOWERS: u32 = 7;
 
 /// The feature level from which a router keeps a host name at its machine, and publishes that machine.
 pub const KNOWS_MACHINES: u32 = 6;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -200,6 +200,10 @@ pub struct Ledger {
     pub(crate) flagged_pools: Mutex<Vec<ReplicatedPool>>,
     /// The records that this router uses, and whether they have changed since its start.
     pub(crate) in_force: Mutex<(InForce, bool)>,
+    /// Whether the router has yet to get the records of pools from its coordinator.
+    pub(crate) lacks_records: AtomicBool,
+    /// The router processes that an operator has declared gone for good, until nothing of them is left.
+    pub(crate) given_up: Mutex<BTreeSet<String>>,
     pub(crate) peers: watch::Sender<Peers>,
     durable: bool,
 }
@@ -262,6 +266,8 @@ impl Ledger {
             unassigned: Mutex::default(),
             flagged_pools: Mutex::default(),
             in_force: Mutex::default(),
+            lacks_records: AtomicBool::new(false),
+            given_up: Mutex::default(),
             peers: watch::Sender::new(Peers {
                 has_looked: limits.marks.is_none(),
                 ..Peers::default()
@@ -650,6 +656,25 @@ impl Ledger {
             self.wakers.server_poller.notify_one();
         }
         *before = in_force;
+    }
+
+    /// Says whether the router has yet to get its records from the coordinator. The ledger has a session of its own,
+    /// which may succeed first.
+    pub fn set_lacks_records(&self, lacks_records: bool) {
+        self.lacks_records.store(lacks_records, Ordering::Relaxed);
+    }
+
+    /// Takes over the pending deletes of a router process without waiting any longer for its return.
+    pub fn give_up(&self, process: String) {
+        self.given_up.lock().insert(process);
+        self.wakers.coordinator.notify_one();
+    }
+
+    /// The processes that were [given up](Self::give_up), except those that have returned.
+    pub fn given_up(&self, has_returned: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let mut given_up = self.given_up.lock();
+        given_up.retain(|process| !has_returned(process));
+        given_up.clone()
     }
 
     pub fn peers(&self) -> watch::Receiver<Peers> {

@@ -111,8 +111,11 @@ pub struct Add {
 #[derive(Debug, clap::Args)]
 pub struct Remove {
     /// The servers. They leave all their pools
-    #[arg(value_name = "NAME", required = true)]
+    #[arg(value_name = "NAME", required_unless_present = "lost_router")]
     pub(crate) servers: Vec<String>,
+    /// Instead remove a router that is gone for good, so that nothing waits for it
+    #[arg(long, value_name = "NAME", conflicts_with = "servers")]
+    pub(crate) lost_router: Option<String>,
     #[command(flatten)]
     pub(crate) change: Change,
 }

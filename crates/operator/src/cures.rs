@@ -23,7 +23,7 @@ pub(crate) const fn of(delay: &Delay) -> &'static str {
             "Restart the server with key lists (memcached without -X), or run `hearth abort`."
         }
         (Obstacle::RouterOutOfTouch, _) => {
-            "If that router was restarted or is busy, wait. Otherwise repair its network, or stop it. A stopped router is forgotten after --router-dead-after."
+            "If that router was restarted or is busy, wait. Otherwise repair its network, or stop it. If it is gone for good, run `hearth remove --lost-router NAME`."
         }
         (Obstacle::CoordinatorUnreachable, _) => "Check the coordinator, and the router's --coordinator.",
         (Obstacle::RouterUnregistered, _) => "Restart that router with the same --coordinator, or stop it.",

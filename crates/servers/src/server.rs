@@ -22,7 +22,7 @@ pub enum FailureReply {
     Miss,
     /// SERVER_ERROR with the reason.
     Error,
-    /// Only for a failed set or delete that left a pending delete. See [`Server::set_failure`].
+    /// Only for a failed write. See [`Server::set_failure`].
     #[serde(skip)]
     NotStored,
 }
@@ -109,7 +109,15 @@ impl Server {
     pub const fn set_failure(&self) -> FailureReply {
         match self.set_errors {
             SetErrors::Error => FailureReply::Error,
-            SetErrors::NotStored => FailureReply::NotStored,
+            SetErrors::NotStored | SetErrors::Miss => FailureReply::NotStored,
+        }
+    }
+
+    /// How a failed write is reported that is neither a set nor a delete.
+    pub const fn change_failure(&self) -> FailureReply {
+        match self.set_errors {
+            SetErrors::Error | SetErrors::NotStored => FailureReply::Error,
+            SetErrors::Miss => FailureReply::NotStored,
         }
     }
 }
@@ -435,7 +443,7 @@ fn read_address(text: &str) -> Result<(Address, Option<bool>), String> {
     Ok((Address::Tcp(format!("{host}:{port}")), tls))
 }
 
-/// What a plain set returns if its server has failed.
+/// What a write returns if its server has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -445,6 +453,8 @@ pub enum SetErrors {
     /// NOT_STORED, after the router has saved a pending delete of the key.
     #[serde(alias = "not_stored")]
     NotStored,
+    /// The same, and every other write gets NOT_STORED or NOT_FOUND.
+    Miss,
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod edit;
 mod former;
 mod key;
 mod latency;
+mod lost_router;
 mod new_address;
 mod obstacles;
 mod page;
@@ -119,6 +120,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/servers/add", post(edit::add))
         .route("/servers/remove", post(edit::remove))
         .route("/servers/replace", post(edit::replace))
+        .route("/routers/remove", post(lost_router::remove))
         .route("/keys/inspect", post(key::inspect))
         .route("/keys/delete", post(delete::by_prefix))
         .route("/drain", post(leave))
@@ -142,7 +144,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 33] = [
+const PATHS: [&str; 34] = [
     "/",
     "/history",
     "/traffic",
@@ -171,6 +173,7 @@ const PATHS: [&str; 33] = [
     "/servers/add",
     "/servers/remove",
     "/servers/replace",
+    "/routers/remove",
     "/keys/inspect",
     "/keys/delete",
     "/drain",
@@ -468,6 +471,7 @@ fn pending(admin: &Admin) -> Invalidations {
             oldest_seconds: status.oldest_unix.map(|since| now.saturating_sub(since)),
             closed: status.is_closed,
             stuck: invalidations.is_stuck(&status.replica),
+            set_aside: status.replica.is_set_aside(),
             more: more! {
                 "pool": status.pool,
                 "in_doubt": status.in_doubt,

@@ -54,6 +54,7 @@ mod tests {
         let sources = [
             include_str!("../../../crates/control/src/begin.rs"),
             include_str!("../../../crates/control/src/change.rs"),
+            include_str!("../../../crates/control/src/cleaning.rs"),
             include_str!("../../../crates/control/src/copies.rs"),
             include_str!("../../../crates/control/src/member.rs"),
             include_str!("../../../crates/control/src/routes.rs"),

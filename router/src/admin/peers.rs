@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Another router of the cluster.
 pub(crate) struct Other {
-    process: String,
+    pub process: String,
     pub record: Router,
     pub has_session: bool,
 }

@@ -462,9 +462,9 @@ pub struct Options {
     /// Example: --get-errors error
     #[arg(long, default_value = "miss", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
     pub get_errors: GetErrors,
-    /// What a plain set returns if its server has failed
+    /// What a write returns if its server has failed
     ///
-    /// `not-stored` needs --state. The setting `set_errors` of a pool overrides this.
+    /// `not-stored` and `miss` need --state. The setting `set_errors` of a pool overrides this.
     ///
     /// Example: --set-errors not-stored
     #[arg(long, default_value = "error", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]

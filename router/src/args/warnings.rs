@@ -32,6 +32,11 @@ pub(crate) fn of(options: &Options) -> Vec<String> {
             "the router cannot save pending deletes: add --state DIR",
         ),
         (
+            options.set_errors == SetErrors::Miss && !saves,
+            "--set-errors miss",
+            "the router cannot save pending deletes: add --state DIR",
+        ),
+        (
             options.spool_sync != usual.spool_sync && options.spool.is_none(),
             "--spool-sync",
             "the router saves no pending deletes: add --state DIR",

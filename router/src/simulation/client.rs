@@ -24,6 +24,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub(super) enum Write {
     Set,
     Add,
+    Replace,
     Cas(u64),
     MetaSet,
     Delete,
@@ -164,6 +165,7 @@ impl Client {
         let (command, successes): (_, &[&str]) = match write {
             Write::Set => ("set", &["STORED"]),
             Write::Add => ("add", &["STORED"]),
+            Write::Replace => ("replace", &["STORED"]),
             Write::Cas(_) => ("cas", &["STORED"]),
             Write::MetaSet => ("ms", &["HD"]),
             Write::Delete => ("delete", &["DELETED", "NOT_FOUND"]),
@@ -177,7 +179,9 @@ impl Client {
         let value = value(key, number);
         let length = value.len();
         let request = match write {
-            Write::Set | Write::Add => format!("{command} {key} 0 0 {length}\r\n{value}\r\n"),
+            Write::Set | Write::Add | Write::Replace => {
+                format!("{command} {key} 0 0 {length}\r\n{value}\r\n")
+            }
             Write::Cas(unique) => format!("cas {key} 0 0 {length} {unique}\r\n{value}\r\n"),
             Write::MetaSet => format!("ms {key} {length}\r\n{value}\r\n"),
             Write::Delete => format!("delete {key}\r\n"),

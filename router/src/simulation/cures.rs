@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordination::records::Delay;
 use tokio::time::sleep;
 
 use super::plan::Process;
@@ -22,7 +23,8 @@ enum Problem {
     ReplacementAborted(usize),
     /// `name_moved`: empty the new machine.
     NameMoved(usize),
-    /// `server_unknown_contents`: run `hearth confirm`.
+    /// `server_unknown_contents`, or a name has moved to a machine with the items of a former server: run
+    /// `hearth confirm`.
     UnknownContents,
 }
 
@@ -41,7 +43,10 @@ fn problems(world: &World, running: &Running) -> Vec<Problem> {
         };
         found.push(problem(number(&moved.server)));
     }
-    if !running.shared.invalidations.strangers().is_empty() {
+    let finds_items =
+        |delay: &Delay| delay.needs_force && delay.why.contains("do not belong to this cluster");
+    let has_former_items = world.has_swapped_names.get() && running.shared.delays().iter().any(finds_items);
+    if has_former_items || !running.shared.invalidations.strangers().is_empty() {
         found.push(Problem::UnknownContents);
     }
     found

@@ -66,7 +66,8 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
         let row = dice.below(among);
         let key = &rows[row..=row];
         let write = match dice.below(40) {
-            0..8 => Write::Set,
+            0..6 => Write::Set,
+            6..8 => Write::Replace,
             8 => Write::MetaSet,
             9..11 => Write::Add,
             // Send no deletes if the route rate-limits them: it would acknowledge some without forwarding

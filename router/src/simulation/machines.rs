@@ -95,6 +95,7 @@ impl Faults {
         let (world, both) = (&*self.world, [server, (server + 1) % self.world.cluster.servers]);
         let swaps = async {
             let [one, other] = both.map(|server| world.machine(Process::Server(server)));
+            world.has_swapped_names.set(true);
             point_both(world, both, [other, one], lasts / 4, &mut dice).await;
             sleep(lasts).await;
             point_both(world, both, [one, other], lasts / 4, &mut dice).await;

@@ -35,5 +35,6 @@ mod story;
 
 mod runner;
 
+mod costs;
 mod regressions;
 mod tests;

@@ -132,7 +132,7 @@ async fn eventually(
 }
 
 /// Starts all processes, and stores all keys.
-async fn start(world: &Rc<World>) -> bool {
+pub(super) async fn start(world: &Rc<World>) -> bool {
     for process in world.processes() {
         // Start the processes in order. A router that started before its coordinator would be an unplanned
         // fault.

@@ -59,7 +59,7 @@ fn seeds_keep_the_promises() {
             .for_each(|situation| *excused.entry(*situation).or_default() += 1);
         gaps.extend(matches!(plan.cluster.weather, Weather::SickRouter(_)).then_some(verdict.longest_gap));
         let promise = verdict.broken.keys().next().copied();
-        if let Some(promise) = promise.filter(|_| is_single) {
+        if let Some(promise) = promise.filter(|_| is_single && env::var_os("WHOLE_PLAN").is_none()) {
             plan = runner.shrink(plan, promise);
             verdict = runner.run(&plan);
         }

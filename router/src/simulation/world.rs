@@ -73,6 +73,8 @@ pub(super) struct World {
     pub left_machines: RefCell<Vec<(usize, Machine)>>,
     /// Whether a router without a coordinator has lost the folder that its stale flags belong to.
     pub has_lost_flags: Cell<bool>,
+    /// Whether the name of a server has led to the machine of another one.
+    pub has_swapped_names: Cell<bool>,
     pub needed_confirmation: Cell<bool>,
 }
 
@@ -114,6 +116,7 @@ impl World {
             is_over: Cell::new(false),
             left_machines: RefCell::default(),
             has_lost_flags: Cell::new(false),
+            has_swapped_names: Cell::new(false),
             needed_confirmation: Cell::new(false),
         });
         world.set_names();

@@ -7,17 +7,20 @@ use invalidation::{Ack, AckOutcome};
 use parking_lot::Mutex;
 
 use crate::wire::ids::{ClientId, ReplyTo, TaskId};
-use crate::wire::request::ReplyFormat;
+use crate::wire::request::{Op, ReplyFormat};
 
 /// The request that waits for a pending delete to be saved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Waiter {
     /// A routing task waits. It gets the result of saving the pending delete in place of a server's reply.
     Task { id: TaskId, place: u32 },
-    /// A client waits whose delete did not reach its server.
-    Client { to: ReplyTo, quiet: bool },
-    /// A client waits whose set did not reach its server, in a pool with `set_errors: not-stored`.
-    Set { to: ReplyTo, expect: ReplyFormat },
+    /// A client waits whose write did not reach its server, and that gets no error for it.
+    Client {
+        to: ReplyTo,
+        op: Op,
+        expect: ReplyFormat,
+        quiet: bool,
+    },
     /// A client whose replies are held back until the pending delete for its failed write is saved.
     Withheld(ClientId),
 }

@@ -12,8 +12,9 @@ use servers::server::FailureReply;
 use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
+use super::sessions::writes::HeldWrite;
 use crate::route::engine::step::Tried;
-use crate::route::engine::task::{Origin, PendingWrite, unix};
+use crate::route::engine::task::{Origin, PendingWrite, TaskWaker, unix};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
@@ -203,6 +204,34 @@ impl RequestSink for Core {
         }
     }
 
+    fn holds_task(&mut self, id: TaskId, to: ReplyTo, request: &OwnedRequest) -> bool {
+        let seq = match self.calls.origin(to) {
+            _ if request.op.is_get() => return false,
+            ReplyTo::Client { seq, .. } => Some(seq),
+            ReplyTo::Frame(frame) => self.sessions.awaited.get(frame).map(|frame| frame.seq),
+            ReplyTo::Discard => None,
+            _ => return false,
+        };
+        let Some(client) = self
+            .client(to)
+            .and_then(|client| self.sessions.clients.get_mut(client))
+        else {
+            return false;
+        };
+        // A get's own writes, such as that of a marker, do not wait.
+        if seq.is_some_and(|seq| client.queue.is_read(seq)) {
+            return false;
+        }
+        let mut reads = client.queue.open_reads(&request.key);
+        reads.retain(|read| seq.is_none_or(|seq| seq.wrapping_sub(*read).cast_signed() > 0));
+        let is_held = !reads.is_empty();
+        if is_held {
+            let task = TaskWaker::new(id, &self.calls.worker);
+            client.held_writes.push(HeldWrite { reads, task });
+        }
+        is_held
+    }
+
     fn task_ended(&mut self, id: TaskId) {
         let Some((client, key)) = self.writers.remove(&id.index()) else {
             return;
@@ -253,10 +282,7 @@ fn refused(
     if request.op.leaves_old(false) {
         invalidations.miss(server, request.key);
     }
-    match request.op {
-        Op::Set | Op::Delete => Err((error, server.set_failure())),
-        _ => Err((error, server.get_errors)),
-    }
+    Err((error, request.op.failure_at(server)))
 }
 
 impl Core {
@@ -663,10 +689,7 @@ impl Core {
                 } else if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
                 } else {
-                    let gets = match entry.tag.op {
-                        Op::Set | Op::Delete => server.set_failure(),
-                        _ => gets,
-                    };
+                    let gets = entry.tag.op.failure_at(&server);
                     walk::deliver(core, &target(entry, note), ReplyRef::Failed { error, gets });
                 }
             }
@@ -702,6 +725,15 @@ impl Core {
         self.sessions.finish_multiget(id);
     }
 
+    /// Answers a failed write as for a missing key, unless its pending delete was not kept.
+    fn answer_as_missing(&mut self, target: &ReplyTarget<'_>, is_kept: bool) {
+        let (kind, line) = match is_kept {
+            true => self.sessions.reply_of_missing(target),
+            false => (Kind::ServerError, UpstreamError::NotSpooled.line().to_vec()),
+        };
+        self.answer(target, ReplyRef::Encoded { kind, bytes: &line });
+    }
+
     /// Resumes the tasks and clients whose pending deletes were saved or failed to be saved.
     pub(super) fn invalidations_kept(&mut self) {
         self.inbox_waker.taken();
@@ -722,35 +754,20 @@ impl Core {
                         self.sessions.mark(id);
                     }
                 }
-                Waiter::Set { to, expect } => {
+                Waiter::Client {
+                    to,
+                    op,
+                    expect,
+                    quiet,
+                } => {
                     let target = ReplyTarget {
                         to,
-                        op: Op::Set,
+                        op,
                         expect,
-                        quiet: false,
-                        note: &[],
-                    };
-                    let echo = self.sessions.set_echo(to);
-                    let (kind, line) = match (is_kept, expect) {
-                        (false, _) => (Kind::ServerError, UpstreamError::NotSpooled.line().to_vec()),
-                        (true, ReplyFormat::MetaSet) => (Kind::NotStored, [b"NS", echo, b"\r\n"].concat()),
-                        (true, _) => (Kind::NotStored, protocol::encode::response::NOT_STORED.to_vec()),
-                    };
-                    self.answer(&target, ReplyRef::Encoded { kind, bytes: &line });
-                }
-                Waiter::Client { to, quiet } => {
-                    let target = ReplyTarget {
-                        to,
-                        op: Op::Delete,
-                        expect: ReplyFormat::Delete,
                         quiet,
                         note: &[],
                     };
-                    let (kind, bytes) = match is_kept {
-                        true => (Kind::NotFound, protocol::encode::response::NOT_FOUND),
-                        false => (Kind::ServerError, UpstreamError::NotSpooled.line()),
-                    };
-                    self.answer(&target, ReplyRef::Encoded { kind, bytes });
+                    self.answer_as_missing(&target, is_kept);
                 }
             }
         }

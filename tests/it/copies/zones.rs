@@ -93,6 +93,21 @@ fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
     }
 }
 
+fn popular_keys_return_to_zones_without_readers(pool: &Pool) {
+    let (keys, mut client) = (Keys::new("popular", 12), pool.client(0));
+    keys.store(&mut client);
+    for place in pool.near(1).into_iter().chain(pool.near(2)) {
+        let mut server = pool.servers[place].client();
+        for name in &keys.names {
+            server.ask(&format!("delete {name}"));
+        }
+    }
+    eventually(PATIENCE, "all zones have their copies again", || {
+        (0..20).for_each(|_| Read::Multiget.assert_hits(&mut client, &keys));
+        keys.have_copies(pool, 3)
+    });
+}
+
 /// The router would wait longer for the frozen servers than the test's client waits for a reply.
 fn a_frozen_zone_is_passed_over(pool: &Pool) {
     let (keys, mut client) = (Keys::new("frozen", 12), pool.client(0));
@@ -116,6 +131,7 @@ fn check_reads(program: Program) {
     let pool = plan.start();
     reads_stay_in_the_zone(&pool);
     a_local_miss_is_answered_and_repaired(&pool);
+    popular_keys_return_to_zones_without_readers(&pool);
     a_frozen_zone_is_passed_over(&pool);
 }
 

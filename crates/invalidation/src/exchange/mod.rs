@@ -33,6 +33,9 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 /// they do so.
 const STAND_IN_AFTER: Duration = Duration::from_secs(20);
 
+/// So few pending deletes are listed, although each write waits for that.
+const FEW_KEYS: usize = 4;
+
 /// A running router puts its announcement on the cache servers within this time.
 const PUBLISHED_WITHIN: Duration = Duration::from_millis(500);
 
@@ -80,6 +83,8 @@ pub(crate) struct Exchange {
     pub is_out_of_touch: bool,
     /// Whether another router of the cluster has no session, so that it acknowledges no announcement.
     pub is_one_missing: bool,
+    /// The processes that an operator has declared gone for good.
+    pub given_up: BTreeSet<String>,
     /// Whether this router has stopped serving, so that no more client writes wait for its announcements.
     pub is_leaving: bool,
     own: Arc<Statement>,
@@ -101,6 +106,7 @@ impl Exchange {
             process,
             is_out_of_touch: false,
             is_one_missing: false,
+            given_up: BTreeSet::new(),
             is_leaving: false,
             own: Arc::new(Statement {
                 router,
@@ -152,13 +158,15 @@ impl Exchange {
             ..Statement::default()
         };
         for account in &mut state.accounts {
-            // A router that has died causes the same wait. A blocked server is emptied if this router dies too, so
-            // only a server with copies is worth it.
-            let covers = self.is_one_missing && !self.is_leaving && account.gaps.is_some();
-            let terms = Terms {
-                stalled_max: if covers { 0 } else { terms.stalled_max },
-                ..terms
+            // A blocked server is emptied if this router dies. That costs little if the server has copies. Otherwise
+            // it is worth it only while another router has died, because each write then waits for a read lease.
+            let stalled_max = match (account.gaps.is_some(), self.is_one_missing) {
+                _ if self.is_leaving => terms.stalled_max,
+                (true, true) => 0,
+                (true, false) | (false, true) => terms.stalled_max.min(FEW_KEYS),
+                (false, false) => terms.stalled_max,
             };
+            let terms = Terms { stalled_max, ..terms };
             next.notices
                 .extend(account.notice(terms).map(|notice| (account.name.clone(), notice)));
             self.must_repeat |= account.awaits(terms.version);
@@ -427,9 +435,10 @@ impl Exchange {
                 .missing_since
                 .or(Some(now))
                 .filter(|_| !sessions.contains(process));
+            let has_ended = succeeded.contains(process) || self.given_up.contains(process);
             let is_overdue = other
                 .missing_since
-                .is_some_and(|since| succeeded.contains(process) || since + patience <= now);
+                .is_some_and(|since| has_ended || since + patience <= now);
             let is_replaced = self
                 .replaces
                 .get(process)

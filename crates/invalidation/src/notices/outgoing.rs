@@ -150,6 +150,22 @@ impl Outgoing {
         }
     }
 
+    /// Like [`Outgoing::list`], for a server that is set aside. The announcement blocks it at once, and lists no keys,
+    /// so that no router applies them.
+    pub(crate) fn cover(&mut self, backlog: &mut Backlog, terms: Terms) -> Listing {
+        if backlog.is_empty() || backlog.is_everything() {
+            return self.list(backlog, terms);
+        }
+        self.covers_since.get_or_insert(terms.version);
+        self.promise(backlog.last());
+        (self.front, self.was_whole) = (None, true);
+        Listing {
+            keys: BTreeSet::new(),
+            upto: 0,
+            whole: true,
+        }
+    }
+
     fn remember(&mut self, version: u64) {
         // If no version is acknowledged for a long time, merge the newest ones to limit memory. Their pending
         // deletes then only count as known later.

@@ -13,6 +13,7 @@ use crate::notices::foreign::Foreign;
 use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::notices::statement::{ConnectionName, Notice, Report, Text};
 use crate::pending::accepted::Acceptance;
+use crate::pending::conduct::Conduct;
 use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
@@ -127,6 +128,7 @@ pub(crate) struct Account {
     pub flagged: Option<Flagged>,
     /// The keys that the server has missed. `None` unless it is in a pool with copies.
     pub gaps: Option<Gaps>,
+    pub conduct: Conduct,
     /// Whether the last attempt to apply pending deletes reached the server.
     pub reaches: bool,
     /// Whether the last sweep failed because it needed `flush_all`, which `--own-keys` forbids.
@@ -172,6 +174,7 @@ impl Account {
             outgoing: Outgoing::default(),
             flagged: None,
             gaps: None,
+            conduct: Conduct::default(),
             reaches: true,
             is_stuck: false,
             met: Vec::new(),
@@ -192,6 +195,7 @@ impl Account {
     /// Whether the server may have an old value of `key`, now or later.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
         self.is_marked
+            || self.gate.is_set_aside()
             || self.contents.is_disputed()
             || host::without(host::Rule::OnlyAffectedKeysAreBlocked) && self.forbids_any()
             || self.backlog.has(key)
@@ -202,7 +206,11 @@ impl Account {
     }
 
     pub(crate) fn forbids_any(&self) -> bool {
-        self.has_entries() || !self.holds.is_empty() || self.is_noticed() || self.contents.is_disputed()
+        self.has_entries()
+            || !self.holds.is_empty()
+            || self.is_noticed()
+            || self.contents.is_disputed()
+            || self.gate.is_set_aside()
     }
 
     /// Whether another router has announced pending deletes that block reads of some keys from this server.
@@ -308,7 +316,10 @@ impl Account {
             stalled_max,
             ..terms
         };
-        let listing = self.outgoing.list(&mut self.backlog, terms);
+        let listing = match self.gate.is_set_aside() {
+            true => self.outgoing.cover(&mut self.backlog, terms),
+            false => self.outgoing.list(&mut self.backlog, terms),
+        };
         let mut notice = Notice {
             whole: listing.whole,
             keys: listing.keys,
@@ -372,8 +383,8 @@ impl Account {
     }
 
     pub(crate) fn has_job(&self) -> bool {
-        !self.backlog.is_empty()
-            || self.to_help().is_some()
+        let has_deletes = !self.backlog.is_empty() || self.to_help().is_some();
+        has_deletes && !self.gate.is_set_aside()
             || self.fences().next().is_some()
             || self.doubts.values().any(Unanswered::awaits_answer)
     }
@@ -401,6 +412,9 @@ impl Account {
         let reset: Vec<u64> = reset.map(|(id, _)| *id).collect();
         if !reset.is_empty() {
             return Some(Job::Ping(reset));
+        }
+        if self.gate.is_set_aside() {
+            return fence.map(|(at, ..)| Job::Wait(at));
         }
         // Jobs alternate between this router's pending deletes and those of other routers.
         let may_help = !std::mem::take(&mut self.has_helped) || self.backlog.is_empty();

@@ -18,9 +18,13 @@ pub struct ServerBacklog {
     pub is_behind: Arc<AtomicBool>,
     /// Whether new connections to the server start with a handshake that identifies it.
     pub(crate) is_greeted: AtomicBool,
+    /// See [`ServerBacklog::is_set_aside`].
+    pub(crate) is_set_aside: AtomicBool,
     /// Until when the server may be read, in [`clock::micros`]. `u64::MAX` unless it is a replica that several
     /// routers use without a coordinator.
     pub(crate) readable_until: AtomicU64,
+    /// See [`ServerBacklog::changes`].
+    pub(crate) changes: AtomicU64,
     /// Wakes the task that applies the server's pending deletes.
     pub(crate) work: Notify,
     /// Wakes the tasks that wait for a change of the server's state in the ledger.
@@ -36,7 +40,9 @@ impl ServerBacklog {
             number,
             is_behind: Arc::default(),
             is_greeted: AtomicBool::new(false),
+            is_set_aside: AtomicBool::new(false),
             readable_until: AtomicU64::new(u64::MAX),
+            changes: AtomicU64::new(0),
             work: Notify::new(),
             changed: Notify::new(),
             turn: tokio::sync::Mutex::default(),
@@ -48,6 +54,18 @@ impl ServerBacklog {
     pub(crate) fn has_read_lease(&self) -> bool {
         let until = self.readable_until.load(Ordering::Acquire);
         until == u64::MAX || clock::micros() < until
+    }
+
+    /// A count that grows whenever this router learns that a pending delete for the server was applied, and with
+    /// other changes of those deletes.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    /// Whether the server is so slow or unsteady that requests go only to the other copies.
+    #[inline]
+    pub fn is_set_aside(&self) -> bool {
+        self.is_set_aside.load(Ordering::Acquire)
     }
 
     /// Whether every key may be read from this server.

@@ -43,6 +43,7 @@ pub(crate) struct Wakers {
     pub server_poller: Notify,
     /// A stale flag must be set, or a read lease has changed. All waiters are woken.
     pub flags: Notify,
+    pub slow_write: Notify,
 }
 
 impl Wakers {
@@ -147,6 +148,17 @@ pub(crate) struct Placement {
     pub is_changing: bool,
 }
 
+/// A write to several copies that took much longer than usual.
+#[derive(Debug)]
+pub(crate) struct SlowWrite {
+    pub owners: Vec<Arc<ServerBacklog>>,
+    /// How many of the first owners may be set aside.
+    pub suspects: usize,
+    /// The longest ping that is usual for these servers.
+    pub limit: Duration,
+    pub at: Instant,
+}
+
 #[derive(Debug)]
 pub(crate) struct LedgerState {
     pub accounts: Vec<Account>,
@@ -158,6 +170,11 @@ pub(crate) struct LedgerState {
     /// The account in use for each twin.
     twin_users: BTreeMap<usize, usize>,
     pub placement: Placement,
+    /// The newest slow write whose owners have yet to be examined.
+    pub slow_write: Option<SlowWrite>,
+    /// The account of the server that is set aside, and the time before which none is.
+    pub aside: Option<usize>,
+    pub no_aside_until: Option<Instant>,
     pub journal: Journal,
     /// The contents that the cluster's record has, by address.
     pub recorded: BTreeMap<String, Accepted>,
@@ -192,6 +209,9 @@ impl LedgerState {
             freed_sequence: 0,
             twin_users: BTreeMap::new(),
             placement: Placement::default(),
+            slow_write: None,
+            aside: None,
+            no_aside_until: None,
             journal: Journal::default(),
             recorded: BTreeMap::new(),
             machines: BTreeMap::new(),
@@ -400,10 +420,10 @@ impl LedgerState {
                 self.wakers.flags.notify_waiters();
             }
         }
-        account
-            .gate
-            .is_behind
-            .store(is_blind || account.forbids_any(), Ordering::Release);
+        let is_behind = is_blind || account.forbids_any();
+        if account.gate.is_behind.swap(is_behind, Ordering::AcqRel) || is_behind {
+            account.gate.changes.fetch_add(1, Ordering::AcqRel);
+        }
         account.gate.work.notify_one();
         account.gate.changed.notify_waiters();
         self.wakers.supervisor.notify_one();

@@ -214,6 +214,12 @@ impl Announcer {
             {
                 exchange.known(&mut state, version);
             }
+            let mut given_up = cluster.ledger.given_up.lock();
+            given_up.retain(|process| {
+                records.members.contains(process) || records.statements.contains_key(process)
+            });
+            exchange.given_up.clone_from(&given_up);
+            drop(given_up);
             let sessions: BTreeSet<&String> = records.readers.keys().collect();
             for gone in exchange.bury(&mut state, &sessions, cluster.membership.lost_router_after, now) {
                 removals.extend(

@@ -9,5 +9,6 @@ pub(crate) mod flagger;
 pub(crate) mod matching;
 pub(crate) mod on_servers;
 pub(crate) mod run;
+pub(crate) mod slow_copies;
 pub(crate) mod sweep;
 pub(crate) mod task;

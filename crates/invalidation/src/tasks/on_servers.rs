@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use protocol::Exptime;
@@ -305,8 +306,9 @@ impl Lookout {
     /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
     async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
         let (cluster, key) = (&self.cluster, format!("{}.in-force", self.key));
-        if cluster.renewed.get().is_none() {
-            if cluster.is_out_of_touch(clock::now()) {
+        let lacks_records = cluster.ledger.lacks_records.load(Ordering::Relaxed);
+        if cluster.renewed.get().is_none() || lacks_records {
+            if cluster.is_out_of_touch(clock::now()) || cluster.started + looks::LEASE <= clock::now() {
                 let found = InForce::read(&mut link.connection, &key).await?;
                 watcher.found.replace(found);
             }

@@ -59,6 +59,7 @@ impl Ledger {
             // Stop on the shutdown signal, and also on an error, which means that its sender was dropped.
             _ = ended.wait_for(|ended| *ended) => {}
             () = self.supervise() => {}
+            () = self.watch_slow_copies() => {}
             _ = gutter_keys.run() => {}
             () = optional(writer.as_ref().map(|writer| writer.run(&self))) => {}
             () = optional(announcer.as_mut().map(Announcer::run)) => {}
@@ -81,6 +82,7 @@ impl Ledger {
         let mut flaggers: Vec<(ReplicatedPool, Vec<Task>)> = Vec::new();
         loop {
             let has_deadlines = self.state.lock().expire(clock::now());
+            self.state.lock().review_aside();
             self.start_tasks(&mut tasks);
             if host::checks_invariants() {
                 self.state.lock().check_invariants();

@@ -28,7 +28,31 @@ pub(super) fn add(session: &Session, args: &args::Add) -> Result<(), Failure> {
     edit(session, "/servers/add", body, &args.change, Vec::new())
 }
 
+fn remove_router(session: &Session, name: &str, args: &args::Change) -> Result<(), Failure> {
+    let request = |dry_run| session.post("/routers/remove", &json!({"router": name, "dry_run": dry_run}));
+    let answer = request(true)?;
+    let facts = paragraph(
+        "",
+        &format!(
+            "Another router takes over the pending deletes of {name}. A server is emptied if it has missed deletes that only {name} knew."
+        ),
+    );
+    if args.dry_run {
+        session.result(&answer, &(facts + "This was a dry run. Nothing was changed.\n"));
+        return Ok(());
+    }
+    session.inform(&facts);
+    if !args.yes {
+        session.ask("Is this router gone for good?")?;
+    }
+    session.result(&request(false)?, "The router is removed.\n");
+    Ok(())
+}
+
 pub(super) fn remove(session: &Session, args: &args::Remove) -> Result<(), Failure> {
+    if let Some(name) = &args.lost_router {
+        return remove_router(session, name, &args.change);
+    }
     let body = json!({"servers": args.servers});
     edit(
         session,

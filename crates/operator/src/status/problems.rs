@@ -106,7 +106,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         found.extend(match router.contact {
             Contact::Lost => Some(problem("router_lost", 
                 &format!("the router {name} is not in touch with the coordinator"),
-                "Start it again, or repair its network. A stopped router is forgotten after --router-dead-after.",
+                &format!("Start it again, or repair its network. If it is gone for good, run `hearth remove --lost-router {name}`."),
             )),
             Contact::Silent => Some(problem("router_silent", 
                 &format!("the router {name} does not answer: {why}"),
@@ -244,6 +244,17 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
         .iter()
         .filter(|pending| !silent.contains(pending.server.as_str()))
     {
+        if pending.set_aside {
+            add(
+                "server_set_aside",
+                format!(
+                    "the server {} is slow or unsteady, so the router uses only the other copies of its keys",
+                    pending.server
+                ),
+                "Check its machine and its network, or replace it. It is used again when it answers well. If it has moved farther away for good, restart the routers.",
+            );
+            continue;
+        }
         if pending.stuck {
             let server = &pending.server;
             add(

@@ -17,7 +17,7 @@ use super::listed::Listed;
 use super::new_owner::NewOwner;
 use super::progress::Copying;
 use crate::route::engine::task::unix;
-use crate::route::pool::copies::LAST_SECONDS;
+use crate::route::pool::copies::{FOLLOWER_WAIT, LAST_SECONDS};
 use crate::route::pool::transition::Moving;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{
@@ -46,6 +46,8 @@ pub(super) struct Batches<'a> {
     pub moving: &'a Moving,
     pub copying: &'a Copying,
     pub has_copies: bool,
+    /// Whether the new server counts as full, so that writes rely on [`FOLLOWER_WAIT`].
+    pub is_mending: bool,
 }
 
 impl Batches<'_> {
@@ -125,6 +127,9 @@ impl Batches<'_> {
             Some((*key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
         });
         let (keys, claims): (Vec<&[u8]>, Vec<u64>) = claimed.unzip();
+        if self.is_mending && !keys.is_empty() {
+            sleep(FOLLOWER_WAIT).await;
+        }
         // Check for pending deletes only after claiming the keys. A write that missed the old server before the
         // claim has a pending delete by now, and a later write removes the claim.
         // Routers without a coordinator flag a whole replica instead, which only the second check sees.

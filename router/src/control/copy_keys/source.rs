@@ -166,6 +166,7 @@ impl Source {
             moving: &self.moving,
             copying: &self.copying,
             has_copies: self.after.has_copies(),
+            is_mending: false,
         }
     }
 
@@ -196,7 +197,11 @@ impl Source {
                 if self.copying.is_stopped() || !to.holds_claims {
                     break;
                 }
-                let copied = self.batches().copy(&mut from, &mut to, batch.to_vec()).await;
+                let batches = Batches {
+                    is_mending: true,
+                    ..self.batches()
+                };
+                let copied = batches.copy(&mut from, &mut to, batch.to_vec()).await;
                 copied.or(Err(Missed::Closed))??;
             }
         }

@@ -40,6 +40,8 @@ impl Driver {
     }
 
     pub(super) fn set_gate(&mut self) {
+        let lacks_records = self.serving.was_unlisted() && !self.serving.is_reachable();
+        self.shared.invalidations.set_lacks_records(lacks_records);
         let others = self.others();
         self.serving
             .decide(&self.place.terms, &self.seen, others, clock::now());

@@ -115,6 +115,10 @@ impl Driver {
         self.observe();
         let now = clock::now();
         let view = Arc::clone(&self.view);
+        let has_returned = |id: &str| view.routers.get(id).is_some_and(|it| view.is_alive(&it.record));
+        for id in self.shared.invalidations.given_up(has_returned) {
+            self.timers.give_up(&id, now);
+        }
         let mut decision = control::next_with_machines(
             &self.place.terms,
             &view,

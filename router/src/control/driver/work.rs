@@ -323,6 +323,8 @@ impl Driver {
                 let is_ordered = of != Items::Doubted && cleaning.epoch > 0;
                 let epoch = self.epoch_of(cleaning);
                 let free = Vec::from_iter((is_ordered && !self.is_alone()).then(|| cleaning.address.clone()));
+                let misplaced = (of == Items::Unproven)
+                    .then(|| self.misplaced(cleaning).unwrap_or_else(|| doubt.clone()));
                 let quiet_since = self.moved.quiet_since(&cleaning.address);
                 let begins = quiet_since.filter(|_| of == Items::Doubted && !is_awaited);
                 Ok(Box::pin(async move {
@@ -332,8 +334,8 @@ impl Driver {
                     if let Err(error) = expect_free(&*store, &prefix, &free).await {
                         return Outcome::Failed(error.to_string());
                     }
-                    if of == Items::Unproven
-                        && let Err(outcome) = jobs::expect_its_own(&shared, &server, &doubt).await
+                    if let Some(misplaced) = misplaced
+                        && let Err(outcome) = jobs::expect_its_own(&shared, &server, &misplaced).await
                     {
                         return outcome;
                     }
@@ -475,6 +477,24 @@ impl Driver {
             had.unwrap_or_else(|| vec![Share::Any]),
             keeps,
         ))
+    }
+
+    /// For a server that left before it was checked: the keys that it would not own when it returns. It owns none
+    /// now, so all its items would seem to be another cluster's.
+    fn misplaced(&mut self, Cleaning { pool, address, .. }: &Cleaning) -> Option<StaleKeys> {
+        let record = &self.view.rings.get(pool)?.record;
+        if record.new.iter().any(|server| server.address == *address) {
+            return None;
+        }
+        let want = self.open_want(pool)?;
+        let placement = Placement {
+            hash: record.hash.clone(),
+            servers: want.servers.clone(),
+            spread: want.spread_after(record),
+        };
+        let placed = self.builder.find(&self.base(), pool, &placement)?;
+        let keeps = vec![Share::Of(Arc::clone(placed.view.ring()?))];
+        Some(StaleKeys::new(address, vec![Share::Any], keeps))
     }
 
     /// The server at `address`, with the settings that `pool` gives it.

@@ -420,7 +420,7 @@ mod tests {
             (&["a=h:1", "b=h:2", "c=h:3"][..], json!(["x", "y", "c"])),
             (&["a=h:1", "c=h:3"], json!(["x", "y"])),
         ] {
-            let list = super::ServerList {
+            let list = ServerList {
                 servers: servers.iter().map(|server| (*server).to_owned()).collect(),
                 weights: None,
             };

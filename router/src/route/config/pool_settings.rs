@@ -35,7 +35,7 @@ pub(crate) struct PoolSettings {
     pub(super) hash: Option<HashSettings>,
     /// What a get returns if no server answers: `miss` or `error`. Default: that of `--get-errors`.
     pub(super) get_errors: Option<FailureReply>,
-    /// What a plain set returns if its server has failed: `error` or `not-stored`. Default: that of `--set-errors`.
+    /// What a write returns if its server has failed: `error`, `not-stored` or `miss`. Default: that of `--set-errors`.
     pub(super) set_errors: Option<SetErrors>,
     /// While one client fills a missing key, the others get its last value, if a server returned it no longer ago than this.
     /// Deletes through other routers do not remove that value. Default: off. Example: `"30s"`

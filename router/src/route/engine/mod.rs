@@ -60,6 +60,11 @@ pub(crate) trait Route {
         0
     }
 
+    /// Whether this handle's gets can take several steps, so that a write must wait for its client's earlier gets.
+    fn keeps_order_of_reads(&self) -> bool {
+        false
+    }
+
     /// Whether this handle's writes already treat the placeholder of a copy as a missing item.
     fn sees_past_claims(&self) -> bool {
         false

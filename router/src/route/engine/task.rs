@@ -374,6 +374,13 @@ impl TaskContext {
         subrequest
     }
 
+    /// A subrequest that has its reply already.
+    pub(crate) fn answered(&self, reply: Reply) -> Subrequest {
+        let (_, subrequest) = self.subrequest();
+        self.subrequests.borrow_mut()[subrequest.place] = Some(reply);
+        subrequest
+    }
+
     /// Sends the request to each of `handles` and returns a future for each reply.
     pub(crate) fn ask_all<'h>(
         &self,
@@ -473,10 +480,7 @@ impl TaskContext {
 
     /// Returns a waker with which another task on this worker can wake this task.
     pub(crate) fn waker(&self) -> TaskWaker {
-        TaskWaker {
-            task: self.task,
-            worker: Rc::clone(&self.worker),
-        }
+        TaskWaker::new(self.task, &self.worker)
     }
 }
 
@@ -529,6 +533,11 @@ pub(crate) struct TaskWaker {
 }
 
 impl TaskWaker {
+    pub(crate) fn new(task: TaskId, worker: &Rc<WorkerContext>) -> Self {
+        let worker = Rc::clone(worker);
+        Self { task, worker }
+    }
+
     pub(crate) fn wake(&self) {
         self.worker.woken.borrow_mut().push(self.task);
     }

@@ -112,6 +112,11 @@ pub(crate) trait RequestSink {
     /// called when the task ends.
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {}
     fn task_ended(&mut self, _id: TaskId) {}
+
+    /// Whether a new task must wait for its client's earlier requests. The sink then wakes it later.
+    fn holds_task(&mut self, _id: TaskId, _to: ReplyTo, _request: &OwnedRequest) -> bool {
+        false
+    }
 }
 
 /// A stack frame for a route handle that is waiting for a child's reply.
@@ -789,7 +794,9 @@ pub(crate) fn begin_task<C: RequestSink>(
     });
     sink.task_began(id, to, &request);
     // Poll immediately, so that the task's first subrequests are queued before the client's next request.
-    poll(sink, id);
+    if !(handle.keeps_order_of_reads() && sink.holds_task(id, to, &request)) {
+        poll(sink, id);
+    }
 }
 
 /// Polls the woken tasks in the order in which they were woken, so that a client's writes reach each server

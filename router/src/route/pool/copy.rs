@@ -129,6 +129,10 @@ impl Claim {
         Self { lease, ended }
     }
 
+    pub(crate) const fn cas(self) -> u64 {
+        self.lease
+    }
+
     /// Sends the request `how`, which stores a claim (placeholder item) for a key. Returns the server's reply
     /// as the error if none was stored.
     pub(crate) async fn ask(at: &Handle, how: OwnedRequest, cx: &TaskContext) -> Result<Self, Reply> {
@@ -201,6 +205,13 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    pub(crate) const fn with_ttl(item: CopiedItem) -> Self {
+        Self {
+            item,
+            tells_ttl: true,
+        }
+    }
+
     /// Returns the value to store as the copy. It expires at `exptime` if given, otherwise with the original.
     /// Returns `None` if the original is stale, or if its TTL is needed but is unknown or has run out.
     pub(crate) fn value(&self, exptime: Option<Exptime>) -> Option<Value> {
@@ -220,10 +231,7 @@ pub(crate) async fn fetch(
     if let Some(read) = request.read_item() {
         let reply = cx.ask(from, &Rc::new(read)).await;
         if let Some(item) = reply.item() {
-            return Ok(Found {
-                item,
-                tells_ttl: true,
-            });
+            return Ok(Found::with_ttl(item));
         }
         if reply.kind() != Kind::UnknownCommand {
             return Err(reply);

@@ -112,6 +112,7 @@ impl OwnedRequest {
             None => encode::meta::flag_bytes(&mut wire, b'M', b"E"),
         }
         encode::meta::flag_number(&mut wire, b'T', lasts.as_secs());
+        encode::meta::flag(&mut wire, b'c');
         encode::meta::end_with_data(&mut wire, data);
         Some(self.with_meta(cas.map_or(Op::Add, |_| Op::Cas), ReplyFormat::MetaSet, wire))
     }

@@ -15,6 +15,7 @@ pub(crate) use client::ReplyFormat;
 use protocol::encode;
 use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Get, Key, Request, Store, StoreVerb, Touch};
+use servers::server::{FailureReply, Server};
 
 pub(crate) use claim::{CLAIM_FLAGS, Condition, write_claim, write_store_under};
 pub(crate) use item::{CopiedItem, Value, write_meta_get};
@@ -147,6 +148,15 @@ impl Op {
     /// delete cannot: arriving late, it only causes a miss.
     pub(crate) const fn may_land_late(self) -> bool {
         self.leaves_old(true) && !matches!(self, Self::Delete)
+    }
+
+    /// What the client gets if this operation fails at `server`.
+    pub(crate) const fn failure_at(self, server: &Server) -> FailureReply {
+        match self {
+            Self::Set | Self::Delete => server.set_failure(),
+            _ if self.is_get() => server.get_errors,
+            _ => server.change_failure(),
+        }
     }
 
     /// Whether the operation's effect is independent of the existing item.

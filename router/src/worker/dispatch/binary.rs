@@ -26,6 +26,7 @@ use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
 use crate::worker::sessions::binary::reply;
 use crate::worker::sessions::binary::request::Spelling;
 use crate::worker::sessions::portion::share_keys;
+use crate::worker::sessions::replies::Reads;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -280,8 +281,16 @@ impl Core {
         let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
             return ReplyTo::Discard;
         };
-        if self.expects_large(client) && reply::reads(tag) {
-            self.sessions.expect_reply(client);
+        if let Some(session) = self
+            .sessions
+            .clients
+            .get_mut(client)
+            .filter(|_| reply::reads(tag))
+        {
+            session.queue.note_reads(Reads::key(key));
+            if self.expects_large(client) {
+                self.sessions.expect_reply(client);
+            }
         }
         let key = if tag.wants_key() {
             key.into()

@@ -5,6 +5,7 @@ pub(super) mod admin_gets;
 mod binary;
 mod every_server;
 mod flush;
+mod increments;
 mod listings;
 mod local;
 mod merged_stats;
@@ -24,6 +25,7 @@ use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, RequestRef, one_key};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
+use crate::worker::sessions::replies::Reads;
 use crate::worker::sessions::session::ClientProtocol;
 
 /// The result of parsing a client's input.
@@ -79,6 +81,13 @@ impl Core {
                     if matches!(request, Request::Quit) {
                         return ReadOutcome::Closing;
                     }
+                    if let Request::Arith(first) = request
+                        && self.has_waited(id)
+                        && let Some(joined) = self.join_increments(id, first, &input[used..])
+                    {
+                        used += joined;
+                        continue;
+                    }
                     self.request(id, request, &input[used - consumed..used]);
                 }
                 &Step::NeedMore { additional } => return ReadOutcome::Waiting { used, additional },
@@ -132,7 +141,14 @@ impl Core {
             Request::FlushAll(_) => Some(Bytes::new()),
             request => KeyRequest::of(request).and_then(|single| copy(single.key(&mut KeyScratch::new()))),
         };
+        client.has_waited |= client.waits_for.is_some() && matches!(request, Request::Arith(_));
         client.waits_for.is_some()
+    }
+
+    /// Whether the `incr` or `decr` that is dispatched now has waited for an earlier write of its key.
+    fn has_waited(&mut self, id: ClientId) -> bool {
+        let client = self.sessions.clients.get_mut(id);
+        client.is_some_and(|client| std::mem::take(&mut client.has_waited))
     }
 
     /// Dispatches one request. `raw` holds the bytes that the client sent.
@@ -204,17 +220,21 @@ impl Core {
             ReplyTo::Discard
         } else {
             let seq = client.queue.reserve_reply_slot(raw.len());
-            let reply_bytes = client.next_reply(self.sessions.first_reply);
-            if self.sessions.flight.is_large(reply_bytes)
-                && matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_))
-            {
-                self.sessions.expect_reply(id);
+            if matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_)) {
+                client.queue.note_reads(Reads::key(key));
+                let reply_bytes = client.next_reply(self.sessions.first_reply);
+                if self.sessions.flight.is_large(reply_bytes) {
+                    self.sessions.expect_reply(id);
+                }
             }
             ReplyTo::Client { id, seq }
         };
         let request = RequestRef::spelled(single, key, from, raw);
-        if request.op == crate::wire::request::Op::Set {
-            self.sessions.save_set_echo(to, single);
+        if matches!(
+            single,
+            KeyRequest::MetaSet(_) | KeyRequest::MetaDelete(_) | KeyRequest::MetaArith(_)
+        ) {
+            self.sessions.save_echo(to, single);
         }
         self.sessions.counters.requests.count(request.op, 1);
         if self.calls.worker.hot_keys.seen(key) {

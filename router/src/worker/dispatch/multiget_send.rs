@@ -21,6 +21,7 @@ use crate::worker::sessions::Multiget;
 use crate::worker::sessions::flight::Room;
 use crate::worker::sessions::multiget_keys::{Batch, Earlier, Rest};
 use crate::worker::sessions::portion::{Fill, LATER_KEYS_MAX, Portion, UNSEEN_VALUE_BYTES, share_keys};
+use crate::worker::sessions::replies::Reads;
 use crate::worker::sessions::typical_size::TypicalSize;
 
 /// A line of a portion has at most this many keys. The router buffers the whole reply to a line before it can
@@ -229,8 +230,9 @@ pub(super) struct Opened {
 
 /// Creates an empty multi-get for a client and reserves its reply slot. Keys are added later.
 pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Option<Opened> {
-    let seq = core.sessions.reserve_reply_slot(client, cost)?;
-    let from = core.sessions.clients.get(client).map_or(0, |client| client.from);
+    let session = core.sessions.clients.get_mut(client)?;
+    let (seq, from) = (session.queue.reserve_reply_slot(cost), session.from);
+    session.queue.note_reads(Reads::ANY_KEY);
     let retrieval = match core.sessions.spare_multigets.pop() {
         Some(mut retrieval) => {
             retrieval.renew(client, seq, op);

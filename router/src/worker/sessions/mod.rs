@@ -13,7 +13,7 @@ pub(crate) mod samples;
 pub(crate) mod session;
 pub(crate) mod typical_size;
 pub(crate) mod uploads;
-mod writes;
+pub(crate) mod writes;
 
 use std::sync::Arc;
 
@@ -66,9 +66,11 @@ pub(crate) struct Sessions {
     /// The ledger of pending deletes, and the queue through which it reports that it has saved one. `None` if
     /// pending deletes would not survive this process, so that they cannot justify acknowledging a delete.
     keeps: Option<(Arc<Ledger>, Arc<AckQueue>)>,
-    /// The opaque (`O`) and key (`k`) flags of each unanswered `ms`. The router must echo them if it answers
-    /// `NS` itself.
-    set_echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
+    /// The opaque (`O`) and key (`k`) flags of each unanswered meta write. The router must echo them if it answers
+    /// itself.
+    echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
+    /// For each unanswered `incr` that stands for several, the deltas of all but the first.
+    pub increments: ahash::AHashMap<(ClientId, u32), Vec<u64>>,
 }
 
 /// Size above which a multiget's buffered values count as client memory. Smaller multigets finish too quickly
@@ -99,7 +101,8 @@ impl Sessions {
             counters,
             tally,
             keeps: invalidations.survive().then(keeps),
-            set_echoes: ahash::AHashMap::new(),
+            echoes: ahash::AHashMap::new(),
+            increments: ahash::AHashMap::new(),
         }
     }
 
@@ -117,12 +120,15 @@ impl Sessions {
         got: Got<'_>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        if !self.set_echoes.is_empty() {
-            self.set_echoes.remove(&(id, seq));
+        if !self.echoes.is_empty() {
+            self.echoes.remove(&(id, seq));
         }
         let Some(client) = self.clients.get_mut(id) else {
             return;
         };
+        if !client.held_writes.is_empty() {
+            writes::release(&mut client.held_writes, seq);
+        }
         if client.usual.is_unknown() {
             self.first_reply.learn(len_bytes);
         }
@@ -212,6 +218,7 @@ impl Sessions {
         reply: ReplyRef<'_>,
     ) {
         match reply {
+            _ if target.op == Op::Incr && self.answer_increments((id, seq), target, reply) => {}
             ReplyRef::Encoded { kind, bytes } => {
                 count(&self.counters, target.op, kind);
                 let hidden = target.quiet && kind.hidden_when_quiet(target.expect);
@@ -229,27 +236,86 @@ impl Sessions {
         }
     }
 
-    /// Saves the flags that the reply to a plain `ms` must repeat, until the client gets that reply.
-    #[inline]
-    pub(crate) fn save_set_echo(&mut self, to: ReplyTo, request: &KeyRequest<'_>) {
-        if let (KeyRequest::MetaSet(set), ReplyTo::Client { id, seq }, Some(_)) = (request, to, &self.keeps) {
+    /// Answers all increments that went as one. Returns false if this request was a single one.
+    #[cold]
+    fn answer_increments(
+        &mut self,
+        whom: (ClientId, u32),
+        target: &ReplyTarget<'_>,
+        reply: ReplyRef<'_>,
+    ) -> bool {
+        if !self.increments.contains_key(&whom) {
+            return false;
+        }
+        let (kind, line) = match reply {
+            ReplyRef::Encoded { kind, bytes } => (kind, bytes),
+            ReplyRef::Failed { error, gets } if self.waits_until_kept(target, (error, gets)) => return true,
+            ReplyRef::Failed { error, .. } => {
+                self.counters.failures.count(error);
+                (Kind::ServerError, error.line())
+            }
+        };
+        let later = self.increments.remove(&whom).unwrap_or_default();
+        (0..=later.len()).for_each(|_| count(&self.counters, Op::Incr, kind));
+        let last = std::str::from_utf8(line)
+            .ok()
+            .and_then(|line| line.trim_end().parse::<u64>().ok());
+        let lines = match last {
+            Some(last) => {
+                let first = later.iter().copied().fold(last, u64::wrapping_sub);
+                let sums = later.iter().scan(first, |sum, delta| {
+                    *sum = sum.wrapping_add(*delta);
+                    Some(*sum)
+                });
+                let lines = std::iter::once(first)
+                    .chain(sums)
+                    .map(|sum| sum.to_string() + "\r\n");
+                lines.collect::<String>().into_bytes()
+            }
+            None => line.repeat(later.len() + 1),
+        };
+        self.answer(whom, line.len(), Got::Nothing, |out| {
+            out.extend_from_slice(&lines)
+        });
+        true
+    }
+
+    /// Saves the flags that the reply to a meta write must repeat, until the client gets that reply.
+    #[cold]
+    pub(crate) fn save_echo(&mut self, to: ReplyTo, request: &KeyRequest<'_>) {
+        let (key, flags) = match request {
+            KeyRequest::MetaSet(set) => (set.key, set.flags),
+            KeyRequest::MetaDelete(delete) => (delete.key, delete.flags),
+            KeyRequest::MetaArith(arith) => (arith.key, arith.flags),
+            _ => return,
+        };
+        if let (ReplyTo::Client { id, seq }, Some(_)) = (to, &self.keeps) {
             let mut echo = Vec::new();
-            echo_flags(&mut echo, set);
+            echo_flags(&mut echo, key, flags);
             if !echo.is_empty() {
-                self.set_echoes.insert((id, seq), echo);
+                self.echoes.insert((id, seq), echo);
             }
         }
     }
 
-    /// Returns the flags that the reply to an `ms` must echo, as saved by [`Self::save_set_echo`].
-    pub(crate) fn set_echo(&self, to: ReplyTo) -> &[u8] {
-        match to {
-            ReplyTo::Client { id, seq } => self.set_echoes.get(&(id, seq)).map_or(&[], Vec::as_slice),
-            _ => &[],
+    /// The reply to a write that stores nothing because its key is missing.
+    pub(crate) fn reply_of_missing(&self, target: &ReplyTarget<'_>) -> (Kind, Vec<u8>) {
+        let mut line = Vec::new();
+        let kind = match (target.op, target.expect) {
+            (Op::Cas, ReplyFormat::MetaSet) => nothing(Op::Delete, ReplyFormat::MetaDelete, &[], &mut line),
+            (op, expect) => nothing(op, expect, &[], &mut line),
+        };
+        if let ReplyTo::Client { id, seq } = target.to
+            && let Some(echo) = self.echoes.get(&(id, seq))
+        {
+            let end = line.len() - protocol::encode::CRLF.len();
+            line.splice(end..end, echo.iter().copied());
         }
+        (kind, line)
     }
 
-    /// Defers the reply to a failed delete until its pending delete is saved. Returns whether it did.
+    /// Defers the reply to a failed write until its pending delete is saved, if the client then gets no error. Returns
+    /// whether it did.
     fn waits_until_kept(
         &self,
         target: &ReplyTarget<'_>,
@@ -258,26 +324,32 @@ impl Sessions {
         let Some((invalidations, ack_queue)) = &self.keeps else {
             return false;
         };
-        if target.op == Op::Set && gets == FailureReply::NotStored && error.leaves_pending() {
+        let is_delete = target.expect == ReplyFormat::Delete && invalidations.stand_for_deletes();
+        // A key with a pending delete is as good as missing.
+        let is_missing =
+            error.leaves_pending() || error == UpstreamError::Enqueued && !target.op.ignores_item();
+        let is_write =
+            !target.op.is_get() && !matches!(target.expect, ReplyFormat::Flush | ReplyFormat::Order);
+        if !(is_missing && is_write && (is_delete || gets == FailureReply::NotStored)) {
+            return false;
+        }
+        if target.op != Op::Delete {
             self.counters.failures.count(error);
-            invalidations.when_kept(ack_queue.ack_for(Waiter::Set {
-                to: target.to,
-                expect: target.expect,
-            }));
-            return true;
         }
-        // After a set returns NOT_STORED, Django deletes the key, and raises an exception if that delete
-        // fails. So acknowledge the delete too.
-        let is_kept = target.expect == ReplyFormat::Delete
-            && error.leaves_pending()
-            && (invalidations.stand_for_deletes() || gets == FailureReply::NotStored);
-        if is_kept {
-            invalidations.when_kept(ack_queue.ack_for(Waiter::Client {
-                to: target.to,
-                quiet: target.quiet,
-            }));
-        }
-        is_kept
+        let ReplyTarget {
+            to,
+            op,
+            expect,
+            quiet,
+            ..
+        } = *target;
+        invalidations.when_kept(ack_queue.ack_for(Waiter::Client {
+            to,
+            op,
+            expect,
+            quiet,
+        }));
+        true
     }
 
     /// Replies to a failed request with an error, or with a miss if the pool's `get_errors` says so. Quiet
@@ -470,14 +542,14 @@ fn after_portion(rest: Rest, retrieval: &mut Multiget) -> Option<Rest> {
     })
 }
 
-/// Appends the flags of an `ms` that memcached repeats in `NS`.
-fn echo_flags(echo: &mut Vec<u8>, set: &protocol::meta::Set<'_>) {
-    for flag in set.flags {
+/// Appends the flags of a meta write that memcached repeats in `NS` and `NF`.
+fn echo_flags(echo: &mut Vec<u8>, key: protocol::meta::MetaKey<'_>, flags: protocol::meta::Flags<'_>) {
+    for flag in flags {
         match flag.letter {
             b'O' => echo.extend([b" O", flag.arg].into_iter().flatten()),
             b'k' => {
-                echo.extend([b" k", set.key.wire()].into_iter().flatten());
-                if set.key.is_base64() {
+                echo.extend([b" k", key.wire()].into_iter().flatten());
+                if key.is_base64() {
                     echo.extend_from_slice(b" b");
                 }
             }

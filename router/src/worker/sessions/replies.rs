@@ -28,6 +28,8 @@ pub(crate) struct ReplyQueue {
     /// [`ReplyQueue::take_arrived`].
     expected: usize,
     arrived: usize,
+    /// False if no get is outstanding. A long pipeline of writes then needs no search.
+    has_reads: bool,
 }
 
 #[derive(Debug)]
@@ -36,6 +38,23 @@ struct ReplySlot {
     /// The expected size in bytes if the reply is large, otherwise 0.
     expected: u32,
     ready: Option<(usize, usize)>,
+    reads: Reads,
+}
+
+/// Stands for the keys that a request reads, in one byte. Other keys can have the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Reads(u8);
+
+impl Reads {
+    const NOTHING: Self = Self(0);
+    pub(crate) const ANY_KEY: Self = Self(u8::MAX);
+
+    /// Depends on the end of the key, where keys usually differ.
+    #[inline]
+    pub(crate) fn key(key: &[u8]) -> Self {
+        let end = key.last_chunk().map_or(0, |end| u32::from_le_bytes(*end));
+        Self(end.wrapping_mul(0x9E37_79B1).to_be_bytes()[0] | 1)
+    }
 }
 
 impl ReplyQueue {
@@ -69,8 +88,36 @@ impl ReplyQueue {
             cost,
             expected: 0,
             ready: None,
+            reads: Reads::NOTHING,
         });
         self.first.wrapping_add(at)
+    }
+
+    /// Records that the client's newest request is a get.
+    #[inline]
+    pub(crate) fn note_reads(&mut self, reads: Reads) {
+        if let Some(place) = self.places.back_mut() {
+            (place.reads, self.has_reads) = (reads, true);
+        }
+    }
+
+    pub(crate) fn is_read(&self, number: u32) -> bool {
+        let place = self.places.get(number.wrapping_sub(self.first) as usize);
+        place.is_some_and(|place| place.reads != Reads::NOTHING)
+    }
+
+    /// The sequence numbers of the gets that may read `key`, and have no reply yet.
+    pub(crate) fn open_reads(&mut self, key: &[u8]) -> Vec<u32> {
+        let (reads, mut open) = (Reads::key(key), Vec::new());
+        if std::mem::take(&mut self.has_reads) {
+            for (at, place) in (0..).zip(&self.places).filter(|(_, place)| place.ready.is_none()) {
+                self.has_reads |= place.reads != Reads::NOTHING;
+                if place.reads == reads || place.reads == Reads::ANY_KEY {
+                    open.push(self.first.wrapping_add(at));
+                }
+            }
+        }
+        open
     }
 
     /// Records that the client's newest request expects a large reply of `len_bytes`.

@@ -14,7 +14,7 @@ use super::multiget_keys::Rest;
 use super::replies::ReplyQueue;
 use super::typical_size::TypicalSize;
 use super::uploads::Upload;
-use super::writes::Writes;
+use super::writes::{HeldWrite, Writes};
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::ids::ClientId;
@@ -59,8 +59,11 @@ pub(crate) struct Client {
     /// The start of an incomplete request or, while the client is paused, its unprocessed requests.
     pub input: BytesMut,
     pub writes: Writes,
+    pub held_writes: Vec<HeldWrite>,
     /// The key whose in-flight writes block the client's next request. An empty key means all writes.
     pub waits_for: Option<Bytes>,
+    /// Whether the next request is an `incr` or `decr` that had to wait so.
+    pub has_waited: bool,
     pub upload: Upload,
     /// Since when the client has held memory without progress.
     pub holds_since: Option<Micros>,
@@ -127,7 +130,9 @@ impl Client {
             speaks: ClientProtocol::New,
             input: BytesMut::new(),
             writes: Writes::default(),
+            held_writes: Vec::new(),
             waits_for: None,
+            has_waited: false,
             upload: Upload::None,
             holds_since: None,
             transferred: 0,

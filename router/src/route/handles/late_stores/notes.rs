@@ -4,6 +4,9 @@
 //! mg KEY|#|hearth.misses f c v       the hash stop `|#|` keeps the marker on the servers of its key
 //! ms KEY|#|hearth.misses … C92       or ME, if there was none. After a conflict, both steps are repeated
 //! ```
+//! The worker usually knows what it would read: no marker, or the one that it has just stored. It then sends the store
+//! first, and the read behind it.
+//!
 //! A worker changes each marker with one request at a time, and combines the events that arrive meanwhile. However
 //! popular a key is, only as many requests compete as there are workers.
 
@@ -35,6 +38,9 @@ const KEY_MAX_BYTES: usize = 160;
 const TRIES: usize = 64;
 const QUICK_TRIES: usize = 4;
 const PAUSE_MAX_MS: usize = 4;
+/// How many markers that it has stored a worker remembers, and for how long.
+const STORED_MAX: usize = 4096;
+const STORED_LASTS: Millis = 2000;
 
 /// The result of recording an event.
 #[derive(Debug, Clone)]
@@ -77,6 +83,10 @@ pub(super) struct Notes {
     worker: Rc<WorkerContext>,
     /// The waiting events by the name of their marker. The task of the first one records them all.
     queues: RefCell<AHashMap<Bytes, VecDeque<Rc<Turn>>>>,
+    /// Whether the last read has shown that the servers can keep markers.
+    can_keep: Cell<bool>,
+    /// The markers that this worker has just stored, each with its time and the count of closed connections before it.
+    stored: RefCell<AHashMap<Bytes, (Read, Millis, u64)>>,
 }
 
 /// Takes a turn out of its queue and wakes the next one, also after a panic.
@@ -140,6 +150,8 @@ impl Notes {
             shared: Arc::clone(shared),
             worker: Rc::clone(worker),
             queues: RefCell::default(),
+            can_keep: Cell::new(false),
+            stored: RefCell::default(),
         }
     }
 
@@ -271,7 +283,39 @@ impl Notes {
     }
 
     async fn read(&self, look: &Look<'_>, cx: &TaskContext) -> Result<Read, Noted> {
-        let reply = cx.ask(&self.route, &look.request).await;
+        let read = Self::parse(cx.ask(&self.route, &look.request).await);
+        if matches!(read, Ok(Read { cas: Some(_), .. }) | Err(Noted::NoMarker)) {
+            self.can_keep.set(read.is_ok());
+        }
+        read
+    }
+
+    /// What a read of the marker would probably find. A store that relies on a wrong guess fails.
+    fn guess(&self, look: &Look<'_>, events: &[Event], has_backup: bool, cx: &TaskContext) -> Option<Read> {
+        let stored = self.stored.borrow_mut().remove(&look.request.key);
+        // A server that has restarted uses the same cas uniques again.
+        let is_valid = |(_, at, ended): &(Read, Millis, u64)| {
+            self.now() < at + STORED_LASTS && *ended == cx.connections_ended()
+        };
+        match stored.filter(is_valid) {
+            Some((read, ..)) => Some(read),
+            None => (self.can_keep.get() && !has_backup && matches!(events, [Event::Miss(_), ..]))
+                .then(Read::default),
+        }
+    }
+
+    fn remember(&self, look: &Look<'_>, read: Read, ended: u64) {
+        self.can_keep.set(read.cas.is_some());
+        let mut stored = self.stored.borrow_mut();
+        if stored.len() >= STORED_MAX {
+            stored.clear();
+        }
+        if read.cas.is_some() {
+            stored.insert(look.request.key.clone(), (read, self.now(), ended));
+        }
+    }
+
+    fn parse(reply: Reply) -> Result<Read, Noted> {
         let Some(item) = reply.item() else {
             return match reply {
                 Reply::Failed { .. } => Err(Noted::Failed(reply)),
@@ -306,14 +350,27 @@ impl Notes {
                 backups.put(&look.request.key, entry, before, self.now());
             }
         };
+        // The read that went out behind a store on a guess, and the backup from before it.
+        let mut ahead = None;
         for tried in 0..TRIES {
             if tried >= QUICK_TRIES {
                 let pause = host::random::below(PAUSE_MAX_MS + 1) as u64;
                 cx.sleep(Duration::from_millis(pause)).await;
             }
             // A backup that is made during the read would make the marker look lost.
-            let known = self.backup(look);
-            let read = self.read(look, cx).await?;
+            let (mut known, ended) = (self.backup(look), cx.connections_ended());
+            let guess = (tried == 0)
+                .then(|| self.guess(look, events, known.is_some(), cx))
+                .flatten();
+            let is_guess = guess.is_some();
+            let read = match (guess, ahead.take()) {
+                (Some(guess), _) => guess,
+                (None, Some((reply, before))) => {
+                    known = before;
+                    Self::parse(reply)?
+                }
+                (None, None) => self.read(look, cx).await?,
+            };
             // A route to several pools can report a conflict although the pool that is read took the change.
             if Writer::decode(read.writer).nonce == nonce {
                 keep(written);
@@ -323,7 +380,7 @@ impl Notes {
             if refused.ends_with(&[read.cas; 2]) {
                 return Err(Noted::NoMarker);
             }
-            refused.push(read.cas);
+            refused.extend((!is_guess).then_some(read.cas));
             let (before, now) = (known.as_ref().map(|known| known.writer), self.now());
             let (writer, found) = (read.next_writer(before, nonce, terms), read.birth());
             let mut marker = read.marker;
@@ -339,6 +396,9 @@ impl Notes {
                 stamp: Stamp { deletes, birth },
             };
             all = verdicts.into_iter().map(noted).collect();
+            if !is_needed && is_guess {
+                continue;
+            }
             if !is_needed && lost.is_none() {
                 return Err(Noted::NoMarker);
             }
@@ -349,7 +409,7 @@ impl Notes {
             let was_restored =
                 lost.is_some() || known.as_ref().is_some_and(|known| known.backup.was_restored);
             let backup = Backup {
-                marker,
+                marker: marker.clone(),
                 birth: writer.birth,
                 was_restored,
             };
@@ -366,13 +426,21 @@ impl Notes {
                 .request
                 .store_marker(read.cas, lasts, &data)
                 .ok_or(Noted::NoMarker)?;
-            let reply = cx.ask(&self.route, &Rc::new(store)).await;
+            let reply = cx.ask(&self.route, &Rc::new(store));
+            let behind = is_guess.then(|| cx.ask(&self.route, &look.request));
+            let reply = reply.await;
             match reply.kind() {
                 Kind::Stored => {
                     keep(written);
+                    let (cas, writer) = (reply.meta_flag(b'c').filter(|cas| *cas != 0), writer.encode());
+                    self.remember(look, Read { marker, cas, writer }, ended);
                     return Ok(all);
                 }
-                Kind::Exists | Kind::NotFound | Kind::NotStored => {}
+                Kind::Exists | Kind::NotFound | Kind::NotStored => {
+                    if let Some(behind) = behind {
+                        ahead = Some((behind.await, known));
+                    }
+                }
                 _ if reply.failed() => return Err(Noted::Failed(reply)),
                 _ => return Err(Noted::NoMarker),
             }

@@ -1,4 +1,5 @@
-//! Which servers are still being refilled. The control task writes it from the records, and the workers read it.
+//! Which servers are still being refilled, and how routers copy. The control task writes it from the records, and the
+//! workers read it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +11,21 @@ type Flags = BTreeMap<(String, String), Arc<AtomicBool>>;
 
 /// A flag for each server of each pool with copies, by the pool's name and the server's address.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Filling(Arc<Mutex<Flags>>);
+pub(crate) struct Filling {
+    flags: Arc<Mutex<Flags>>,
+    /// Whether all routers [wait](super::restore::FOLLOWER_WAIT) before they copy from a follower.
+    pub do_routers_wait: Arc<AtomicBool>,
+}
 
 impl Filling {
     pub(super) fn flag(&self, pool: &str, address: &str) -> Arc<AtomicBool> {
-        let mut flags = self.0.lock();
+        let mut flags = self.flags.lock();
         Arc::clone(flags.entry((pool.to_owned(), address.to_owned())).or_default())
     }
 
     /// Sets every flag by `is_filling`, and drops those that no route uses.
     pub(crate) fn update(&self, is_filling: impl Fn(&str, &str) -> bool) {
-        let mut flags = self.0.lock();
+        let mut flags = self.flags.lock();
         flags.retain(|_, flag| Arc::strong_count(flag) > 1);
         for ((pool, address), flag) in &*flags {
             flag.store(is_filling(pool, address), Ordering::Relaxed);

@@ -32,6 +32,8 @@ pub(super) struct Member {
     pub account: Arc<ServerBacklog>,
     pub ledger: Arc<Ledger>,
     pub get_errors: FailureReply,
+    /// The same for commands that depend on the item.
+    pub change_errors: FailureReply,
     pub round_trip: RoundTrip,
     pub is_filling: Arc<AtomicBool>,
 }
@@ -48,13 +50,20 @@ impl Member {
     }
 
     pub(super) fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
-        cx.ask(&self.handle, request)
+        match self.account.is_set_aside() {
+            true => cx.answered(self.failure(UpstreamError::Tko)),
+            false => cx.ask(&self.handle, request),
+        }
     }
 
     /// The failure of a request that is not sent because the server has a pending delete for its key.
     pub(super) const fn unreadable(&self) -> Reply {
+        self.failure(UpstreamError::Enqueued)
+    }
+
+    pub(super) const fn failure(&self, error: UpstreamError) -> Reply {
         Reply::Failed {
-            error: UpstreamError::Enqueued,
+            error,
             gets: self.get_errors,
         }
     }
@@ -104,6 +113,14 @@ impl Found {
         }
     }
 
+    /// The cas unique of the item or claim, unless the server has none.
+    pub(super) const fn cas(self) -> Option<u64> {
+        match self {
+            Self::Claim(cas @ 1..) | Self::Item { cas: cas @ 1.., .. } => Some(cas),
+            _ => None,
+        }
+    }
+
     pub(super) const fn is_absent(self) -> bool {
         matches!(self, Self::Nothing | Self::Claim(_))
     }
@@ -125,8 +142,15 @@ pub(super) struct Missed<'m> {
 
 impl<'m> Missed<'m> {
     pub(super) fn add(&mut self, member: &'m Member, failure: Reply) {
-        self.waiting.push(member);
+        if self.waiting.iter().all(|known| known.place != member.place) {
+            self.waiting.push(member);
+        }
         self.failure.get_or_insert(failure);
+    }
+
+    /// Forgets a server that has failed once, and then answered.
+    pub(super) fn spare(&mut self, member: &Member) {
+        self.waiting.retain(|known| known.place != member.place);
     }
 
     /// Records a pending delete for each server that was added, and waits until no router reads the key there. After

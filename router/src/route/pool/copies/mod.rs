@@ -7,9 +7,11 @@
 //! |---|---|
 //! | `owners` | which servers hold a key, also while the servers change |
 //! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
-//! | `write` | sets and commands that depend on the item |
+//! | `write` | sets |
+//! | `change` | `add`, `incr` and the other commands that depend on the item |
 //! | `delete` | deletes |
 //! | `touch` | `touch` and `gat` |
+//! | `pace` | notices slow writes, so that a slow server is set aside |
 //! | `restore` | copies an item to an owner that lacks it |
 //!
 //! Items are copied between any two owners. That is safe because a copy begins with a [claim](super::copy) of the
@@ -22,20 +24,25 @@ pub(crate) mod filling;
 mod member;
 
 mod claims;
+mod decide;
+mod follower;
 mod owners;
 
+mod pace;
 mod restore;
 
 mod delete;
 mod read;
 mod touch;
 
+mod change;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,8 +67,10 @@ use filling::Filling;
 pub(crate) use member::LAST_SECONDS;
 use member::Member;
 use owners::Owners;
+use pace::Pace;
 use read::Reads;
 pub(crate) use read::{ReadFrom, Reading};
+pub(crate) use restore::FOLLOWER_WAIT;
 use restore::Repairs;
 
 /// How long a request waits for the phase after `fence`, and how often it looks.
@@ -102,6 +111,7 @@ impl Copies {
                 account: builder.invalidations.replica(server),
                 ledger: Arc::clone(&builder.invalidations),
                 get_errors: server.get_errors,
+                change_errors: server.change_failure(),
                 round_trip: self.round_trips.to(&address),
                 is_filling: self.filling.flag(&self.pool.name, &address),
             }
@@ -115,6 +125,7 @@ impl Copies {
             &self.ring,
             before,
             self.zone.as_deref(),
+            Arc::clone(&self.filling.do_routers_wait),
         ));
         let id = builder.worker.pool_id(&self.pool.name);
         let route: Handle = Rc::new(CopiesRoute {
@@ -128,6 +139,7 @@ impl Copies {
             id,
             reads: Reads::new(self.reading, id),
             repairs: Repairs::new(&owners),
+            pace: Pace::new(&owners),
             owners,
         });
         builder.worker.set_pool(id, &route);
@@ -142,12 +154,37 @@ struct CopiesRoute {
     owners: Rc<Owners>,
     reads: Reads,
     repairs: Repairs,
+    pace: Pace,
 }
 
 impl CopiesRoute {
     /// Whether `route` has replaced this one, in a later phase.
     fn is_replaced_by(&self, route: &Handle) -> bool {
         !std::ptr::addr_eq(Rc::as_ptr(route), self)
+    }
+
+    /// Awaits a write, and notes how long it took.
+    async fn timed(
+        &self,
+        write: impl Future<Output = Reply>,
+        request: &OwnedRequest,
+        cx: &TaskContext,
+    ) -> Reply {
+        let began = cx.now();
+        let reply = write.await;
+        self.pace.note(&self.owners, request, began, &reply, cx);
+        reply
+    }
+
+    /// Reports the failure of any step as one of the client's command.
+    fn as_change(&self, reply: Reply) -> Reply {
+        match reply {
+            Reply::Failed { error, .. } => Reply::Failed {
+                error,
+                gets: self.owners.members[0].change_errors,
+            },
+            reply @ Reply::Encoded { .. } => reply,
+        }
     }
 
     /// Holds a request until the next phase begins. Two routers could otherwise decide it at different leaders.
@@ -161,6 +198,20 @@ impl CopiesRoute {
         }
         Reply::server_error("servers are being changed: try again")
     }
+}
+
+/// Whether the request leaves a value that depends on the item, and that the other owners can get.
+fn is_change(request: &OwnedRequest) -> bool {
+    let ops = [
+        Op::Add,
+        Op::Replace,
+        Op::Append,
+        Op::Prepend,
+        Op::Cas,
+        Op::Incr,
+        Op::Decr,
+    ];
+    ops.contains(&request.op) && !request.may_store_stale()
 }
 
 impl Route for CopiesRoute {
@@ -207,14 +258,27 @@ impl Route for CopiesRoute {
             Op::Get | Op::Gets => {
                 Box::pin(async move { read::at_leader(&self.owners, tried.last, &request, &cx).await })
             }
-            Op::Delete if !request.keeps_item() => {
-                Box::pin(async move { delete::delete(&self.owners, &self.repairs, &request, &cx).await })
-            }
-            Op::Touch | Op::Gat | Op::Gats if !request.expires_at_once(unix()) => {
-                Box::pin(async move { touch::touch(&self.owners, &self.repairs, &request, &cx).await })
-            }
-            _ => Box::pin(async move { write::write(&self.owners, &self.repairs, &request, &cx).await }),
+            Op::Delete if !request.keeps_item() => Box::pin(async move {
+                let delete = pin!(delete::delete(&self.owners, &self.repairs, &request, &cx));
+                self.timed(delete, &request, &cx).await
+            }),
+            Op::Touch | Op::Gat | Op::Gats if !request.expires_at_once(unix()) => Box::pin(async move {
+                let touch = pin!(touch::touch(&self.owners, &self.repairs, &request, &cx));
+                self.timed(touch, &request, &cx).await
+            }),
+            _ if is_change(&request) => Box::pin(async move {
+                let change = pin!(change::change(&self.owners, &self.repairs, &request, &cx));
+                self.as_change(self.timed(change, &request, &cx).await)
+            }),
+            _ => Box::pin(async move {
+                let write = pin!(write::write(&self.owners, &self.repairs, &request, &cx));
+                self.timed(write, &request, &cx).await
+            }),
         }
+    }
+
+    fn keeps_order_of_reads(&self) -> bool {
+        true
     }
 
     fn sees_past_claims(&self) -> bool {

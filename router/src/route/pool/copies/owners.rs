@@ -9,6 +9,7 @@
 //! Routers are at most one phase apart. So every write reaches each server that any router reads.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::transition::Phase;
 use invalidation::Ledger;
@@ -69,6 +70,8 @@ pub(super) struct Owners {
     /// The list whose first owner leads, and the other list of a change.
     leading: Side,
     other: Option<Side>,
+    /// Whether all routers wait before they copy from a follower.
+    do_routers_wait: Arc<AtomicBool>,
 }
 
 impl Owners {
@@ -78,6 +81,7 @@ impl Owners {
         ring: &Arc<KeyRing>,
         before: Option<(Phase, &Arc<KeyRing>)>,
         zone: Option<&str>,
+        do_routers_wait: Arc<AtomicBool>,
     ) -> Self {
         let side = |ring| Side::new(ring, &members, zone);
         let (phase, leading, other) = match before {
@@ -90,6 +94,7 @@ impl Owners {
             phase,
             leading,
             other,
+            do_routers_wait,
         }
     }
 
@@ -99,6 +104,14 @@ impl Owners {
 
     pub(super) const fn is_changing(&self) -> bool {
         self.other.is_some()
+    }
+
+    /// Whether every copy of this key from a follower waits first. Those of a refill and of a change of servers do not.
+    pub(super) fn copies_wait(&self, key: &[u8], hashed: &[u8]) -> bool {
+        self.do_routers_wait.load(Ordering::Relaxed)
+            && !self.is_changing()
+            && !(self.leading.owners(key, hashed))
+                .any(|place| self.members[place].is_filling() && self.members[place].may_read(key))
     }
 
     /// The servers of a key, in an order that depends only on the lists.
@@ -143,6 +156,11 @@ impl Owners {
     fn warm(&self) -> &Side {
         let old = self.other.as_ref().filter(|_| self.phase == Phase::Pull);
         old.unwrap_or(&self.leading)
+    }
+
+    #[inline]
+    pub(super) fn has_near_owners(&self) -> bool {
+        !self.warm().near.is_empty()
     }
 
     /// The owner of the key in this router's zone.

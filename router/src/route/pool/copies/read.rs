@@ -22,6 +22,8 @@ use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef
 
 /// The default share of gets that ask another owner than the leader first. It is enough to find missing copies.
 const READ_OTHERS: f64 = 0.03;
+/// The share of gets in a zone that also keep the copies in other zones alive.
+const KEEP_ALIVE: f64 = 0.03;
 /// How long a get waits for one server before it asks another one.
 const PATIENCE_MS: u8 = 10;
 /// While all owners are late, the patience doubles. It falls back after this time.
@@ -184,6 +186,9 @@ impl Reads {
             true => (self.first(owners, cx), self.patience_ms(cx.worker.now.get())),
             false => (owners.leader(cx.request), 0),
         };
+        if owners.has_near_owners() && owners.copies() > 1 && !cx.explains && self.draw() < KEEP_ALIVE {
+            cx.detach(&repairs.keep_alive);
+        }
         let search = Search::from(first.place);
         if !first.may_read(cx.request.key) {
             return self.next(owners, search, cx);
@@ -233,6 +238,9 @@ impl Reads {
         let key = cx.request.key;
         for member in others(owners, search, cx.request).skip(usize::from(search.passed)) {
             search.passed += 1;
+            if member.account.is_set_aside() && cx.last.is_some_and(has_no_answer) {
+                member.ledger.take_back();
+            }
             if member.may_read(key) {
                 cx.memo = search.memo();
                 let (pool, patience_ms) = (PoolId::NONE, self.patience_ms(cx.worker.now.get()));
@@ -315,6 +323,11 @@ impl Reads {
             .copied()
             .unwrap_or(usual)
     }
+}
+
+/// Whether the server has failed, and is not only late.
+const fn has_no_answer(reply: ReplyRef<'_>) -> bool {
+    matches!(reply, ReplyRef::Failed { error, .. } if !matches!(error, UpstreamError::Late))
 }
 
 /// The owners of the key in order, without the one that was asked first.

@@ -17,17 +17,25 @@ use crate::wire::request::{OwnedRequest, RequestRef};
 /// How long a request waits for a copy that another request makes at the leader, and how often it looks.
 const COPY_PATIENCE: Duration = Duration::from_secs(1);
 const COPY_LOOK: Duration = Duration::from_millis(2);
+/// How long a copy waits between its claim and the read of a follower, which a [change](super::change) may not have
+/// reached yet.
+pub(crate) const FOLLOWER_WAIT: Duration = Duration::from_millis(25);
 
-/// Copies the item to `to` from the first of `sources` that has it. Returns false if no copy can be made.
+/// Copies the item to `to` from the first of `sources` that has it, of which the first is the leader. Returns false if no copy can be made.
 async fn copy(to: &Member, sources: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) -> bool {
     let claim = match claim_missing(&to.handle, request, LEASE, cx).await {
         Some(Place::Ours(claim)) => claim,
         Some(_) => return false,
         None => return true,
     };
-    let (mut value, mut is_worth_a_retry) = (None, false);
+    let (mut value, mut is_worth_a_retry, mut waits) = (None, false, !to.is_filling());
     // Check for pending deletes only after the claim. A write that missed a source before it has recorded one by now.
     for source in sources.iter().filter(|source| source.place != to.place) {
+        if value.is_none() && source.place != sources[0].place && std::mem::take(&mut waits) {
+            // The worker's time may be from before the claim.
+            cx.sleep(Duration::from_micros(1)).await;
+            cx.sleep(FOLLOWER_WAIT).await;
+        }
         is_worth_a_retry |= reads_are_paused(to, request);
         if value.is_none()
             && source.may_read(&request.key)
@@ -94,7 +102,7 @@ pub(super) async fn find<'m>(
     }
 }
 
-async fn look_at_leader<'m>(
+pub(super) async fn look_at_leader<'m>(
     holders: &mut Vec<&'m Member>,
     missed: &mut Missed<'m>,
     request: &OwnedRequest,
@@ -117,7 +125,11 @@ async fn look_at_leader<'m>(
 }
 
 /// For each server, the route that copies the item of a request's key to it.
-pub(super) struct Repairs(Box<[Handle]>);
+pub(super) struct Repairs {
+    to: Box<[Handle]>,
+    /// The route that keeps the copies of a key from being evicted.
+    pub keep_alive: Handle,
+}
 
 impl Repairs {
     pub(super) fn new(owners: &Rc<Owners>) -> Self {
@@ -125,11 +137,16 @@ impl Repairs {
             let owners = Rc::clone(owners);
             Rc::new(Repair { owners, to })
         };
-        Self((0..owners.members.len()).map(repair).collect())
+        Self {
+            to: (0..owners.members.len())
+                .map(|place| repair(Some(place)))
+                .collect(),
+            keep_alive: repair(None),
+        }
     }
 
     pub(super) fn of(&self, member: &Member) -> &Handle {
-        &self.0[member.place]
+        &self.to[member.place]
     }
 
     /// Repairs `members` in the background.
@@ -142,9 +159,29 @@ impl Repairs {
     }
 }
 
+/// Reads the key without its value at the owners in other zones, and repairs those that lack it. Both memcached and
+/// `cache-node` protect an item from its second read on.
+async fn keep_alive(owners: &Owners, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+    let (Some(near), Some(peek)) = (owners.near(&request.into()), request.peek().map(Rc::new)) else {
+        return;
+    };
+    if !is_held_by(&[near], request, cx).await {
+        return;
+    }
+    let mut far = holders.to_vec();
+    far.retain(|member| member.place != near.place && member.may_read(&request.key));
+    far.iter().for_each(|member| cx.detach(&member.handle, &peek));
+    for (member, reply) in far.iter().zip(ask_all(&far, &peek, cx)) {
+        if reply.await.is_miss() {
+            copy(member, holders, request, cx).await;
+        }
+    }
+}
+
 struct Repair {
     owners: Rc<Owners>,
-    to: usize,
+    /// The place of the server that lacks the item, if one is known.
+    to: Option<usize>,
 }
 
 impl Route for Repair {
@@ -155,7 +192,9 @@ impl Route for Repair {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             let holders = self.owners.of(&request.key, &request.hashed).holders;
-            if let Some(to) = holders.iter().find(|member| member.place == self.to) {
+            if self.to.is_none() {
+                keep_alive(&self.owners, &holders, &request, &cx).await;
+            } else if let Some(to) = holders.iter().find(|member| Some(member.place) == self.to) {
                 copy(to, &holders, &request, &cx).await;
             }
             Reply::nothing(&request)

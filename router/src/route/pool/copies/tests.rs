@@ -10,6 +10,7 @@ use crate::route::tree::testing::{Recording, tree};
 const ITEM: &str = "HD c5 f0 s1 t-1~";
 const CLAIM: &str = "HD c5 f1213355080 s0 t4~";
 const HIT: &str = "VALUE k 0 1~x~END~";
+const CLAIM_AND_LOOK: &str = "f: claim if missing | f: look | g: claim if missing | g: look | l: look";
 
 /// A request, the replies of the three owners, and the expected transcript.
 type Case<'c> = (&'c str, [&'c [&'c str]; 3], &'c str);
@@ -29,6 +30,8 @@ fn play(line: &str, [l, f, g]: [&[&str]; 3]) -> String {
         ("ms k 0 ME F1213355080 T5 c~~", "claim if missing"),
         ("mg k c f s t u~", "look"),
         ("mg k t f v~", "fetch"),
+        ("mg k t f c v~", "read"),
+        ("\n(time passes)\n(time passes)", "\n(time passes)"),
         ("\n(time passes)\n", " | time passes | "),
         // The timer that limits the wait for pending deletes outlasts the request.
         ("\n(time passes)", ""),
@@ -170,13 +173,17 @@ fn an_invalidation_of_a_missing_item_reaches_an_owner_that_does_not_answer() {
 
 #[test]
 fn a_command_that_the_leader_refuses_costs_no_copies() {
-    let nowhere = "l: look | f: look | g: look | l: look";
+    let nowhere = "f: look | g: look | l: look | l: look";
     check(&[
-        ("add k 0 0 1~x~", [&[ITEM], &[], &[]], "l: look | => NOT_STORED~"),
+        (
+            "add k 0 0 1~x~",
+            [&[ITEM], &["NS~", ITEM], &["NS~", ITEM]],
+            &format!("{CLAIM_AND_LOOK} | => NOT_STORED~"),
+        ),
         (
             "cas k 0 0 1 4~x~",
-            [&[ITEM, "EXISTS~", ITEM], &[], &[]],
-            "l: look | l: cas k 0 0 1 4~x~ | l: look | => EXISTS~",
+            [&[ITEM, "EXISTS~", ITEM], &[ITEM], &[ITEM]],
+            "f: look | g: look | l: look | l: cas k 0 0 1 4~x~ | l: look | => EXISTS~",
         ),
         ("incr k 1~", [&["EN~"]; 3], &format!("{nowhere} | => NOT_FOUND~")),
         (
@@ -192,37 +199,43 @@ fn a_leader_that_lacks_the_item_gets_it_before_it_decides() {
     check(&[(
         "add k 0 0 1~y~",
         [
-            &["EN~", "HD c7~", "HD~", ITEM],
-            &[ITEM, "VA 1 t-1 f0~x~"],
-            &["EN~"],
+            &["EN~", "EN~", "HD c7~", "HD~", ITEM],
+            &["NS~", ITEM, ITEM, "VA 1 t-1 f0~x~"],
+            &["NS~", ITEM],
         ],
-        "l: look | f: look | g: look | l: claim if missing | f: fetch | l: ms k 1 C7 F0 T0~x~ | l: look \
-         | => NOT_STORED~",
+        &format!(
+            "{CLAIM_AND_LOOK} | l: look | f: look | g: look | l: claim if missing | time passes | f: fetch \
+             | l: ms k 1 C7 F0 T0~x~ | l: look | => NOT_STORED~"
+        ),
     )]);
 }
 
 #[test]
-fn the_result_of_an_increment_is_copied_from_the_leader() {
-    let copies = "l: fetch | f: ms k 1 C8 F7 T0~8~ | g: ms k 1 C9 F7 T0~8~";
+fn the_result_of_an_increment_replaces_what_the_other_owners_hold() {
+    let result = "VA 1 c6 t-1 f7~8~";
+    let stores = "f: ms k 1 C5 F7 T0~8~ | f: look";
     check(&[
         (
             "incr k 1~",
             [
-                &[ITEM, "8~", "VA 1 t-1 f7~8~"],
-                &["HD c8~", "HD~"],
+                &[ITEM, "8~", result],
+                &[ITEM, "HD~", ITEM],
                 &["pending", "HD c9~", "HD~"],
             ],
-            &format!("l: look | f: claim | g: claim | l: incr k 1~ | {copies} | => 8~"),
+            &format!(
+                "f: look | l: look | g: claim | l: incr k 1~ | l: read | {stores} | g: ms k 1 C9 F7 T0~8~ | => 8~"
+            ),
         ),
         (
-            "ma k N0 J8~",
+            "incr k 1~",
             [
-                &["EN~", "EN~", "HD~", "VA 1 t-1 f7~8~"],
-                &["EN~", "HD c8~", "HD~"],
-                &["EN~", "HD c9~", "HD~"],
+                &[ITEM, "8~", result, "VA 1 c7 t-1 f7~9~"],
+                &[ITEM, "HD~", ITEM],
+                &[ITEM, "EX~", "HD c8 f0 s1 t-1~", "HD~", ITEM],
             ],
             &format!(
-                "l: look | f: look | g: look | l: look | f: claim | g: claim | l: ma k N0 J8~ | {copies} | => HD~"
+                "f: look | g: look | l: look | l: incr k 1~ | l: read | {stores} | g: ms k 1 C5 F7 T0~8~ | g: look \
+                 | l: read | g: ms k 1 C8 F7 T0~9~ | g: look | => 8~"
             ),
         ),
     ]);
@@ -232,9 +245,9 @@ fn the_result_of_an_increment_is_copied_from_the_leader() {
 fn the_next_owner_decides_if_the_leader_fails() {
     check(&[(
         "cas k 1 2 1 5~x~",
-        [&["timeout"], &[ITEM, "STORED~"], &["HD c9~", "HD~"]],
-        "l: look | f: look | g: claim | l is owed k | f: cas k 1 2 1 5~x~ | l is owed k \
-         | g: ms k 1 C9 F1 T2~x~ | => STORED~",
+        [&["timeout"], &[ITEM, ITEM, "STORED~", ITEM], &[ITEM, "HD~", ITEM]],
+        "f: look | g: look | l: look | f: look | l is owed k | f: cas k 1 2 1 5~x~ | f: look \
+         | g: ms k 1 C5 F1 T2~x~ | g: look | l is owed k | => STORED~",
     )]);
 }
 
@@ -252,12 +265,14 @@ fn a_claim_counts_as_a_missing_key() {
     check(&[(
         "add k 0 0 1~x~",
         [
-            &[CLAIM, CLAIM, "STORED~"],
-            &["EN~", "HD c8~", "HD~"],
-            &["EN~", "HD c9~", "HD~"],
+            &[CLAIM, "STORED~", ITEM],
+            &["HD c8~", CLAIM, "HD~", ITEM],
+            &["HD c9~", CLAIM, "HD~", ITEM],
         ],
-        "l: look | f: look | g: look | l: look | f: claim | g: claim | l: cas k 0 0 1 5~x~ \
-         | f: ms k 1 C8 F0 T0~x~ | g: ms k 1 C9 F0 T0~x~ | => STORED~",
+        &format!(
+            "{CLAIM_AND_LOOK} | l: cas k 0 0 1 5~x~ | l: look | f: ms k 1 C8 F0 T0~x~ | f: look \
+             | g: ms k 1 C9 F0 T0~x~ | g: look | => STORED~"
+        ),
     )]);
 }
 
@@ -274,7 +289,8 @@ fn a_get_goes_on_after_a_failure_or_a_miss_and_repairs_the_miss() {
             "get k~",
             [&["END~", "HD c7~", "HD~"], &[HIT, "VA 1 t-1 f7~x~"], &[]],
             &format!(
-                "l: get k~ | f: get k~ | => {HIT} | l: claim if missing | f: fetch | l: ms k 1 C7 F7 T0~x~"
+                "l: get k~ | f: get k~ | => {HIT} | l: claim if missing | time passes | f: fetch \
+                 | l: ms k 1 C7 F7 T0~x~"
             ),
         ),
         (

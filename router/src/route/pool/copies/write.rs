@@ -1,4 +1,4 @@
-//! Stores or changes a value on all owners. Once writes have ended, all copies are equal.
+//! Stores a value on all owners. Once writes have ended, all copies are equal.
 //!
 //! ```text
 //! 1  others, at once   ms KEY 0 F… T5 c     HD c92: the old copy is gone, and we hold claim 92
@@ -9,13 +9,15 @@
 //! server between B's claim and B's store. A therefore finished there before B's claim and reached the leader before
 //! B, so the leader would hold B. `docs/model/writes.rs` checks every schedule.
 //!
-//! Commands that depend on the item look at it first, so that a refused command does not destroy the copies.
+//! Commands that make the item stale or end it take the same steps, after a look at it. All others that depend on the
+//! item are [changes](super::change).
 
 use std::rc::Rc;
 
 use protocol::Exptime;
 
 use super::claims::{self, Claimed};
+use super::decide::{decide, is_refused, not_found, refusal};
 use super::delete::delete;
 use super::member::{Found, Member, Missed, is_done, may_have_done};
 use super::owners::{Owners, Team};
@@ -25,11 +27,6 @@ use crate::route::engine::task::unix;
 use crate::route::pool::copy::fetch;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, Value};
-
-/// How often a command is tried at the leader while other requests keep changing the item.
-const TRIES: usize = 4;
-/// A larger `add` always goes to the server, which checks the size before it looks for the item.
-const SURELY_FITS: usize = 1_000_000;
 
 pub(super) async fn write(
     owners: &Owners,
@@ -62,7 +59,10 @@ pub(super) async fn write(
         }
         let (answer, value) = match request.op {
             Op::Set => set(leader, request, cx).await,
-            _ => (Box::pin(decide(leader, found, request, cx)).await, None),
+            _ => (
+                Box::pin(decide(leader, found, request, |step| leader.ask(step, cx), cx)).await,
+                None,
+            ),
         };
         // Only a set can go on with another leader, because other commands depend on the old value.
         let has_next = others.first().is_some_and(|next| is_holder(next.member));
@@ -122,13 +122,6 @@ async fn invalidate_missing(
     }
 }
 
-fn not_found(request: &Rc<OwnedRequest>) -> Reply {
-    match request.op {
-        Op::Gat | Op::Gats => Reply::nothing(request),
-        _ => Reply::plain(Kind::NotFound, request),
-    }
-}
-
 /// Sends a set to the leader. Returns its reply, and the value for the other owners if the request tells it.
 async fn set(leader: &Member, request: &Rc<OwnedRequest>, cx: &TaskContext) -> (Reply, Option<Value>) {
     let mut value = request.whole_value();
@@ -154,75 +147,5 @@ async fn value_at(
     match request.whole_value().filter(|_| is_done(answer)) {
         Some(value) => Some(value),
         None => fetch(&leader.handle, request, cx).await.ok()?.value(None),
-    }
-}
-
-/// Runs a command that depends on the item, which the leader was seen to hold as `found`. A claim may have taken its
-/// place since, and must count as a missing item.
-async fn decide(leader: &Member, mut found: Found, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-    for _ in 0..TRIES {
-        let guarded = match found {
-            Found::Claim(claim) if request.op == Op::Add => request.add_under(claim),
-            Found::Claim(claim) => {
-                if let Some(give_back) = request.give_back(claim) {
-                    leader.ask(&Rc::new(give_back), cx).await;
-                }
-                None
-            }
-            Found::Item { cas: cas @ 1.., .. } => request.change_under(cas),
-            _ => None,
-        };
-        let is_guarded = guarded.is_some();
-        let reply = leader
-            .ask(&guarded.map_or_else(|| Rc::clone(request), Rc::new), cx)
-            .await;
-        let may_be_race = match reply.kind() {
-            Kind::Stored if is_guarded && !request.expect.is_meta() => {
-                return Reply::plain(Kind::Stored, request);
-            }
-            Kind::Exists | Kind::NotFound => is_guarded,
-            Kind::NotStored => is_guarded || request.op == Op::Add,
-            Kind::ClientError => matches!(request.op, Op::Incr | Op::Decr),
-            _ => false,
-        };
-        if !may_be_race || found == Found::Unknown {
-            return reply;
-        }
-        let before = found;
-        found = match leader.look(request, cx).await {
-            Ok(found) if is_refused(request, found) => return refusal(leader, request, cx).await,
-            Ok(found) if found == before && !found.is_absent() => return leader.ask(request, cx).await,
-            Ok(found) => found,
-            Err(failure) => return failure,
-        };
-    }
-    leader.ask(request, cx).await
-}
-
-/// Whether a server that holds `found` is certain to refuse the request.
-fn is_refused(request: &OwnedRequest, found: Found) -> bool {
-    match found {
-        Found::Unknown => false,
-        Found::Nothing | Found::Claim(_) => !request.creates_item(),
-        Found::Item { .. } if request.op == Op::Add => request.wire.len() < SURELY_FITS,
-        Found::Item { cas, .. } => {
-            request.cas_compared().is_some_and(|compared| compared != cas) && !request.may_store_stale()
-        }
-    }
-}
-
-/// The reply to a request that [`is_refused`].
-async fn refusal(leader: &Member, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-    match request.op {
-        // The condition fails there too, so the server can word the reply. A claim must not count as an item.
-        _ if request.has_condition() => match leader.ask(request, cx).await {
-            reply if reply.kind() != Kind::Exists => reply,
-            reply => match leader.look(request, cx).await {
-                Ok(found) if found.is_absent() => Reply::plain(Kind::NotFound, request),
-                _ => reply,
-            },
-        },
-        Op::Add | Op::Replace | Op::Append | Op::Prepend => Reply::plain(Kind::NotStored, request),
-        _ => not_found(request),
     }
 }

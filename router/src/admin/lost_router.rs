@@ -1,0 +1,81 @@
+//! `POST /routers/remove`: an operator says that a lost router is gone for good.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use config_file::error::unknown;
+use coordination::records::host_of;
+use serde::Deserialize;
+use serde_json::json;
+use servers::clock;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::body::Posted;
+use super::{Admin, Answer, Refusal, answer, bad, peers};
+
+/// How long the request waits for the router's session to end, and then for its record to go.
+const PATIENCE: Duration = Duration::from_secs(8);
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    expecting = r#"expected a JSON object such as {"router": "web7:11211"}"#
+)]
+struct Request {
+    router: String,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
+    let Request { router, dry_run } = body.read()?;
+    if admin.shared.cluster.is_none() {
+        return Err(bad(
+            "this router has no coordinator, so it waits for no other router",
+        ));
+    }
+    let named = || {
+        let others = peers::others(&admin).into_iter();
+        others.filter(|other| other.record.name == router || host_of(&other.record.name) == router)
+    };
+    if named().next().is_none() {
+        let others = peers::others(&admin);
+        let names = Vec::from_iter(others.iter().map(|other| other.record.name.as_str()));
+        return Err(bad(unknown("other router", &router, &names)));
+    }
+    let lost = || {
+        let serving = admin.shared.invalidations.peers().borrow().out_of_touch.clone();
+        let lost = named().filter(|other| !other.has_session && !serving.contains(&other.process));
+        Vec::from_iter(lost.map(|other| other.process))
+    };
+    if !comes_true(|| !lost().is_empty() || named().next().is_none()).await {
+        let why = format!("the router {router} still runs: stop it first");
+        return Err(Refusal(StatusCode::CONFLICT, why));
+    }
+    let lost = lost();
+    if !dry_run {
+        warn!(router, "an operator's order: this router is gone for good");
+        for process in &lost {
+            admin.shared.invalidations.give_up(process.clone());
+        }
+        if !comes_true(|| named().all(|other| !lost.contains(&other.process))).await {
+            let why = format!("the router {router} is not removed yet: check the coordinator");
+            return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+    }
+    Ok(answer(
+        StatusCode::OK,
+        &json!({"router": router, "dry_run": dry_run}),
+    ))
+}
+
+async fn comes_true(condition: impl Fn() -> bool) -> bool {
+    let until = clock::now() + PATIENCE;
+    while !condition() && clock::now() < until {
+        sleep(POLL).await;
+    }
+    condition()
+}

@@ -1,0 +1,294 @@
+//! What clients wait for, measured in virtual time: round trips, and writes beside a copy that is dead or slow.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{self, Dice, Link, Setup, Stream, connect, elapsed};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use super::plan::{Cluster, Coordinator, Extra, Plan, Pool, Process, ServerKind, Weather};
+use super::router::PORT;
+use super::story;
+use super::world::World;
+use crate::OnPartition;
+
+const ROUND_TRIP: Duration = Duration::from_millis(4);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn cluster(routers: usize, copies: usize) -> Cluster {
+    Cluster {
+        weather: Weather::Calm,
+        routers,
+        workers: 1,
+        coordinator: match routers {
+            1 => Coordinator::None,
+            _ => Coordinator::Separate,
+        },
+        on_partition: OnPartition::Serve,
+        pool: Pool::Sharded,
+        copies,
+        zones: 0,
+        extra: Extra::Nothing,
+        servers: 3,
+        server_kind: ServerKind::Node,
+        server_timeout: SECOND,
+        latency_max_ms: 0,
+        clocks_differ_ms: 0,
+        names_ttl: None,
+        has_second_pool: false,
+        idle_router: None,
+        ..Plan::draw(0).cluster
+    }
+}
+
+/// Runs `script` in a cluster that has started and come to rest.
+fn in_cluster<T: 'static>(cluster: Cluster, script: impl AsyncFnOnce(Rc<World>) -> T + 'static) -> T {
+    let setup = Setup {
+        seed: 0,
+        latency_max_ms: 0,
+        without: None,
+        prints_traffic: false,
+    };
+    simulation::run(setup, async move {
+        let world = World::new(cluster, &mut Dice(0));
+        assert!(story::start(&world).await, "{:?}", world.broken.borrow());
+        sleep(5 * SECOND).await;
+        script(world).await
+    })
+}
+
+/// Sets the links from all routers to a server.
+fn set_links(world: &World, server: usize, link: Link) {
+    for router in &world.routers {
+        router
+            .machine
+            .set_link(world.machine(Process::Server(server)), link);
+    }
+}
+
+fn is_set_aside(world: &World) -> bool {
+    let pending = world.running(0).unwrap().shared.pending();
+    pending.iter().any(|server| server.replica.is_set_aside())
+}
+
+struct Talk(BufReader<Stream>);
+
+impl Talk {
+    async fn with(world: &World, router: usize) -> Self {
+        let address = (world.routers[router].machine.address(), PORT);
+        Self(BufReader::new(connect(address.into()).await.unwrap()))
+    }
+
+    /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
+    async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
+        let (began, mut lines) = (elapsed(), Vec::<String>::new());
+        self.0
+            .write_all(requests.replace('~', "\r\n").as_bytes())
+            .await
+            .unwrap();
+        while replies > 0 {
+            let mut line = String::new();
+            assert!(self.0.read_line(&mut line).await.unwrap() > 0);
+            let follows_header = lines.last().is_some_and(|last| last.starts_with("VALUE"));
+            replies -= usize::from(!line.starts_with("VALUE") && !follows_header);
+            lines.push(line.trim_end().to_owned());
+        }
+        (lines, elapsed() - began)
+    }
+
+    /// Sets thirty keys to `value` again and again for `time`. Returns the time of the slowest set.
+    async fn write_for(&mut self, time: Duration, value: char) -> Duration {
+        let (until, mut slowest) = (elapsed() + time, Duration::ZERO);
+        for key in (0..30).cycle().take_while(|_| elapsed() < until) {
+            let (reply, took) = self.ask(&format!("set session:{key} 0 0 1~{value}~"), 1).await;
+            assert_eq!(reply, ["STORED"]);
+            slowest = slowest.max(took);
+            sleep(Duration::from_millis(10)).await;
+        }
+        slowest
+    }
+
+    async fn expect_all(&mut self, value: &str) {
+        for key in 0..30 {
+            let (reply, _) = self.ask(&format!("get session:{key}~"), 1).await;
+            assert_eq!(reply.get(1).map(String::as_str), Some(value), "session:{key}");
+        }
+    }
+}
+
+/// The round trips of each kind of request for a key that begins with `prefix`.
+fn round_trips(cluster: Cluster, prefix: &'static str) -> String {
+    in_cluster(cluster, async move |world| {
+        (0..3).for_each(|server| set_links(&world, server, Link::Slow(ROUND_TRIP)));
+        let (mut talk, mut least) = (Talk::with(&world, 0).await, Vec::new());
+        for number in 901..910 {
+            let key = format!("{prefix}{number}");
+            let keys = String::from_iter((0..50).map(|more| format!(" {key}{more:02}")));
+            let requests = [
+                ("miss", format!("get {key}~"), 1),
+                ("set", format!("set {key} 0 600 1~1~"), 1),
+                ("hit", format!("get {key}~"), 1),
+                ("incr", format!("incr {key} 1~"), 1),
+                ("20 incr", format!("incr {key} 1~").repeat(20), 20),
+                ("delete", format!("delete {key}~"), 1),
+                ("add", format!("add {key} 0 600 1~1~"), 1),
+                ("50 misses", format!("get{keys}~"), 1),
+            ];
+            least.resize(requests.len(), ("", u128::MAX));
+            for ((name, request, replies), least) in requests.into_iter().zip(&mut least) {
+                let (lines, took) = talk.ask(&request, replies).await;
+                assert!(lines.iter().all(|line| !line.contains("ERROR")), "{lines:?}");
+                *least = (name, least.1.min(took.as_micros() / ROUND_TRIP.as_micros()));
+            }
+        }
+        Vec::from_iter(least.iter().map(|(name, trips)| format!("{name} {trips}"))).join(", ")
+    })
+}
+
+#[test]
+fn requests_take_the_round_trips_that_the_manual_names() {
+    let with_rules = |cluster| Cluster {
+        extra: Extra::Rows,
+        ..cluster
+    };
+    let found = [
+        round_trips(cluster(1, 1), "plain:"),
+        round_trips(cluster(1, 2), "plain:"),
+        round_trips(with_rules(cluster(1, 1)), "row:"),
+        round_trips(with_rules(cluster(1, 2)), "row:"),
+    ];
+    let expected = [
+        "miss 1, set 1, hit 1, incr 1, 20 incr 1, delete 1, add 1, 50 misses 1",
+        "miss 2, set 3, hit 1, incr 3, 20 incr 6, delete 3, add 3, 50 misses 2",
+        "",
+        "",
+    ];
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn writes_are_quick_again_within_three_seconds_when_a_copy_is_dead_or_slow() {
+    let delays = [30, 150, 600].map(|millis| Link::Slow(Duration::from_millis(millis)));
+    for (routers, link) in [1, 2].into_iter().flat_map(|routers| {
+        let links = delays.into_iter().chain([Link::Refuses]);
+        links.map(move |link| (routers, link))
+    }) {
+        in_cluster(cluster(routers, 2), async move |world| {
+            (0..3).for_each(|server| set_links(&world, server, Link::Slow(ROUND_TRIP / 4)));
+            let mut talk = Talk::with(&world, 0).await;
+            let usual = talk.write_for(2 * SECOND, '1').await;
+            set_links(&world, 1, link);
+            // Three pings of a very slow server take longer.
+            talk.write_for(if link == delays[2] { 5 } else { 3 } * SECOND, '2')
+                .await;
+            let slowest = talk.write_for(30 * SECOND, '3').await;
+            assert!(slowest <= 2 * usual, "{routers} routers, {link:?}: {slowest:?}");
+            let mut other = Talk::with(&world, routers - 1).await;
+            other.expect_all("3").await;
+
+            set_links(&world, 1, Link::Open);
+            sleep(15 * SECOND).await;
+            set_links(&world, 0, Link::Refuses);
+            other.expect_all("3").await;
+        });
+    }
+}
+
+#[test]
+fn a_copy_that_comes_and_goes_stops_delaying_writes() {
+    for away in [Link::Holds, Link::Refuses] {
+        in_cluster(cluster(2, 2), async move |world| {
+            let mut talk = Talk::with(&world, 0).await;
+            talk.write_for(2 * SECOND, '1').await;
+            spawn_local(async move {
+                for link in [away, Link::Open].into_iter().cycle() {
+                    set_links(&world, 1, link);
+                    sleep(SECOND / 2).await;
+                }
+            });
+            talk.write_for(5 * SECOND, '2').await;
+            let slowest = talk.write_for(30 * SECOND, '3').await;
+            assert!(slowest < Duration::from_millis(10), "{away:?}: {slowest:?}");
+        });
+    }
+}
+
+#[test]
+fn a_slow_copy_is_read_again_as_soon_as_another_one_fails() {
+    in_cluster(cluster(1, 2), async |world| {
+        let mut talk = Talk::with(&world, 0).await;
+        talk.write_for(2 * SECOND, '1').await;
+        set_links(&world, 1, Link::Slow(Duration::from_millis(30)));
+        while !is_set_aside(&world) {
+            assert!(elapsed() < 60 * SECOND);
+            talk.ask(&format!("set other:{} 0 0 1~x~", elapsed().as_millis()), 1)
+                .await;
+            sleep(Duration::from_millis(10)).await;
+        }
+        set_links(&world, 0, Link::Refuses);
+        talk.expect_all("1").await;
+        assert!(!is_set_aside(&world));
+    });
+}
+
+#[test]
+fn no_copy_is_set_aside_while_several_are_slow() {
+    in_cluster(cluster(1, 3), async |world| {
+        let mut talk = Talk::with(&world, 0).await;
+        talk.write_for(2 * SECOND, '1').await;
+        (0..2).for_each(|server| set_links(&world, server, Link::Slow(Duration::from_millis(50))));
+        for _ in 0..20 {
+            talk.write_for(SECOND, '2').await;
+            assert!(!is_set_aside(&world));
+        }
+    });
+}
+
+#[test]
+fn busy_counters_survive_the_death_of_any_server() {
+    for dying in 0..3 {
+        in_cluster(cluster(2, 2), async move |world| {
+            (0..3).for_each(|server| set_links(&world, server, Link::Slow(ROUND_TRIP / 4)));
+            let mut talk = Talk::with(&world, 0).await;
+            for counter in 0..8 {
+                talk.ask(&format!("set counter:{counter} 0 0 1~0~"), 1).await;
+            }
+            let mut clients = JoinSet::new();
+            for client in 0..24 {
+                let mut talk = Talk::with(&world, client % 2).await;
+                clients.spawn_local(async move {
+                    for _ in 0..100 {
+                        let (reply, _) = talk.ask(&format!("incr counter:{} 1~", client / 3), 1).await;
+                        assert_ne!(reply, ["NOT_FOUND"]);
+                    }
+                });
+            }
+            sleep(Duration::from_millis(100)).await;
+            set_links(&world, dying, Link::Refuses);
+            clients.join_all().await;
+            for counter in 0..8 {
+                let (reply, _) = talk.ask(&format!("get counter:{counter}~"), 1).await;
+                // Only the increments in flight at the death may be missing.
+                assert!((294..=300).contains(&reply[1].parse().unwrap()), "{reply:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_pipelined_read_never_sees_the_write_behind_it() {
+    in_cluster(cluster(1, 2), async |world| {
+        // The get of a late server is repeated at another one, when the set could have arrived there.
+        set_links(&world, 1, Link::Slow(Duration::from_millis(15)));
+        let mut talk = Talk::with(&world, 0).await;
+        for (number, read) in (0..60).zip(["get", "gets"].into_iter().cycle()) {
+            let key = format!("order:{number}");
+            let requests = format!("{read} {key}~set {key} 0 0 1~1~{read} {key}~set {key} 0 0 1~2~");
+            let (mut lines, _) = talk.ask(&requests, 4).await;
+            lines.retain(|line| !line.starts_with("VALUE"));
+            assert_eq!(lines, ["END", "STORED", "1", "END", "STORED"], "{read} {key}");
+        }
+    });
+}

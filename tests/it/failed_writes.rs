@@ -1,0 +1,160 @@
+//! What clients and operators see when writes miss a server: `--set-errors`, a slow copy, and a router that is gone.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tests::{client::Client, clock::pause, cluster::server_list, etcd::Etcd, eventually, process::Process};
+
+use crate::operator::hearth;
+use crate::operator_mistakes::{PATIENCE, nodes, router};
+
+/// Each write, and its reply with `--set-errors miss`. The first three are also answered so with `not-stored`.
+const WRITES: [(&str, &str); 15] = [
+    ("set k 0 0 1\r\nx", "NOT_STORED"),
+    ("ms k 1 Oecho\r\nx", "NS Oecho"),
+    ("delete k", "NOT_FOUND"),
+    ("add k 0 0 1\r\nx", "NOT_STORED"),
+    ("replace k 0 0 1\r\nx", "NOT_STORED"),
+    ("append k 0 0 1\r\nx", "NOT_STORED"),
+    ("prepend k 0 0 1\r\nx", "NOT_STORED"),
+    ("cas k 0 0 1 7\r\nx", "NOT_FOUND"),
+    ("incr k 1", "NOT_FOUND"),
+    ("decr k 1", "NOT_FOUND"),
+    ("touch k 60", "NOT_FOUND"),
+    ("ms k 1 ME Oecho\r\nx", "NS Oecho"),
+    ("ms k 1 C7 Oecho\r\nx", "NF Oecho"),
+    ("ma k Oecho", "NF Oecho"),
+    ("md k Oecho", "NF Oecho"),
+];
+
+fn router_with_state(folder: &TempDir, args: &[&str]) -> Process {
+    let state = folder.path().display().to_string();
+    router(&[args, &["--state", &state]].concat())
+}
+
+#[test]
+fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
+    for (setting, answered) in [("error", 0), ("not-stored", 3), ("miss", WRITES.len())] {
+        let (mut servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
+        let args = ["--sharded", &server_list(&servers), "--set-errors", setting];
+        let router = router_with_state(&folder, &args);
+        let mut client = Client::behind_router(router.addr());
+        client.set("k", "1");
+        servers[0].kill();
+        eventually(PATIENCE, "the server is missed", || match client.get("k") {
+            Some(_) => Err("a hit".to_owned()),
+            None => Ok(()),
+        });
+        for (place, (write, reply)) in WRITES.into_iter().enumerate() {
+            let found = client.ask(write);
+            if place < answered {
+                assert_eq!(found, reply, "{setting}: {write}");
+            } else if !write.starts_with("md") {
+                assert!(found.starts_with("SERVER_ERROR"), "{setting}: {write}: {found}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
+    let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+    let args = [
+        "--sharded",
+        &server_list(&servers),
+        "--copies",
+        "2",
+        "--replica-read-lease",
+        "0ms",
+    ];
+    let router = router_with_state(&folder, &args);
+    let is_well = || match hearth(&router, "status") {
+        (0, _) => Ok(()),
+        (_, text) => Err(text),
+    };
+    eventually(PATIENCE, "all copies are full", is_well);
+    let mut client = Client::behind_router(router.addr());
+    let keys = Vec::from_iter((0..100).map(|number| format!("key-{number}")));
+    for key in &keys {
+        client.set(key, "old");
+    }
+    eventually(PATIENCE, "the server is set aside", || {
+        for _ in 0..3 {
+            servers[0].freeze();
+            client.send("set probe 0 0 1\r\nx\r\n");
+            pause(Duration::from_millis(500));
+            servers[0].signal(Signal::CONT);
+            client.expect("STORED\r\n");
+            pause(Duration::from_millis(300));
+        }
+        match hearth(&router, "status") {
+            (1, text) if text.contains("slow or unsteady") => Ok(()),
+            (_, text) => Err(text),
+        }
+    });
+    for key in &keys {
+        client.set(key, "new");
+    }
+    let mut returned = Client::connect(servers[0].addr());
+    eventually(PATIENCE, "it is refilled", || {
+        let lacking = keys
+            .iter()
+            .find(|key| returned.get(key).as_deref() != Some(b"new"));
+        lacking.map_or_else(is_well, |key| Err(key.clone()))
+    });
+    servers[1].kill();
+    for key in &keys {
+        assert_ne!(client.get(key).as_deref(), Some(&b"old"[..]), "{key}");
+    }
+}
+
+#[test]
+fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
+    let Ok(etcd) = Etcd::start() else {
+        return crate::skipped("a router that is gone for good", "no etcd");
+    };
+    let servers = nodes(3);
+    let (list, url) = (server_list(&servers[..2]), etcd.url());
+    let args = [
+        "--sharded",
+        &list,
+        "--coordinator",
+        &url,
+        "--router-dead-after",
+        "1h",
+    ];
+    let mut routers = [(); 3].map(|()| router(&args));
+    eventually(PATIENCE, "all routers are in touch", || {
+        match hearth(&routers[0], "status") {
+            (0, text)
+                if routers
+                    .iter()
+                    .all(|router| text.contains(&format!(":{}", router.addr().port()))) =>
+            {
+                Ok(())
+            }
+            (_, text) => Err(text),
+        }
+    });
+    let port = format!(":{}", routers[2].addr().port());
+    let (_, status) = hearth(&routers[0], "status");
+    let name = status.split([' ', ',']).find(|word| word.ends_with(&port));
+    let remove = format!("remove --yes --lost-router {}", name.expect("the router's name"));
+
+    let (code, text) = hearth(&routers[0], "remove --yes --lost-router nobody");
+    assert!(code == 2 && text.contains("nobody"), "{text}");
+    let (code, text) = hearth(&routers[1], &remove);
+    assert!(code != 0 && text.contains("still runs"), "{text}");
+
+    routers[2].kill();
+    eventually(PATIENCE, "the router is removed", || {
+        match hearth(&routers[1], &remove) {
+            (0, _) => Ok(()),
+            (_, text) if text.contains("unknown") => Ok(()),
+            (_, text) => Err(text),
+        }
+    });
+    let (code, text) = hearth(&routers[0], &format!("add n2={} --within 50s", servers[2].addr()));
+    assert_eq!(code, 0, "{text}");
+}
