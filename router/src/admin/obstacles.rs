@@ -22,7 +22,7 @@ const WORDS: [(&str, Obstacle); 14] = [
     ("--state folder", Obstacle::StateUnwritable),
     ("the source of --expect-routers", Obstacle::ExpectedRoutersUnknown),
     ("the coordinator has no servers", Obstacle::CoordinatorForgot),
-    ("the coordinator has forgotten", Obstacle::CoordinatorForgot),
+    ("the coordinator may have forgotten", Obstacle::CoordinatorForgot),
 ];
 
 /// Where the advice for users of the admin API begins.

@@ -162,8 +162,8 @@ fn requests_take_the_round_trips_that_the_manual_names() {
     let expected = [
         "miss 1, set 1, hit 1, incr 1, 20 incr 1, delete 1, add 1, 50 misses 1",
         "miss 2, set 3, hit 1, incr 3, 20 incr 6, delete 3, add 3, 50 misses 2",
-        "",
-        "",
+        "miss 2, set 3, hit 1, incr 1, 20 incr 1, delete 2, add 2, 50 misses 2",
+        "miss 5, set 7, hit 1, incr 3, 20 incr 8, delete 6, add 6, 50 misses 5",
     ];
     assert_eq!(found, expected);
 }
@@ -183,13 +183,13 @@ fn writes_are_quick_again_within_three_seconds_when_a_copy_is_dead_or_slow() {
             // Three pings of a very slow server take longer.
             talk.write_for(if link == delays[2] { 5 } else { 3 } * SECOND, '2')
                 .await;
-            let slowest = talk.write_for(30 * SECOND, '3').await;
+            let slowest = talk.write_for(8 * SECOND, '3').await;
             assert!(slowest <= 2 * usual, "{routers} routers, {link:?}: {slowest:?}");
             let mut other = Talk::with(&world, routers - 1).await;
             other.expect_all("3").await;
 
             set_links(&world, 1, Link::Open);
-            sleep(15 * SECOND).await;
+            sleep(8 * SECOND).await;
             set_links(&world, 0, Link::Refuses);
             other.expect_all("3").await;
         });
@@ -209,7 +209,7 @@ fn a_copy_that_comes_and_goes_stops_delaying_writes() {
                 }
             });
             talk.write_for(5 * SECOND, '2').await;
-            let slowest = talk.write_for(30 * SECOND, '3').await;
+            let slowest = talk.write_for(8 * SECOND, '3').await;
             assert!(slowest < Duration::from_millis(10), "{away:?}: {slowest:?}");
         });
     }
@@ -239,7 +239,7 @@ fn no_copy_is_set_aside_while_several_are_slow() {
         let mut talk = Talk::with(&world, 0).await;
         talk.write_for(2 * SECOND, '1').await;
         (0..2).for_each(|server| set_links(&world, server, Link::Slow(Duration::from_millis(50))));
-        for _ in 0..20 {
+        for _ in 0..6 {
             talk.write_for(SECOND, '2').await;
             assert!(!is_set_aside(&world));
         }

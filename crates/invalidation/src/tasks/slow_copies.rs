@@ -17,7 +17,7 @@ use protocol::Request;
 use servers::clock;
 use servers::plain::{self, Connection};
 use servers::server::Server;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::sleep_until;
 use tracing::{info, warn};
 
 use crate::ledger::Ledger;
@@ -26,7 +26,6 @@ use crate::pending::gate::ServerBacklog;
 use crate::pending::state::{LedgerState, SlowWrite};
 
 const PING_EVERY: Duration = Duration::from_millis(100);
-const PING_PATIENCE: Duration = Duration::from_secs(1);
 /// How long the pings go on after a slow write, while all servers answer.
 const WATCH_FOR: Duration = Duration::from_secs(2);
 /// After a server had to be taken back, none is set aside for once to twice this time. Routers that disagree about
@@ -100,12 +99,7 @@ impl Ledger {
         let pings = watched.owners.iter().map(|owner| {
             let server = self.state.lock().accounts[owner.number].server.clone();
             let connection = open.remove(&owner.number);
-            async move {
-                timeout(PING_PATIENCE, self.ping(&*server?, connection))
-                    .await
-                    .ok()?
-                    .ok()
-            }
+            async move { self.ping(&*server?, connection).await.ok() }
         });
         let answers = watched.owners.iter().zip(join_all(pings).await);
         let pings = answers.map(|(owner, answer)| {
@@ -123,7 +117,7 @@ impl Ledger {
     ) -> io::Result<(Connection, Duration)> {
         let mut connection = match connection {
             Some(connection) => connection,
-            None => plain::connection(server, &self.tls, PING_PATIENCE).await?,
+            None => plain::connection(server, &self.tls, server.server_timeout).await?,
         };
         let began = clock::now();
         connection.queue(&Request::Version);

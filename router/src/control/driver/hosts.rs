@@ -523,6 +523,13 @@ impl Driver {
         }
     }
 
+    /// The open request. If the store has it, the copy names no edit of a file: it would be dropped as a repetition.
+    fn want_to_amend(&self, pool: &str) -> Option<Want> {
+        let want = self.open_want(pool)?.clone();
+        let edit = want.edit.clone().filter(|_| self.seen.wants.contains_key(pool));
+        Some(Want { edit, ..want })
+    }
+
     /// Gives the machines that have taken the place of others their plain address.
     fn rename_successors(&mut self) {
         if self.view.leader() != Some(&self.place.terms.id) {
@@ -555,7 +562,7 @@ impl Driver {
             if renames.is_empty() {
                 continue;
             }
-            let want = match self.open_want(&pool).cloned() {
+            let want = match self.want_to_amend(&pool) {
                 // A list from a file has the plain address, and means the same machine.
                 Some(want) => {
                     renames.retain(|pinned, plain| {
@@ -575,7 +582,7 @@ impl Driver {
     /// Gives the plain address to the machines that a request still names by their IP, because it was made while they
     /// were being renamed. They would seem to be new servers with unknown items.
     fn rename_in_want(&mut self, pool: &str, record: &PoolRecord, written: &BTreeSet<String>) {
-        let Some(mut want) = self.open_want(pool).cloned() else {
+        let Some(mut want) = self.want_to_amend(pool) else {
             return;
         };
         let (members, wanted) = (addresses(&record.new), addresses(&want.servers));

@@ -238,9 +238,6 @@ impl Reads {
         let key = cx.request.key;
         for member in others(owners, search, cx.request).skip(usize::from(search.passed)) {
             search.passed += 1;
-            if member.account.is_set_aside() && cx.last.is_some_and(has_no_answer) {
-                member.ledger.take_back();
-            }
             if member.may_read(key) {
                 cx.memo = search.memo();
                 let (pool, patience_ms) = (PoolId::NONE, self.patience_ms(cx.worker.now.get()));
@@ -264,6 +261,12 @@ impl Reads {
                 }
                 None => self.next(owners, search, cx),
             };
+        }
+        if cx.last.is_some_and(has_no_answer)
+            && let Some(slow) = take_back(owners, cx.request)
+        {
+            cx.memo = search.memo();
+            return Step::Try(&slow.handle);
         }
         match cx.last {
             _ if search.has_missed => Step::Reply(cx.request.nothing()),
@@ -328,6 +331,15 @@ impl Reads {
 /// Whether the server has failed, and is not only late.
 const fn has_no_answer(reply: ReplyRef<'_>) -> bool {
     matches!(reply, ReplyRef::Failed { error, .. } if !matches!(error, UpstreamError::Late))
+}
+
+/// Takes an owner of the key back that is set aside, and returns it if it can be read.
+#[cold]
+fn take_back<'o>(owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Member> {
+    let mut holders = owners.in_order(request.key, request.hashed).holders.into_iter();
+    let slow = holders.find(|holder| holder.account.is_set_aside())?;
+    slow.ledger.take_back();
+    slow.may_read(request.key).then_some(slow)
 }
 
 /// The owners of the key in order, without the one that was asked first.

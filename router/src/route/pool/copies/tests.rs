@@ -210,20 +210,17 @@ fn a_leader_that_lacks_the_item_gets_it_before_it_decides() {
     )]);
 }
 
+/// These routers do not know whether all others wait before a copy, so they look at the owners again at the end.
 #[test]
 fn the_result_of_an_increment_replaces_what_the_other_owners_hold() {
     let result = "VA 1 c6 t-1 f7~8~";
-    let stores = "f: ms k 1 C5 F7 T0~8~ | f: look";
+    let begins = "l: incr k 1~ | l: read | f: ms k 1 C5 F7 T0~8~ | f: look";
     check(&[
         (
             "incr k 1~",
-            [
-                &[ITEM, "8~", result],
-                &[ITEM, "HD~", ITEM],
-                &["pending", "HD c9~", "HD~"],
-            ],
+            [&[ITEM, "8~", result], &[ITEM, "HD~", ITEM], &["pending"]],
             &format!(
-                "f: look | l: look | g: claim | l: incr k 1~ | l: read | {stores} | g: ms k 1 C9 F7 T0~8~ | => 8~"
+                "g: down | f: look | l: look | g is owed k | {begins} | f: look | l: look | g is owed k | => 8~"
             ),
         ),
         (
@@ -234,8 +231,8 @@ fn the_result_of_an_increment_replaces_what_the_other_owners_hold() {
                 &[ITEM, "EX~", "HD c8 f0 s1 t-1~", "HD~", ITEM],
             ],
             &format!(
-                "f: look | g: look | l: look | l: incr k 1~ | l: read | {stores} | g: ms k 1 C5 F7 T0~8~ | g: look \
-                 | l: read | g: ms k 1 C8 F7 T0~9~ | g: look | => 8~"
+                "f: look | g: look | l: look | {begins} | g: ms k 1 C5 F7 T0~8~ | g: look \
+                 | l: read | g: ms k 1 C8 F7 T0~9~ | g: look | f: look | g: look | l: look | => 8~"
             ),
         ),
     ]);
@@ -247,7 +244,7 @@ fn the_next_owner_decides_if_the_leader_fails() {
         "cas k 1 2 1 5~x~",
         [&["timeout"], &[ITEM, ITEM, "STORED~", ITEM], &[ITEM, "HD~", ITEM]],
         "f: look | g: look | l: look | f: look | l is owed k | f: cas k 1 2 1 5~x~ | f: look \
-         | g: ms k 1 C5 F1 T2~x~ | g: look | l is owed k | => STORED~",
+         | g: ms k 1 C5 F1 T2~x~ | g: look | g: look | f: look | l is owed k | => STORED~",
     )]);
 }
 
