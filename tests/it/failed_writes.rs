@@ -130,14 +130,14 @@ fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
             (0, text)
                 if routers
                     .iter()
-                    .all(|router| text.contains(&format!(":{}", router.addr().port()))) =>
+                    .all(|router| text.contains(&format!(":{}", router.admin().port()))) =>
             {
                 Ok(())
             }
             (_, text) => Err(text),
         }
     });
-    let port = format!(":{}", routers[2].addr().port());
+    let port = format!(":{}", routers[2].admin().port());
     let (_, status) = hearth(&routers[0], "status");
     let name = status.split([' ', ',']).find(|word| word.ends_with(&port));
     let remove = format!("remove --yes --lost-router {}", name.expect("the router's name"));

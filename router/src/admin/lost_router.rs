@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Debug, Deserialize)]
 #[serde(
     deny_unknown_fields,
-    expecting = r#"expected a JSON object such as {"router": "web7:11211"}"#
+    expecting = r#"expected a JSON object such as {"router": "web7:9311"}"#
 )]
 struct Request {
     router: String,

@@ -845,7 +845,10 @@ fn seeds_that_once_failed_pass() {
             13_007_651,
             "a list was lost when a newer record replaced a restored one",
         ),
-        (13_009_771, "a server that had left unchecked needed force to return"),
+        (
+            13_009_771,
+            "a server that had left unchecked needed force to return",
+        ),
         (
             14_004_963,
             "a backup lacked a router, and a change did not wait for it",

@@ -158,6 +158,7 @@ impl Seen {
     /// Records that the slot has sent its log up to `end`, where a transaction may have committed. Returns `false`
     /// if it has left out the commit that the router had read last.
     pub(super) fn receive(&mut self, end: Lsn, committed_us: Option<u64>) -> bool {
+        self.end = self.end.max(end);
         let (commit, awaited) = (
             committed_us.map(|at_us| Commit { end, at_us }),
             self.commit.filter(|_| self.awaits_commit),
@@ -227,6 +228,14 @@ mod tests {
             let change = before.compare(&now, "2\t0/5000\tpromoted", Some(Lsn(checkpoint)));
             assert_eq!(matches!(change, Change::Incomplete(_)), is_missing, "{why}");
         }
+    }
+
+    #[test]
+    fn a_restore_right_after_a_commit_is_noticed() {
+        let mut before = seen("a", 1, 0x5078, "Monday");
+        before.receive(Lsn(0x5200), Some(7));
+        let change = before.compare(&seen("a", 1, 0x5078, "Friday"), "", Some(Lsn(0x5000)));
+        assert_ne!(change, Change::Nothing);
     }
 
     #[test]
