@@ -26,7 +26,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
     (Rule::NoticesOnTheServers, (2970, 0), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
-    (Rule::CutOffRouterDoesNotRead, (438, 3), |plan| {
+    (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
@@ -93,8 +93,8 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
     (Rule::Refill, (311, 0), |plan| {
         plan.cluster.weather == Weather::Rolling
     }),
-    (Rule::DeletesClaim, (116, 0), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100_421, 12), |plan| {
+    (Rule::DeletesClaim, (116, 37), |plan| plan.cluster.has_copies()),
+    (Rule::ChangesClearOtherOwners, (100_421, 8), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 0), |plan| {
@@ -103,7 +103,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
     (Rule::NamesAreAskedAgain, (24, 0), |plan| {
         plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
     }),
-    (Rule::RoutersAgreeOnMachines, (241, 0), |plan| {
+    (Rule::RoutersAgreeOnMachines, (241, 1), |plan| {
         plan.cluster.routers > 1 && has(plan, moves_name)
     }),
     (Rule::RoutersShareContents, (2742, 0), |plan| {

@@ -133,8 +133,8 @@ impl Exchange {
         // A router that is cut off from the coordinator sees an announced key only after a read lease. To
         // spare each write that wait, block the whole server instead of listing keys.
         let is_slow = self.is_out_of_touch || self.out_of_touch(now).next().is_some();
-        let covers_at_once =
-            is_slow && !self.is_leaving && !host::without(host::Rule::WritesGoOnWithoutCoordinator);
+        let covers_early = !self.is_leaving && !host::without(host::Rule::WritesGoOnWithoutCoordinator);
+        let covers_at_once = is_slow && covers_early;
         let terms = Terms {
             stalled_max: if covers_at_once || host::without(host::Rule::NoticeNamesKeys) {
                 0
@@ -161,7 +161,7 @@ impl Exchange {
             // A blocked server is emptied if this router dies. That costs little if the server has copies. Otherwise
             // it is worth it only while another router has died, because each write then waits for a read lease.
             let stalled_max = match (account.gaps.is_some(), self.is_one_missing) {
-                _ if self.is_leaving => terms.stalled_max,
+                _ if !covers_early => terms.stalled_max,
                 (true, true) => 0,
                 (true, false) | (false, true) => terms.stalled_max.min(FEW_KEYS),
                 (false, false) => terms.stalled_max,
