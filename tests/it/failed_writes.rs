@@ -54,6 +54,11 @@ fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
                 assert!(found.starts_with("SERVER_ERROR"), "{setting}: {write}: {found}");
             }
         }
+        // A binary touch of the key `k`. Its status is "not found" or "temporary failure".
+        let mut binary = Client::connect(router.addr());
+        binary.send([&[0x80, 0x1c, 0, 1, 4, 0, 0, 0, 0, 0, 0, 5][..], &[0; 15], b"<k"].concat());
+        let status = binary.try_read_exact(24).expect("a reply")[7];
+        assert_eq!(status, if setting == "miss" { 0x01 } else { 0x86 }, "{setting}");
     }
 }
 
@@ -151,7 +156,7 @@ fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
     eventually(PATIENCE, "the router is removed", || {
         match hearth(&routers[1], &remove) {
             (0, _) => Ok(()),
-            (_, text) if text.contains("unknown") => Ok(()),
+            (_, text) if text.contains("removed already") => Ok(()),
             (_, text) => Err(text),
         }
     });

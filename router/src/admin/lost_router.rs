@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use config_file::error::unknown;
 use coordination::records::host_of;
 use serde::Deserialize;
 use serde_json::json;
@@ -41,10 +40,17 @@ pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
         let others = peers::others(&admin).into_iter();
         others.filter(|other| other.record.name == router || host_of(&other.record.name) == router)
     };
+    let own = &admin.shared.terms.name;
     if named().next().is_none() {
-        let others = peers::others(&admin);
-        let names = Vec::from_iter(others.iter().map(|other| other.record.name.as_str()));
-        return Err(bad(unknown("other router", &router, &names)));
+        let why = match router == *own || router == host_of(own) {
+            true => format!(
+                "the router {router} still runs, and answers this request: stop it and ask another one"
+            ),
+            false => format!(
+                "the cluster has no router {router}. It may be removed already: `hearth status` lists the routers"
+            ),
+        };
+        return Err(bad(why));
     }
     let lost = || {
         let serving = admin.shared.invalidations.peers().borrow().out_of_touch.clone();

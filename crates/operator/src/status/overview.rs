@@ -38,7 +38,8 @@ fn has_returning_server(cluster: &Overview) -> bool {
             .flat_map(|(_, report)| &report.invalidations.servers);
         let is_closed =
             pending.any(|pending| pending.closed && !pending.stuck && pending.server == server.name);
-        server.error.is_none() && (is_closed || unused.any(|why| *why == Unused::Down))
+        let is_returning = is_closed || unused.any(|why| *why == Unused::Down);
+        server.error.is_none() && is_returning && !cluster.is_set_aside(&server.name)
     })
 }
 
@@ -46,6 +47,8 @@ fn has_returning_server(cluster: &Overview) -> bool {
 pub(crate) trait Cluster {
     /// Whether the routers are about to learn of a start, so that a second look may find fewer problems.
     fn is_settling(&self) -> bool;
+    /// Whether a router goes on without this server because it is slow or unsteady.
+    fn is_set_aside(&self, server: &str) -> bool;
     /// Whether `router` is the former process of a router that answers again.
     fn is_restarted(&self, router: &Router) -> bool;
     /// The routers that could not be asked, although nothing is known to be wrong with them.
@@ -73,6 +76,13 @@ impl Cluster for Overview {
             || has_returning_server(self)
             || servers.clone().any(|server| server.restart_unnoticed)
             || servers.all(|server| server.error.is_none()) && starting.any(|(_, report)| is_learning(report))
+    }
+
+    fn is_set_aside(&self, server: &str) -> bool {
+        let mut pending = self
+            .reports()
+            .flat_map(|(_, report)| &report.invalidations.servers);
+        pending.any(|pending| pending.set_aside && pending.server == server)
     }
 
     fn is_restarted(&self, router: &Router) -> bool {

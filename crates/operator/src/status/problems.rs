@@ -84,6 +84,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             let cure = match copies.filling.join(", ") {
                 _ if pool.servers.len() < copies.wanted => "The pool has fewer servers than copies: run `hearth add`.".to_owned(),
                 _ if has_silent => "Bring back the servers that are down. Restart no other server.".to_owned(),
+                _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their copy there, so restart no other server.".to_owned(),
                 names if !names.is_empty() => format!("Wait until the refill of {names} has ended. Restart no other server."),
                 _ => "All servers answer, and the routers are checking what they hold. Wait, and restart no server. If this lasts, read the router's log.".to_owned(),
             };
@@ -125,7 +126,10 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
                 "Give all routers the same --invalidation-rules.",
             )
         });
-        for problem in of_router(report, &silent).into_iter().chain(without_rules) {
+        for problem in of_router(cluster, report, &silent)
+            .into_iter()
+            .chain(without_rules)
+        {
             seen_by.entry(problem).or_default().insert(router);
         }
     }
@@ -159,7 +163,7 @@ fn of_silent_server(server: &Server, why: &str, change: &Change) -> Problem {
 }
 
 /// The problems that one router reports. Those of the `silent` servers are known already.
-fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
+fn of_router(cluster: &Overview, report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut add = |code, what: String, cure: &str| found.push(problem(code, &what, cure));
     let change = &report.change;
@@ -253,6 +257,9 @@ fn of_router(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
                 ),
                 "Check its machine and its network, or replace it. It is used again when it answers well. If it has moved farther away for good, restart the routers.",
             );
+            continue;
+        }
+        if cluster.is_set_aside(&pending.server) {
             continue;
         }
         if pending.stuck {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use login::{Exchange, Verdict};
 use protocol::binary::{Command, Request, Status, Step, Tag, encode};
 use protocol::{Delete, FlushAll, Get, Key, Keys};
+use servers::server::SetErrors;
 use tracing::{info, warn};
 
 use super::ReadOutcome;
@@ -297,11 +298,13 @@ impl Core {
         } else {
             Box::default()
         };
+        let touch_misses = self.shared.settings.defaults.set_errors == SetErrors::Miss;
         ReplyTo::Frame(self.sessions.awaited.insert_with(|_| PendingFrame {
             client,
             seq,
             tag,
             key,
+            touch_misses,
         }))
     }
 

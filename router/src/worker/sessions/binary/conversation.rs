@@ -22,6 +22,8 @@ pub(crate) struct PendingFrame {
     pub tag: Tag,
     /// The request's key, if the reply [must repeat it](Tag::wants_key).
     pub key: Box<[u8]>,
+    /// Whether a failed touch is a miss. It is routed as a `gat`, so its failure does not show that.
+    pub touch_misses: bool,
 }
 
 impl Conversation {
