@@ -126,7 +126,8 @@ pub(super) async fn compare_machines(
     };
     // Two memcached in containers can have the same process id and start time.
     let has_id = |stats: &Stats| stats.contains_key("contents_id");
-    // Such a process has not taken the place of the old one, so its items come from somebody else.
+    // If the new server already ran while the old one still answered, it is not the old one after a restart. Its items
+    // may then belong to another application.
     let ran_beside_old = |stats: &Stats| {
         let uptime = Duration::from_secs(number(stats, "uptime"));
         past.answered_within

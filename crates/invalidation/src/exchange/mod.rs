@@ -33,7 +33,8 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 /// they do so.
 const STAND_IN_AFTER: Duration = Duration::from_secs(20);
 
-/// So few pending deletes are listed, although each write waits for that.
+/// With more pending deletes than this, a router may block a dead server as a whole, so that writes stop waiting for
+/// announcements.
 const FEW_KEYS: usize = 4;
 
 /// A running router puts its announcement on the cache servers within this time.

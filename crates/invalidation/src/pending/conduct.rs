@@ -65,7 +65,8 @@ impl Conduct {
         self.late.is_some_and(is_slow) || is_new_outage && self.outages.len() >= OUTAGES
     }
 
-    /// Forgets the late pings, because other servers were late too, or because nobody has asked for a while.
+    /// Resets the count of late pings in a row. The router does that when other servers were late too, and when it
+    /// stops pinging.
     pub(crate) const fn excuse(&mut self) {
         self.late = None;
     }

@@ -33,8 +33,8 @@ const WATCH_FOR: Duration = Duration::from_secs(2);
 const REST: Duration = Duration::from_secs(10);
 
 impl Ledger {
-    /// Has the `owners` of a slow write examined. The pool could do without any one of the first `suspects`. A ping
-    /// usually takes less than `limit`.
+    /// Starts pinging the `owners` of a slow write. Only one of the first `suspects` may be set aside. A ping is late
+    /// if it takes longer than `limit`.
     pub fn report_slow_write(&self, owners: Vec<Arc<ServerBacklog>>, suspects: usize, limit: Duration) {
         // Without saved pending deletes, a write that misses a server fails.
         if self.survive() && owners.len() > 1 {

@@ -523,7 +523,8 @@ impl Driver {
         }
     }
 
-    /// The open request. If the store has it, the copy names no edit of a file: it would be dropped as a repetition.
+    /// A copy of the open request. If the store has the request, the copy leaves out its `edit`, because the router
+    /// would drop it as a repetition of that edit.
     fn want_to_amend(&self, pool: &str) -> Option<Want> {
         let want = self.open_want(pool)?.clone();
         let edit = want.edit.clone().filter(|_| self.seen.wants.contains_key(pool));

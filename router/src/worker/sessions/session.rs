@@ -62,7 +62,7 @@ pub(crate) struct Client {
     pub held_writes: Vec<HeldWrite>,
     /// The key whose in-flight writes block the client's next request. An empty key means all writes.
     pub waits_for: Option<Bytes>,
-    /// Whether the next request is an `incr` or `decr` that had to wait so.
+    /// Whether the next request is an `incr` or `decr` that has waited for an earlier write of its key.
     pub has_waited: bool,
     pub upload: Upload,
     /// Since when the client has held memory without progress.

@@ -32,7 +32,7 @@ pub(super) struct Member {
     pub account: Arc<ServerBacklog>,
     pub ledger: Arc<Ledger>,
     pub get_errors: FailureReply,
-    /// The same for commands that depend on the item.
+    /// What a client gets if `add`, `incr` or a similar command fails.
     pub change_errors: FailureReply,
     pub round_trip: RoundTrip,
     pub is_filling: Arc<AtomicBool>,
