@@ -134,9 +134,11 @@ fn check(pool: &str, program: Program) {
     sidecar.let_go();
     eventually(PATIENCE, "the delete of what was late is replayed", || {
         let metrics = scrape::metrics(router.admin());
-        match scrape::sum(&metrics, "router_invalidations_pending", &[]) {
-            0.0 => Ok(()),
-            pending => Err(format!("{pending} pending")),
+        // The key is in doubt until the server has closed the connection. Only then does its delete become pending.
+        let names = ["router_invalidations_in_doubt", "router_invalidations_pending"];
+        match names.map(|name| scrape::sum(&metrics, name, &[])) {
+            [0.0, 0.0] => Ok(()),
+            left => Err(format!("in doubt and pending: {left:?}")),
         }
     });
     for client in &mut clients {
