@@ -150,7 +150,9 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         let reason = figures
             .iter()
             .position(|(_, events)| events.contains("n1 does not answer"));
-        let (before, after) = figures.split_at(reason.expect("the reason"));
+        // A row covers ten seconds, so the event can stand in the last good row or in the first bad one.
+        let reason = reason.expect("the reason");
+        let (before, after) = (&figures[..=reason], &figures[reason..]);
         assert!(before.iter().any(|(rate, _)| *rate == Some(100.0)), "{figures:?}");
         assert!(
             after.iter().any(|(rate, _)| rate.is_some_and(|rate| rate < 90.0)),
