@@ -103,7 +103,7 @@ impl Process {
         }
         let identity = Identity {
             generation: self.node.identity.generation + 1,
-            saved_by: Some(self.node.routers.own_run(|| 0)),
+            savers: self.node.identity.savers.after(self.node.routers.own_run(|| 0)),
             ..self.node.identity
         };
         Saved { identity, items }

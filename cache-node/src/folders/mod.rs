@@ -5,6 +5,7 @@
 
 mod absence;
 mod away;
+mod savers;
 mod stamp;
 mod substitute;
 mod trust;
@@ -24,6 +25,7 @@ use crate::flash_tier;
 use crate::persist::{self, PersistDir, PersistError, Saved as SavedItems};
 use crate::store::{Store, StoreConfig};
 pub(crate) use away::Moment;
+use savers::Savers;
 use stamp::{Folder, Saved, Stamp, Stop, Unreadable};
 use trust::{Doubt, Files, Found, Trust};
 
@@ -37,8 +39,7 @@ pub(crate) struct Identity {
     pub(crate) generation: u64,
     /// Whether the node restored saved items at startup.
     pub(crate) is_restored: bool,
-    /// The run id of the process that saved these contents. `None` if the contents are new.
-    pub(crate) saved_by: Option<u64>,
+    pub(crate) savers: Savers,
     /// When the contents began empty, in Unix milliseconds. `None` if an earlier release has saved them.
     pub(crate) began_unix_ms: Option<u64>,
 }
@@ -50,7 +51,8 @@ fn unix_ms() -> u64 {
 impl Identity {
     /// How long ago restored contents began empty. It is missing if the clock was set back to before that time.
     pub(crate) fn age_ms(self) -> Option<u64> {
-        self.saved_by
+        self.savers
+            .last()
             .and(self.began_unix_ms)
             .and_then(|began| unix_ms().checked_sub(began))
     }
@@ -139,6 +141,7 @@ impl Folder {
             generation,
             saved,
             began_unix_ms: identity.began_unix_ms,
+            savers: identity.savers,
         }
         .write(self);
         written.map_err(|source| FolderError::Stamp {
@@ -332,18 +335,18 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         .iter()
         .chain(&on_flash)
         .filter_map(|folder| Stamp::read(folder).ok()?);
-    let began_unix_ms = match saved_by {
-        Some(_) => stamps
-            .find(|stamp| stamp.id == id)
-            .and_then(|stamp| stamp.began_unix_ms),
+    let stamp = stamps.find(|stamp| stamp.id == id && stamp.generation.saturating_add(1) == generation);
+    let (began_unix_ms, savers) = match (saved_by, stamp) {
+        (Some(run), Some(stamp)) => (stamp.began_unix_ms, stamp.savers.after(run)),
+        (Some(run), None) => (None, Savers::default().after(run)),
         // Items of a release without contents ids are older than their new id.
-        None => (!is_restored).then(unix_ms),
+        (None, _) => ((!is_restored).then(unix_ms), Savers::default()),
     };
     let identity = Identity {
         id,
         generation,
         is_restored,
-        saved_by,
+        savers,
         began_unix_ms,
     };
     for (folder, found) in in_memory.iter().chain(&on_flash).zip(&found) {

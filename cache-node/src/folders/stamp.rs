@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::away::Moment;
+use super::savers::Savers;
 use crate::persist::CONTENTS;
 
 const FORMAT: u32 = 1;
@@ -49,6 +50,9 @@ pub(super) struct Stamp {
     /// When the contents began empty, in Unix milliseconds. It is stored in [`Sealed::began`].
     #[serde(skip)]
     pub(super) began_unix_ms: Option<u64>,
+    /// The processes before the one that wrote this stamp. They are stored in [`Sealed::savers`].
+    #[serde(skip)]
+    pub(super) savers: Savers,
 }
 
 /// The record that a clean shutdown leaves in the stamp file of each folder to which it saved items.
@@ -88,6 +92,9 @@ struct Sealed {
     /// The time and a checksum of its own, because earlier releases check `stamp` as they know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     began: Option<(u64, u64)>,
+    /// Likewise with a checksum of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    savers: Option<(Savers, u64)>,
     #[serde(flatten)]
     stamp: Stamp,
 }
@@ -124,11 +131,16 @@ impl Stamp {
         xxh3_64(&(self.id ^ time).to_le_bytes())
     }
 
+    fn checksum_of_savers(&self, savers: Savers) -> u64 {
+        savers.runs().fold(0, |sum, run| self.checksum_of(sum ^ run))
+    }
+
     fn to_bytes(&self) -> serde_json::Result<Vec<u8>> {
         serde_json::to_vec(&Sealed {
             format: FORMAT,
             checksum: self.checksum()?,
             began: self.began_unix_ms.map(|time| (time, self.checksum_of(time))),
+            savers: (self.savers.last()).map(|_| (self.savers, self.checksum_of_savers(self.savers))),
             stamp: self.clone(),
         })
     }
@@ -139,6 +151,10 @@ impl Stamp {
             .began
             .filter(|(time, checksum)| sealed.stamp.checksum_of(*time) == *checksum);
         sealed.stamp.began_unix_ms = began.map(|(time, _)| time);
+        let savers = sealed
+            .savers
+            .filter(|(savers, checksum)| sealed.stamp.checksum_of_savers(*savers) == *checksum);
+        sealed.stamp.savers = savers.map(|(savers, _)| savers).unwrap_or_default();
         (sealed.format == FORMAT && sealed.stamp.checksum().ok()? == sealed.checksum).then_some(sealed.stamp)
     }
 }
@@ -153,6 +169,7 @@ mod tests {
             id: u64::MAX,
             generation: 12,
             began_unix_ms: None,
+            savers: Savers::default().after(7).after(8),
             saved: Some(Saved {
                 fingerprint: 5,
                 member: 0,
@@ -164,11 +181,15 @@ mod tests {
         };
         let bytes = stamp.to_bytes().unwrap();
         assert_eq!(Stamp::from_bytes(&bytes).as_ref(), Some(&stamp));
+        let without_savers = Stamp {
+            savers: Savers::default(),
+            ..stamp.clone()
+        };
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert!(
-                Stamp::from_bytes(&flipped).is_none_or(|read| read == stamp),
+                Stamp::from_bytes(&flipped).is_none_or(|read| read == stamp || read == without_savers),
                 "bit {bit}"
             );
         }

@@ -35,8 +35,11 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
         super::flash::flash(flash, lines.out());
     }
     // The following statistics are specific to Hearth and do not exist in memcached.
-    if let Some(run) = node.identity.saved_by {
-        lines.line("contents_saved_by", run);
+    if let Some(run) = node.identity.savers.last() {
+        let runs = Vec::from_iter(node.identity.savers.runs().map(|run| run.to_string()));
+        lines
+            .line("contents_saved_by", run)
+            .line("contents_savers", runs.join(","));
     }
     if let Some(age) = node.identity.age_ms() {
         lines.line("contents_age_ms", age);
