@@ -27,6 +27,10 @@ pub(crate) enum ChangeError {
     #[error("the router {0} is switching to another configuration: give it to this router too")]
     OthersSwitch(String),
     #[error(
+        "the coordinator shows routes that this router has left: it waits until the others have updated them"
+    )]
+    RoutesMayBeRestored,
+    #[error(
         "a router that does not reach the coordinator uses pool {0} in another way: this one waits for it"
     )]
     OtherKindOnServers(String),
@@ -49,6 +53,7 @@ impl ChangeError {
             }
             Self::RoutesAreChanging(_)
             | Self::OthersSwitch(_)
+            | Self::RoutesMayBeRestored
             | Self::OtherKindOnServers(_)
             | Self::ThreadsStuck
             | Self::Ending => true,

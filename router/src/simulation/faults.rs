@@ -327,6 +327,24 @@ impl Faults {
         });
     }
 
+    /// Like [`Self::spoil_links`]. The machines that names have left may still run, and are out of reach too.
+    pub(super) async fn cut_off(
+        &self,
+        process: Process,
+        link: Link,
+        spoiled: &[(Process, Process, Link)],
+        lasts: Duration,
+    ) {
+        let (own, left) = (
+            self.world.machine(process),
+            self.world.left_machines.borrow().clone(),
+        );
+        let set = |link| left.iter().for_each(|(_, machine)| own.set_link(*machine, link));
+        set(link);
+        self.spoil_links(spoiled, lasts).await;
+        set(Link::Open);
+    }
+
     /// Waits until a router sends `request` to the server, and holds it back for `lasts`. Returns false if none does.
     pub(super) async fn hold_back(&self, server: usize, request: Request, lasts: Duration) -> bool {
         let pattern = match request {

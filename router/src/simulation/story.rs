@@ -326,18 +326,14 @@ impl Story {
             What::NoServers(router, link) => {
                 let servers = (0..world.servers.len()).map(Process::Server);
                 let links = servers.flat_map(|server| both_ways(Process::Router(router), server, link));
-                faults.spoil_links(&links.collect::<Vec<_>>(), lasts).await;
+                let (links, router) = (Vec::from_iter(links), Process::Router(router));
+                faults.cut_off(router, link, &links, lasts).await;
             }
             What::Isolate(process, link) => {
                 let others = world.processes().into_iter().filter(|other| *other != process);
                 let links: Vec<(_, _, Link)> =
                     others.flat_map(|other| both_ways(process, other, link)).collect();
-                // A machine that a name has left may still run, and is out of reach too.
-                let (own, left) = (world.machine(process), world.left_machines.borrow().clone());
-                let set = |link| left.iter().for_each(|(_, machine)| own.set_link(*machine, link));
-                set(link);
-                faults.spoil_links(&links, lasts).await;
-                set(Link::Open);
+                faults.cut_off(process, link, &links, lasts).await;
             }
             What::Stick(router, peer, direction, mask) => {
                 for (number, connection) in connections(router, peer).into_iter().enumerate() {

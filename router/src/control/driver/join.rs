@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster::transition::addresses;
 use coordination::records::Routes;
+use servers::clock;
 
 use super::state::Driver;
 use crate::control::error::ChangeError;
@@ -13,6 +14,9 @@ impl Driver {
     /// Fails while this router may not serve beside the others. It may change `layout` to fit theirs.
     pub(super) fn join(&mut self) -> Result<(), ChangeError> {
         if self.serving.was_unlisted() || self.seen.heard == 0 {
+            if self.may_see_restored_routes() {
+                return Err(ChangeError::RoutesMayBeRestored);
+            }
             if self.has_missed_a_switch() || self.are_routes_abandoned() {
                 self.layout = self.own.layout.clone();
                 self.set_has_records(false);
@@ -41,6 +45,18 @@ impl Driver {
     pub(super) fn routes_in_use(&self) -> impl Iterator<Item = &Routes> {
         let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
         serving.filter_map(|router| router.routes.as_ref())
+    }
+
+    /// Whether a coordinator that may have returned from a backup shows a router from before the last switch. That is
+    /// no switch back, or the router would list this one's routes as abandoned.
+    fn may_see_restored_routes(&self) -> bool {
+        let (identity, left) = (self.layout.identity(), &self.seen.routes.abandoned);
+        let is_earlier = |routes: &Routes| {
+            left.iter().any(|left| routes.is(left)) && !routes.abandoned.contains(&identity)
+        };
+        self.seen.rests_until.is_some_and(|until| clock::now() < until)
+            && !self.layout.places_like(&self.own.layout)
+            && self.routes_in_use().any(is_earlier)
     }
 
     /// Whether other routers have left the routes of `layout` in a switch, and none uses them any more.
