@@ -230,6 +230,13 @@ fn notices_pass_through_the_servers_while_the_coordinator_is_away() {
 
 #[test]
 fn a_server_that_returns_from_a_snapshot_is_emptied_and_a_warm_restart_is_not() {
+    // After two restarts, the snapshot has a higher generation than the router has ever seen.
+    for unseen_restarts in [0, 2] {
+        return_from_a_snapshot(unseen_restarts);
+    }
+}
+
+fn return_from_a_snapshot(unseen_restarts: usize) {
     let folder = TempDir::new().expect("a scratch folder");
     let [items, snapshot, state] = ["items", "snapshot", "state"].map(|name| folder.path().join(name));
     let flags =
@@ -266,6 +273,9 @@ fn a_server_that_returns_from_a_snapshot_is_emptied_and_a_warm_restart_is_not() 
     stop(&mut first);
     stop(&mut node);
 
+    for _ in 0..unseen_restarts {
+        stop(&mut start(&snapshot));
+    }
     let _node = start(&snapshot);
     let second = router(&state, &args);
     assert_eq!(Client::connect(second.addr()).get("user:0"), None);

@@ -31,6 +31,8 @@ pub enum Fault {
     StallReplies = 4,
     /// Delay all bytes by [`LAG`].
     Lag = 5,
+    /// Hold back requests for a key list, like a memcached with very many keys.
+    StallKeyLists = 6,
 }
 
 impl Fault {
@@ -41,6 +43,7 @@ impl Fault {
             3 => Self::StallRequests,
             4 => Self::StallReplies,
             5 => Self::Lag,
+            6 => Self::StallKeyLists,
             _ => Self::None,
         }
     }
@@ -262,18 +265,21 @@ pub enum Side {
 
 fn copy(shared: &Shared, fault: &AtomicU8, (mut from, mut to): (TcpStream, TcpStream), side: Side) {
     let fault = || Fault::from_code(fault.load(Ordering::SeqCst));
-    let is_stalled = || {
-        matches!(
-            (fault(), side),
-            (Fault::Stall, _) | (Fault::StallRequests, Side::Client) | (Fault::StallReplies, Side::Server)
-        )
+    let is_stalled = |bytes: &[u8]| {
+        fault() == Fault::StallKeyLists && bytes.starts_with(b"lru_crawler")
+            || matches!(
+                (fault(), side),
+                (Fault::Stall, _)
+                    | (Fault::StallRequests, Side::Client)
+                    | (Fault::StallReplies, Side::Server)
+            )
     };
     let mut chunk = vec![0; 64 * 1024];
     while let Ok(count @ 1..) = from.read(&mut chunk) {
         if fault() == Fault::Lag {
             pause(LAG);
         }
-        while is_stalled() && !shared.over.load(Ordering::SeqCst) {
+        while is_stalled(&chunk[..count]) && !shared.over.load(Ordering::SeqCst) {
             pause(Duration::from_millis(5));
         }
         let cut = shared.cut_within(side, count);

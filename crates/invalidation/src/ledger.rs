@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use host::disk::Disk;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use servers::clock;
-use servers::server::{Address, Server};
+use servers::server::{Address, Server, unpinned};
 use servers::tls::Tls;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ use crate::disk::gutter_keys::GutterKeys;
 use crate::disk::spool::{SpoolError, SyncPolicy};
 use crate::disk::storage::{Storage, Unassigned};
 use crate::keys::backlog::EVERYTHING;
-use crate::keys::scope::{OwnKeys, Rings, Scope};
+use crate::keys::scope::{OwnKeys, Pattern, Rings, Scope};
 use crate::notices::in_force::InForce;
 use crate::notices::statement::Report;
 use crate::pending::accepted::Acceptance;
@@ -188,6 +188,9 @@ pub struct Ledger {
     pub(crate) own_keys: OwnKeys,
     /// Held by the delete by pattern that is being recorded, so that no two count on the same room.
     pub(crate) pattern_turn: tokio::sync::Mutex<()>,
+    /// The patterns that some memcached has yet to delete, and whether there are any.
+    pub(crate) to_clear: RwLock<Vec<Pattern>>,
+    pub(crate) has_keys_to_clear: AtomicBool,
     pub(crate) tls: Tls,
     /// Where long key lists are kept while they are used: the state folder, or else the one for temporary files.
     pub lists_folder: PathBuf,
@@ -258,6 +261,8 @@ impl Ledger {
             run: format!("{:016x}", host::random::u64()),
             own_keys: OwnKeys::default(),
             pattern_turn: tokio::sync::Mutex::default(),
+            to_clear: RwLock::default(),
+            has_keys_to_clear: AtomicBool::new(false),
             tls: Tls::default(),
             lists_folder: std::env::temp_dir(),
             storage: Mutex::default(),
@@ -293,8 +298,13 @@ impl Ledger {
         let placement = &mut state.placement;
         placement.version += u64::from(has_joined || placement.is_changing != recipients.is_changing);
         placement.is_changing = recipients.is_changing;
+        let in_use = state.accounts.iter().filter(|account| account.server.is_some());
+        let pinned = BTreeSet::from_iter(in_use.filter_map(|account| unpinned(&account.name)));
         for account in &mut state.accounts {
-            let was_read = account.server.is_some();
+            // A machine stays the same when `HOST/IP:PORT` becomes `HOST:PORT`.
+            let mut machines = all.get(&account.name).into_iter().flat_map(|server| &server.at);
+            let was_read = account.server.is_some()
+                || machines.any(|at| pinned.contains(&(account.name.clone(), at.ip())));
             account.server = all.remove(&account.name).cloned();
             account.is_dismissed &= account.server.is_none();
             let has_copies = replicas().any(|server| server.address == account.gate.address);

@@ -23,6 +23,8 @@ pub(crate) enum Waiter {
     },
     /// A client whose replies are held back until the pending delete for its failed write is saved.
     Withheld(ClientId),
+    /// A client whose next request waits until an old value of its key is deleted.
+    Clearing(ClientId),
 }
 
 /// The results of saving pending deletes that a worker has not processed yet.

@@ -754,6 +754,12 @@ impl Core {
                         self.sessions.mark(id);
                     }
                 }
+                Waiter::Clearing(id) => {
+                    if let Some(client) = self.sessions.clients.get_mut(id) {
+                        client.clearing -= 1;
+                        self.sessions.mark(id);
+                    }
+                }
                 Waiter::Client {
                     to,
                     op,

@@ -3,6 +3,7 @@
 mod changes;
 mod deletes;
 mod injection;
+mod new_values;
 mod options;
 mod own_items;
 mod races;

@@ -3,7 +3,7 @@
 //! | name | content |
 //! |---|---|
 //! | `hearth.debts`, `hearth.debts.lock` | stale flags |
-//! | `hearth.notices.…` | notices of pending deletes, and the records in force |
+//! | `hearth.notices.…` | notices of pending deletes, the records in force, and receipts |
 //! | `hearth.routers` | the server lists of routers without a coordinator |
 //! | `KEY\|#\|hearth.misses` | the marker of `KEY`, against late stores |
 //!

@@ -65,14 +65,11 @@ impl Foreign {
         self.notice.whole || self.has_keys() && self.notice.is_of_all()
     }
 
+    /// Whether the announcement blocks `key`, apart from its patterns.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
         self.closes()
             || self.has_keys() && self.notice.keys.contains(key)
             || self.late().any(|(_, writes, _)| writes.have(key))
-            || self
-                .matching()
-                .flat_map(|(_, patterns)| patterns)
-                .any(|pattern| pattern.matches(key))
     }
 
     pub(crate) fn forbids_any(&self) -> bool {

@@ -3,7 +3,8 @@
 //!
 //! A router serves reads only within one [`LEASE`] of the start of its last poll. An announcement that has
 //! been on the servers for one lease is therefore known to every router that reaches one of them. A failed
-//! poll also renews the lease, as long as another server or the coordinator answers.
+//! poll also renews the lease, as long as another server answers. In a pool with further servers, the
+//! coordinator is enough.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -66,6 +67,16 @@ impl Post {
             self.line = Some((self.line.map_or(now, |(since, _)| since), began));
             self.young.push_back((version, now));
         }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.last.is_some_and(|(_, outcome)| outcome == Outcome::Failed)
+    }
+
+    /// Whether the last poll has had an answer, or has begun after `time`.
+    pub(crate) fn is_newer_than(&self, time: Instant, overdue: Option<Instant>) -> bool {
+        self.latest(overdue)
+            .is_some_and(|(began, outcome)| outcome != Outcome::Failed || began > time)
     }
 
     /// The start time and the outcome of the last poll. An unfinished poll that began before `overdue` counts

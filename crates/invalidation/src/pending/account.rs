@@ -13,6 +13,7 @@ use crate::notices::foreign::Foreign;
 use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::notices::statement::{ConnectionName, Notice, Report, Text};
 use crate::pending::accepted::Acceptance;
+use crate::pending::cleared::{Cleared, PatternDelete};
 use crate::pending::conduct::Conduct;
 use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
@@ -62,13 +63,13 @@ impl KeySet {
             Self::NotOwned(_) => 0,
         }
     }
+}
 
-    fn has(&self, key: &[u8]) -> bool {
-        match self {
-            Self::Matching(patterns) => patterns.iter().any(|pattern| pattern.matches(key)),
-            Self::NotOwned(rings) => rings.is_due(key),
-        }
-    }
+/// What one sweep of a server deletes.
+#[derive(Debug)]
+pub(crate) enum Due {
+    Matching(Vec<PatternDelete>),
+    NotOwned(Arc<dyn Rings>),
 }
 
 #[derive(Debug)]
@@ -116,6 +117,7 @@ pub(crate) struct Account {
     pub backlog: Backlog,
     pub doubts: BTreeMap<u64, Unanswered>,
     pub key_sets: BTreeMap<u64, KeySetEntry>,
+    pub cleared: Cleared,
     pub holds: BTreeMap<u64, Arc<dyn Rings>>,
     /// The pending deletes that other routers have announced for this server, by router process.
     pub foreign: BTreeMap<String, Foreign>,
@@ -167,6 +169,7 @@ impl Account {
             backlog: Backlog::default(),
             doubts: BTreeMap::new(),
             key_sets: BTreeMap::new(),
+            cleared: Cleared::default(),
             holds: BTreeMap::new(),
             foreign: BTreeMap::new(),
             is_marked: false,
@@ -200,9 +203,73 @@ impl Account {
             || host::without(host::Rule::OnlyAffectedKeysAreBlocked) && self.forbids_any()
             || self.backlog.has(key)
             || self.doubts.values().any(|doubt| doubt.writes.have(key))
-            || self.key_sets.values().any(|entry| entry.keys.has(key))
+            || self.has_pattern_for(key)
+            || (self.key_sets.values())
+                .any(|entry| matches!(&entry.keys, KeySet::NotOwned(rings) if rings.is_due(key)))
             || self.holds.values().any(|rings| rings.is_due(key))
             || self.foreign.values().any(|foreign| foreign.forbids(key))
+    }
+
+    /// The pending deletes by pattern of all routers, each with its process and id. This process has no name here.
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = (&str, u64, &Vec<Pattern>)> {
+        let own = self.key_sets.iter().filter_map(|(id, entry)| match &entry.keys {
+            KeySet::Matching(patterns) => Some(("", *id, patterns)),
+            KeySet::NotOwned(_) => None,
+        });
+        own.chain(self.foreign.iter().flat_map(|(process, foreign)| {
+            (foreign.matching()).map(|(id, patterns)| (process.as_str(), id, patterns))
+        }))
+    }
+
+    pub(crate) fn pattern_deletes(&self) -> Vec<PatternDelete> {
+        let owned = |(process, id, patterns): (&str, u64, &Vec<Pattern>)| PatternDelete {
+            process: process.to_owned(),
+            id,
+            patterns: patterns.clone(),
+        };
+        self.patterns().map(owned).collect()
+    }
+
+    /// Whether a pending delete by pattern covers `key`, and the key is not cleared.
+    fn has_pattern_for(&self, key: &[u8]) -> bool {
+        self.patterns().any(|(process, id, patterns)| {
+            patterns.iter().any(|pattern| pattern.matches(key)) && !self.cleared.has(process, id, key)
+        })
+    }
+
+    pub(crate) fn takes_receipts(&self) -> bool {
+        self.kind == Some(Kind::Memcached) && self.server.is_some()
+    }
+
+    fn is_clearing(&self, now: Instant) -> bool {
+        self.takes_receipts() && !self.gate.is_set_aside() && !self.cleared.is_resting(now)
+    }
+
+    /// Whether a request for `key` should wait until the key is cleared.
+    pub(crate) fn can_clear(&self, key: &[u8], now: Instant) -> bool {
+        self.is_clearing(now) && !self.cleared.is_full() && !self.is_closed() && self.has_pattern_for(key)
+    }
+
+    /// This router's deletes by pattern under which keys could be cleared, if the server knew it.
+    pub(crate) fn to_open(&self, known: Option<u64>, now: Instant) -> Vec<PatternDelete> {
+        let has_new = self
+            .key_sets
+            .range(self.cleared.opened_upto + 1..)
+            .next()
+            .is_some();
+        if !has_new || !self.reaches || !self.is_clearing(now) {
+            return Vec::new();
+        }
+        let mut deletes = self.own_pattern_deletes(known);
+        deletes.retain(|delete| delete.id > self.cleared.opened_upto);
+        deletes
+    }
+
+    /// This router's deletes by pattern that may begin.
+    fn own_pattern_deletes(&self, known: Option<u64>) -> Vec<PatternDelete> {
+        let mut deletes = self.pattern_deletes();
+        deletes.retain(|delete| delete.process.is_empty() && !self.is_early(delete.id, known));
+        deletes
     }
 
     pub(crate) fn forbids_any(&self) -> bool {
@@ -235,6 +302,7 @@ impl Account {
         self.server.is_none()
             && self.to_identify.is_none()
             && !self.has_entries()
+            && self.cleared.waiting.is_empty()
             && self.holds.is_empty()
             && self.foreign.is_empty()
             && !self.is_marked
@@ -443,23 +511,26 @@ impl Account {
         Some(Job::Delete(keys, None, Report::of_keys(upto)))
     }
 
-    /// The next pending delete of a set of keys, which requires listing all keys of the server.
-    pub(crate) fn next_sweep(&self, known: Option<u64>) -> Option<(KeySet, Owner, Report)> {
-        if let Some((id, entry)) = self
-            .key_sets
-            .first_key_value()
-            .filter(|(id, _)| !self.is_early(**id, known))
-        {
-            return Some((entry.keys.clone(), None, Report::of_id(*id)));
-        }
-        let mut unreached = self.foreign.iter().filter(|(_, foreign)| !foreign.notice.reaches);
-        unreached.find_map(|(process, foreign)| {
-            let (id, patterns) = foreign.matching().next()?;
-            Some((
-                KeySet::Matching(patterns.clone()),
-                Some(process.clone()),
-                Report::of_id(id),
-            ))
-        })
+    /// The next pending deletes that require listing all keys of the server. All patterns of a router share one list.
+    pub(crate) fn next_sweep(&self, known: Option<u64>) -> Option<(Due, Owner, Report)> {
+        let first = self.key_sets.first_key_value();
+        let (deletes, owner) = match first.filter(|(id, _)| !self.is_early(**id, known)) {
+            Some((id, entry)) => match &entry.keys {
+                KeySet::NotOwned(rings) => {
+                    return Some((Due::NotOwned(Arc::clone(rings)), None, Report::of_id(*id)));
+                }
+                KeySet::Matching(_) => (self.own_pattern_deletes(known), None),
+            },
+            None => {
+                let needs_help =
+                    |foreign: &Foreign| !foreign.notice.reaches && foreign.matching().next().is_some();
+                let (process, _) = self.foreign.iter().find(|(_, foreign)| needs_help(foreign))?;
+                let mut deletes = self.pattern_deletes();
+                deletes.retain(|delete| delete.process == *process);
+                (deletes, Some(process.clone()))
+            }
+        };
+        let ids = deletes.iter().map(|delete| delete.id).collect();
+        Some((Due::Matching(deletes), owner, Report { upto: 0, ids }))
     }
 }

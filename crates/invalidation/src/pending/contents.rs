@@ -77,8 +77,8 @@ impl Identity {
 pub(crate) struct Sighting {
     pub identity: Identity,
     pub is_restored: bool,
-    /// The run of the `cache-node` process that saved the contents.
-    pub saved_by: Option<String>,
+    /// The runs of the last `cache-node` processes that saved the contents, newest first. Earlier releases name one.
+    pub savers: Vec<String>,
     pub uptime_seconds: u64,
     /// How long ago the restored contents of a `cache-node` began empty.
     pub age: Option<Duration>,
@@ -103,10 +103,11 @@ impl Sighting {
             Kind::Other | Kind::Silent => return None,
         };
         let is_restored = number("contents_restored") == Some(1);
+        let savers = stats.get("contents_savers").or(stats.get("contents_saved_by"));
         Some(Self {
             identity,
             is_restored,
-            saved_by: stats.get("contents_saved_by").cloned(),
+            savers: Vec::from_iter(savers.iter().flat_map(|runs| runs.split(',')).map(str::to_owned)),
             uptime_seconds,
             age: number("contents_age_ms").map(Duration::from_millis),
             items: number("curr_items").unwrap_or(0),

@@ -27,6 +27,8 @@ pub struct ServerBacklog {
     pub(crate) changes: AtomicU64,
     /// Wakes the task that applies the server's pending deletes.
     pub(crate) work: Notify,
+    /// Wakes the task that clears single keys ahead of a delete by pattern.
+    pub(crate) clearing: Notify,
     /// Wakes the tasks that wait for a change of the server's state in the ledger.
     pub(crate) changed: Notify,
     /// Locked while the server's keys are listed and deleted, so that only one such sweep runs at a time.
@@ -44,6 +46,7 @@ impl ServerBacklog {
             readable_until: AtomicU64::new(u64::MAX),
             changes: AtomicU64::new(0),
             work: Notify::new(),
+            clearing: Notify::new(),
             changed: Notify::new(),
             turn: tokio::sync::Mutex::default(),
         }

@@ -169,6 +169,8 @@ pub(crate) struct LedgerState {
     freed_sequence: u64,
     /// The account in use for each twin.
     twin_users: BTreeMap<usize, usize>,
+    /// The name by which other routers know this process.
+    pub process: String,
     pub placement: Placement,
     /// The newest slow write whose owners have yet to be examined.
     pub slow_write: Option<SlowWrite>,
@@ -208,6 +210,7 @@ impl LedgerState {
             free: BTreeSet::new(),
             freed_sequence: 0,
             twin_users: BTreeMap::new(),
+            process: String::new(),
             placement: Placement::default(),
             slow_write: None,
             aside: None,
@@ -413,6 +416,9 @@ impl LedgerState {
             self.refresh(*user);
         }
         let account = &mut self.accounts[number];
+        if account.patterns().next().is_none() {
+            account.cleared.forget();
+        }
         let has_entries = account.has_entries();
         if let Some(flagged) = &mut account.flagged {
             flagged.is_announced &= has_entries;

@@ -35,6 +35,8 @@ pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The pause between two looks at a server whose contents are unknown or disputed.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// How often a cache that seems to have become a proxy is asked again.
+const PROXY_RECHECKS: usize = 2;
 /// The size limit of the reply to the handshake (`hearth hello` and `stats`) on a new connection.
 const GREETING_MAX_BYTES: usize = 64 * 1024;
 /// The error kind that means that the server knows a newer server list change than the epoch that the
@@ -344,7 +346,19 @@ impl Ledger {
         }
     }
 
+    /// A few broken connections make a cache look like a proxy, whose contents nobody checks. So a cache gets more tries.
     async fn ask_kind(&self, server: &Server) -> io::Result<Kind> {
+        let was_cache = self.kind(&self.replica(server)).is_some_and(Kind::is_greeted);
+        for _ in 0..if was_cache { PROXY_RECHECKS } else { 0 } {
+            match self.ask_kind_once(server).await? {
+                Kind::Other => tokio::time::sleep(LOOK_AGAIN).await,
+                kind => return Ok(kind),
+            }
+        }
+        self.ask_kind_once(server).await
+    }
+
+    async fn ask_kind_once(&self, server: &Server) -> io::Result<Kind> {
         let open = || plain::connection(server, &self.tls, SILENCE_MAX);
         if let Some(kind) = kind_by_stats(&mut open().await?).await? {
             return Ok(kind);

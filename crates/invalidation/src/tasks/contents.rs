@@ -67,6 +67,10 @@ pub(crate) fn sight(
 ) -> io::Result<()> {
     let was_met = has_met(state, &seen.identity, Some(number));
     let account = &mut state.accounts[number];
+    if account.is_in_use() && account.contents.own().is_none() {
+        // The router has forgotten the contents while the server seemed to be a proxy.
+        (account.contents).learn(state.recorded.get(&account.name), asked_at);
+    }
     let was_met_here = account.met.iter().any(|met| met.has_origin_of(&seen.identity));
     let look = look(was_met, asked_at);
     let verdict = match account.contents.judge(seen, look) {

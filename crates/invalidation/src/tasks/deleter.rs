@@ -20,12 +20,13 @@ use crate::keys::backlog::EVERYTHING;
 use crate::keys::scope::Rings;
 use crate::ledger::Ledger;
 use crate::notices::statement::{Report, Text};
-use crate::pending::account::{Job, KeySet, Owner};
+use crate::pending::account::{Due, Job, Owner};
 use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
 use crate::pending::unanswered::Link;
 use crate::tasks::connections::is_outdated;
 use crate::tasks::contents::was_other_server;
+use crate::tasks::receipts::Receipts;
 use crate::tasks::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target, needs_flush};
 
 /// A server is emptied if its pending deletes would take longer than this, and it has at most this many items for
@@ -103,7 +104,7 @@ impl Ledger {
             order,
             own_keys: &self.own_keys,
             lists_folder: &self.lists_folder,
-            is_node: self.kind(&self.replica(server)) == Some(Kind::Node),
+            kind: self.kind(&self.replica(server)),
             connect: || self.connect(server, epoch),
         };
         sweep.run().await.map(Some)
@@ -158,15 +159,18 @@ impl Deleter {
     /// left.
     pub(crate) async fn sweep(self) {
         self.await_announcement().await;
-        let mut failures = 0;
+        let (own_process, mut failures) = (self.ledger.state.lock().process.clone(), 0);
         let next = || {
             let state = self.ledger.state.lock();
             state.accounts[self.gate.number].next_sweep(state.known(clock::now()))
         };
         while let (Some((keys, owner, report)), Some(server)) = (next(), self.server()) {
             let target = match &keys {
-                KeySet::Matching(patterns) => Target::Matching(patterns),
-                KeySet::NotOwned(rings) => Target::NotOwned(&**rings),
+                Due::Matching(deletes) => Target::Matching(Receipts {
+                    deletes,
+                    own_process: &own_process,
+                }),
+                Due::NotOwned(rings) => Target::NotOwned(&**rings),
             };
             let turn = self.gate.turn.lock().await;
             let swept = self.forget(&server, target, &owner, &report).await;

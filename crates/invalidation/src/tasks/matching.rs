@@ -42,7 +42,12 @@ impl Ledger {
         loop {
             let turn = self.pattern_turn.lock().await;
             match self.server_where(is_full) {
-                None => return Ok(self.record_matching(patterns).await?),
+                None => {
+                    self.record_matching(patterns).await?;
+                    drop(turn);
+                    self.await_opening().await;
+                    return Ok(());
+                }
                 Some(server) if clock::now() >= until => return Err(MatchingError::NoRoom(server)),
                 Some(_) => drop(turn),
             }

@@ -1,6 +1,7 @@
 //! The tasks that connect to servers and to the coordinator. The other folders decide what they do.
 
 pub(crate) mod at_coordinator;
+pub(crate) mod clearer;
 pub(crate) mod cluster;
 pub(crate) mod connections;
 pub(crate) mod contents;
@@ -8,6 +9,7 @@ pub(crate) mod deleter;
 pub(crate) mod flagger;
 pub(crate) mod matching;
 pub(crate) mod on_servers;
+pub(crate) mod receipts;
 pub(crate) mod run;
 pub(crate) mod slow_copies;
 pub(crate) mod sweep;

@@ -58,6 +58,8 @@ struct Lookout {
     watchers: RefCell<Vec<Rc<Watcher>>>,
     /// An unfinished poll that began before this time counts as failed.
     overdue: Cell<Option<Instant>>,
+    /// When this router last reached none of its servers.
+    alone_at: Cell<Option<Instant>>,
     heartbeat: RefCell<Heartbeat>,
 }
 
@@ -94,6 +96,7 @@ pub(crate) async fn poll_servers(cluster: Rc<Cluster>) {
         key,
         watchers: RefCell::default(),
         overdue: Cell::new(None),
+        alone_at: Cell::new(None),
         heartbeat: RefCell::default(),
     });
     let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
@@ -179,6 +182,18 @@ impl Lookout {
             true => until,
             false => until.min(cluster.informed_at.get().map(|at| at + looks::LEASE)),
         };
+        // After an outage of all servers, look at each before reading. A router without a coordinator may have left
+        // notices there.
+        let in_use = state.accounts.iter().filter(|account| account.server.is_some());
+        if !posts.is_empty() && posts.iter().all(|post| post.has_failed()) && in_use.count() == posts.len() {
+            self.alone_at.set(Some(now));
+        }
+        let has_looked = |at| {
+            posts
+                .iter()
+                .all(|post| post.is_newer_than(at, self.overdue.get()))
+        };
+        let until = until.filter(|_| self.alone_at.get().is_none_or(has_looked));
         let has_servers = !posts.is_empty() || state.accounts.iter().all(|account| account.server.is_none());
         let is_cut_off = cluster.is_cut_off(now);
         if let Some(standing) = state.standing.as_mut().filter(|_| has_servers) {

@@ -35,6 +35,7 @@ enum Role {
     Identify,
     Look,
     Delete,
+    Clear,
     Sweep,
 }
 
@@ -51,6 +52,8 @@ impl Ledger {
                 storage: Arc::new(Mutex::new(storage)),
                 disk,
             });
+        let process = cluster.as_ref().map_or(&self.run, |cluster| &cluster.process);
+        self.state.lock().process.clone_from(process);
         let cluster = cluster.map(|membership| Rc::new(Cluster::new(Arc::clone(&self), membership)));
         let mut announcer = cluster.clone().map(Announcer::new);
         let gutter_keys = self.gutter_keys();
@@ -111,7 +114,9 @@ impl Ledger {
     fn start_tasks(self: &Arc<Self>, tasks: &mut BTreeMap<(usize, Role), Task>) {
         tasks.retain(|_, task| task.is_running());
         let mut state = self.state.lock();
-        let known = state.known(clock::now());
+        let now = clock::now();
+        let known = state.known(now);
+        self.publish_patterns(&state);
         for (number, account) in state.accounts.iter_mut().enumerate() {
             if let Some(server) = account.to_identify.take() {
                 let ledger = Arc::clone(self);
@@ -132,6 +137,12 @@ impl Ledger {
                 tasks
                     .entry((number, Role::Delete))
                     .or_insert_with(|| Task::spawn(deleter().delete_keys()));
+            }
+            if !account.cleared.waiting.is_empty() || !account.to_open(known, now).is_empty() {
+                account.gate.clearing.notify_one();
+                tasks
+                    .entry((number, Role::Clear))
+                    .or_insert_with(|| Task::spawn(Arc::clone(self).clear_keys(Arc::clone(&account.gate))));
             }
             if account.server.is_some() && account.next_sweep(known).is_some() {
                 tasks

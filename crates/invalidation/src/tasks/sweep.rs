@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use client::ReplyKind;
+use client::{ReplyKind, Version};
 use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::clock;
@@ -18,9 +18,11 @@ use tracing::warn;
 
 use crate::keys::own_items::{is_routers_item, routers_items};
 use crate::keys::scope::{OwnKeys, Pattern, Rings};
+use crate::pending::contents::Kind;
+use crate::tasks::receipts::Receipts;
 
 /// Deletes that are sent at once: enough to keep the server busy, and too few for its clients to notice.
-const BATCH: u64 = 500;
+const BATCH: usize = 500;
 /// The most times that one sweep (a deletion of many keys) lists the server's keys.
 const LISTS_MAX: usize = 10;
 /// The pause between two listings of a server's keys, in which memcached moves new items between LRU queues.
@@ -85,7 +87,7 @@ pub enum Swept {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Target<'a> {
     All,
-    Matching(&'a [Pattern]),
+    Matching(Receipts<'a>),
     NotOwned(&'a dyn Rings),
 }
 
@@ -106,8 +108,7 @@ pub(crate) struct Sweep<'a, Connect> {
     pub lists_folder: &'a Path,
     /// Whether keys that the router never placed at this address can be another program's.
     pub may_be_shared: bool,
-    /// Whether the server is a `cache-node`. Its `flush_all` also removes the items of the current second.
-    pub is_node: bool,
+    pub kind: Option<Kind>,
     pub connect: Connect,
 }
 
@@ -160,7 +161,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
     fn is_due(&self, key: &[u8]) -> bool {
         let is_target = match self.target {
             Target::All => true,
-            Target::Matching(patterns) => patterns.iter().any(|pattern| pattern.matches(key)),
+            Target::Matching(receipts) => receipts.deletes.iter().any(|delete| delete.matches(key)),
             Target::NotOwned(rings) => rings.is_due(key),
         };
         is_target && self.own_keys.have(key) && !is_routers_item(key)
@@ -170,7 +171,10 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
     fn due_keys(&self) -> Option<Selection> {
         let target = match self.target {
             Target::All => Selection::All(Vec::new()),
-            Target::Matching(patterns) => Pattern::keys_of(patterns),
+            Target::Matching(receipts) => {
+                let patterns = receipts.deletes.iter().flat_map(|delete| &delete.patterns);
+                Pattern::keys_of(&Vec::from_iter(patterns.cloned()))
+            }
             Target::NotOwned(rings) => rings.due_keys()?,
         };
         Some(Selection::All(vec![target, self.own_keys.keys()]).without(routers_items()))
@@ -178,7 +182,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
 
     /// Opens a connection to a node that takes selections. Returns `None` for any other server.
     async fn selecting_node(&self) -> io::Result<Option<(Connection, Forgotten)>> {
-        if !self.is_node {
+        if self.kind != Some(Kind::Node) {
             return Ok(None);
         }
         let mut connection = (self.connect)().await?;
@@ -232,7 +236,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
     }
 
     async fn empty(&self) -> Result<Done, InspectError> {
-        if !self.is_node {
+        // The `flush_all` of a node also removes the items of the current second.
+        if self.kind != Some(Kind::Node) {
             sleep(WHOLE_SECOND).await;
         }
         let (delay, noreply) = (None, false);
@@ -253,9 +258,18 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
     async fn delete_due(&self) -> Result<u64, InspectError> {
         let mut listing = (self.connect)().await?;
         let mut deleting = (self.connect)().await?;
+        let receipts = match self.target {
+            Target::Matching(receipts) if self.kind == Some(Kind::Memcached) => {
+                let version = deleting.version().await?;
+                version
+                    .is_some_and(Version::has_meta_commands)
+                    .then_some(receipts)
+            }
+            _ => None,
+        };
         let (mut all, mut was_clean) = (0, false);
         for _ in 0..LISTS_MAX {
-            let deleted = self.delete_listed(&mut listing, &mut deleting).await?;
+            let deleted = self.delete_listed(&mut listing, &mut deleting, receipts).await?;
             all += deleted;
             if host::without(host::Rule::KeysAreListedAgain) {
                 break;
@@ -275,34 +289,41 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         &self,
         listing: &mut Connection,
         deleting: &mut Connection,
+        receipts: Option<Receipts<'_>>,
     ) -> Result<u64, InspectError> {
         let mut list = KeyList::begin(listing).await?;
         let is_due = |line: &[u8]| listed_key(line).is_some_and(|key| self.is_due(&key));
         list.read_ahead(self.lists_folder, is_due).await?;
-        let (mut queued, mut deleted) = (0, 0);
+        let (mut batch, mut deleted) = (Vec::new(), 0);
         loop {
             let line = list.next().await?;
-            if let Some(key) = line.as_ref().and_then(|line| listed_key(line))
-                && self.is_due(&key)
-                && deleting.queue_delete(&key)
-            {
-                queued += 1;
-            }
-            if queued == BATCH || line.is_none() && queued > 0 {
-                let began = clock::now();
-                deleting
-                    .expect(&[ReplyKind::Deleted, ReplyKind::NotFound])
-                    .await?;
+            let key = line.as_ref().and_then(|line| listed_key(line));
+            batch.extend(key.filter(|key| self.is_due(key)));
+            if batch.len() == BATCH || line.is_none() && !batch.is_empty() {
+                let (began, keys) = (clock::now(), Vec::from_iter(batch.iter().map(Vec::as_slice)));
+                deleted += match receipts {
+                    Some(receipts) => receipts.delete_old(deleting, &keys).await?.len(),
+                    None => delete_all(deleting, &keys).await?,
+                } as u64;
+                batch.clear();
                 if self.order.pace == Pace::Leisure {
                     sleep(clock::now() - began).await;
                 }
-                deleted += std::mem::take(&mut queued);
             }
             if line.is_none() {
                 return Ok(deleted);
             }
         }
     }
+}
+
+/// Returns how many of the keys a request could name.
+async fn delete_all(connection: &mut Connection, keys: &[&[u8]]) -> io::Result<usize> {
+    let queued = keys.iter().filter(|key| connection.queue_delete(key)).count();
+    connection
+        .expect(&[ReplyKind::Deleted, ReplyKind::NotFound])
+        .await?;
+    Ok(queued)
 }
 
 const fn is_shared(strays: u64, keys: u64) -> bool {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Once;
 
 use bytes::Bytes;
+use invalidation::Ack;
 use login::{Exchange, Verdict};
 use protocol::binary::{Command, Request, Status, Step, Tag, encode};
 use protocol::{Delete, FlushAll, Get, Key, Keys};
@@ -59,6 +60,16 @@ impl Core {
             {
                 if !self.writers.is_empty() && self.overtakes(id, &request.command) {
                     break ReadOutcome::Paused { used };
+                }
+                if self.shared.invalidations.has_keys_to_clear()
+                    && let Some(key) = request.command.key()
+                {
+                    if quiet_get(request).is_some() {
+                        // The keys of a multiget would wait one after the other. They miss once instead.
+                        self.clear(key.as_bytes(), || Ack::new(|_| {}));
+                    } else if self.awaits_clearing(id, [key.as_bytes()]) {
+                        break ReadOutcome::Paused { used };
+                    }
                 }
                 if reply::reads(request.tag) && self.expects_large(id) && !self.has_turn(id) {
                     break ReadOutcome::Paused { used };

@@ -3,6 +3,7 @@
 
 pub(super) mod admin_gets;
 mod binary;
+mod clearing;
 mod every_server;
 mod flush;
 mod increments;
@@ -69,6 +70,11 @@ impl Core {
             match &decoder.next(&input[used..]) {
                 Step::Request { request, consumed } => {
                     if !self.writers.is_empty() && self.has_to_wait(id, request) {
+                        return ReadOutcome::Paused { used };
+                    }
+                    if self.shared.invalidations.has_keys_to_clear()
+                        && self.request_awaits_clearing(id, request)
+                    {
                         return ReadOutcome::Paused { used };
                     }
                     if needs_turn

@@ -64,6 +64,9 @@ pub(crate) struct Client {
     pub waits_for: Option<Bytes>,
     /// Whether the next request is an `incr` or `decr` that has waited for an earlier write of its key.
     pub has_waited: bool,
+    /// The number of keys that the next request waits for, because a delete by prefix covers them.
+    pub clearing: usize,
+    pub has_awaited_clearing: bool,
     pub upload: Upload,
     /// Since when the client has held memory without progress.
     pub holds_since: Option<Micros>,
@@ -133,6 +136,8 @@ impl Client {
             held_writes: Vec::new(),
             waits_for: None,
             has_waited: false,
+            clearing: 0,
+            has_awaited_clearing: false,
             upload: Upload::None,
             holds_since: None,
             transferred: 0,
@@ -222,7 +227,7 @@ impl Client {
         if self.is_held_up || self.waits_for.is_some() || self.awaits_turn || self.relay.is_some() {
             return false;
         }
-        if self.upload == Upload::Waiting {
+        if self.upload == Upload::Waiting || self.clearing > 0 {
             return false;
         }
         let places = self.places_max() / 2;

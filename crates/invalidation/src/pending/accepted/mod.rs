@@ -18,6 +18,8 @@ use crate::pending::contents::{Identity, START_ERROR_SECONDS, Sighting, has_rest
 
 /// How many earlier origins of items an entry remembers.
 const EARLIER_MAX: usize = 3;
+/// How many of the processes that saved its contents a `cache-node` remembers.
+const SAVERS_MAX: usize = 16;
 /// A server with at most this many items may have only those in which routers keep their own state.
 const ROUTERS_ITEMS_MAX: u64 = 4;
 
@@ -118,7 +120,12 @@ impl Accepted {
                     generation: now,
                     ..
                 },
-            ) if id == same => now > generation && (seen.saved_by.as_ref() == Some(run) || !self.has_forked),
+            ) if id == same => {
+                // Each process adds two generations. An earlier release has not kept the list of its savers.
+                let is_list_cut =
+                    seen.savers.len() < SAVERS_MAX && *now > generation + 2 * seen.savers.len() as u64;
+                now > generation && (seen.savers.contains(run) || is_list_cut && !self.has_forked)
+            }
             (Identity::Memcached { started, .. }, Identity::Memcached { started: now, .. }) => {
                 started.abs_diff(*now) <= START_ERROR_SECONDS || began_empty_since
             }
@@ -309,7 +316,7 @@ impl Acceptance {
         let is_new = before
             .as_ref()
             .is_none_or(|before| !before.is_same(&seen.identity));
-        let has_snapshots = seen.saved_by.is_some();
+        let has_snapshots = !seen.savers.is_empty();
         let mut accepted = Accepted {
             identity: seen.identity.clone(),
             seen_unix: look.now_unix,

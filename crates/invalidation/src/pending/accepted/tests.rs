@@ -11,7 +11,7 @@ fn node(id: &str, generation: u64, uptime_seconds: u64) -> Sighting {
             run: generation.to_string(),
         },
         is_restored: generation > 1,
-        saved_by: (generation > 1).then(|| (generation - 1).to_string()),
+        savers: Vec::from_iter((1..generation).rev().take(16).map(|run| run.to_string())),
         uptime_seconds,
         age: None,
         items: 1000,
@@ -81,12 +81,36 @@ fn only_the_cluster_s_own_older_contents_are_emptied() {
     }
 }
 
+/// A node with the contents `a` that the processes `savers` have saved.
+fn saved_by(savers: &[&str], generation: u64) -> Sighting {
+    Sighting {
+        savers: Vec::from_iter(savers.iter().map(|run| (*run).to_owned())),
+        ..node("a", generation, 1)
+    }
+}
+
+#[test]
+fn a_snapshot_is_noticed_after_any_number_of_unseen_restarts() {
+    for (savers, generation, expected) in [
+        (&["x", "5", "3", "1"][..], 9, Continued),
+        (&["y", "x", "1"], 7, Older),
+        (&["z", "y", "x", "1"], 9, Older),
+        (&["x"; 16], 99, Older),
+        // Nodes of earlier releases name only the last process.
+        (&["x"], 7, Older),
+        (&["x"], 9, Continued),
+    ] {
+        let verdict = see(&mut after(&node("a", 5, 1)).0, &saved_by(savers, generation));
+        assert_eq!(verdict, Some(expected), "{savers:?}");
+    }
+}
+
 #[test]
 fn after_a_snapshot_only_the_items_that_the_last_process_saved_are_trusted() {
-    for (generation, expected) in [(4, Continued), (6, Older)] {
+    for (saver, generation, expected) in [("3", 5, Continued), ("x", 9, Older)] {
         let (mut router, _) = after(&node("a", 5, 1));
         assert_eq!(see(&mut router, &node("a", 3, 1)), Some(Older));
-        assert_eq!(see(&mut router, &node("a", generation, 1)), Some(expected));
+        assert_eq!(see(&mut router, &saved_by(&[saver], generation)), Some(expected));
     }
 }
 
