@@ -29,6 +29,23 @@ MODES = {
     "90/10 p1": ["--ratio", "1:9", "--pipeline", "1"],
     "mget 50": ["--ratio", "0:1", "--pipeline", "1", "--multi-key-get", "50"],
 }
+# Large values: (ratio of sets to gets, bytes of a value). The keys of a mode hold LARGE_TOTAL_BYTES together.
+LARGE_MODES = {
+    "get 10k": ("0:1", 10_000),
+    "get 100k": ("0:1", 100_000),
+    "set 100k": ("1:0", 100_000),
+    "set 900k": ("1:0", 900_000),
+}
+LARGE_TOTAL_BYTES = 100_000_000
+ALL_MODES = [*MODES, *LARGE_MODES]
+
+
+def load_of(mode: str) -> tuple[list[str], list[str]]:
+    """The flags and the shape of a mode, for `bench`."""
+    if mode in MODES:
+        return MODES[mode], SHAPE
+    ratio, size = LARGE_MODES[mode]
+    return ["--ratio", ratio], ["-K", "32", "-d", str(size), "--key-maximum", str(LARGE_TOTAL_BYTES // size), "-c", "50"]
 
 
 def ours(name: str) -> str:
@@ -175,7 +192,7 @@ def nutcracker(path, backends, core=0, wrap=()):
     config.writelines(f"   - 127.0.0.1:{backend.port}:1 n{index}\n" for index, backend in enumerate(backends))
     config.close()
     stats = str(free_port())
-    return Server("twemproxy", [path, "-c", config.name, "-s", stats, "-a", "127.0.0.1", "-v", "2"], port, core, wrap)
+    return Server("twemproxy", [path, "-c", config.name, "-s", stats, "-a", "127.0.0.1", "-v", "2", "-o", "/dev/stderr"], port, core, wrap)
 
 
 # A request for any key goes to its server; jump hash over as many servers as there are.
@@ -268,9 +285,9 @@ def bench(
     return figures
 
 
-def compare(ours, peer, flags):
+def compare(ours, peer, flags, shape=SHAPE):
     """One mode in alternating slices: CPU us per request of both, our CPU ratio to the peer, our throughput ratio."""
-    figures = bench([peer, ours], flags)
+    figures = bench([peer, ours], flags, shape)
     cpu = {target["name"]: target["server_cpu_us_per_request"] for target in figures["targets"]}
     ratio = figures["ratios"][0]
     if ratio["target"] == ours.name:
@@ -286,9 +303,10 @@ def compare_all(title, ours, peers, modes, rounds):
     rows = []
     for mode in modes:
         cpu, ratios, throughput = {}, [], []
+        flags, shape = load_of(mode)
         # One peer at a time: the neighbour of each slice of ours is a slice of that peer.
         for peer in peers:
-            seen, ratio, faster = compare(ours, peer, [*MODES[mode], "--rounds", str(rounds)])
+            seen, ratio, faster = compare(ours, peer, [*flags, "--rounds", str(rounds)], shape)
             cpu |= seen
             ratios.append(f"{ratio:.2f}x")
             throughput.append(f"{faster:.2f}x")
