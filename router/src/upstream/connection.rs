@@ -297,6 +297,10 @@ impl ServerConnection {
         self.sent < self.out.len() && matches!(self.link, ConnectionState::Open(_))
     }
 
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.out.len() - self.sent
+    }
+
     /// Opens the connection ahead of the first request.
     pub(crate) fn preconnect(&mut self, now: Micros) {
         if matches!(self.link, ConnectionState::Idle) {

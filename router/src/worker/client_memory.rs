@@ -18,7 +18,7 @@ use super::sessions::uploads::Upload;
 use crate::wire::ids::ClientId;
 
 /// A request of this size needs a reservation if it arrives in parts.
-const LONG_REQUEST_BYTES: usize = 32 << 10;
+pub(super) const LONG_REQUEST_BYTES: usize = 32 << 10;
 /// The free space behind a long request, so that the read of its end shows whether the socket is empty.
 const SLACK_BYTES: usize = 4 << 10;
 /// The eighths of the limit for long requests.

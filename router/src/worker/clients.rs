@@ -203,6 +203,7 @@ impl Core {
         input.advance(used);
         if is_upload && used > 0 {
             self.end_upload(id, &mut input);
+            self.flush_long_requests();
         }
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
