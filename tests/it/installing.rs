@@ -88,6 +88,19 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
 }
 
 #[test]
+fn a_download_that_breaks_is_repeated_in_a_clean_folder() {
+    let installed = ("dpkg-query", "echo install ok installed");
+    // The fifth argument is the folder.
+    let breaks_once = r#"
+        [ -e "$5/conda-meta" ] && exit 1
+        [ -e "$5.tried" ] && exit 0
+        mkdir -p "$5/conda-meta" "$5.tried"
+        exit 1"#;
+    let (code, output) = install(&[installed, ("micromamba", breaks_once)]);
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
 fn a_complete_machine_needs_nothing() {
     let installed = ("dpkg-query", "echo install ok installed");
     let tools = ["helm", "sccache", "ibd2sdi", "mysql_config_editor"].map(|tool| (tool, ""));

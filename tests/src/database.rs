@@ -108,7 +108,9 @@ pub fn postgres_programs(version: u32, scratch: &Path) -> Result<PathBuf, String
         PathBuf::from,
     );
     let installed = target.join(format!("postgresql-{version}")).canonicalize();
-    let installed = installed.map_err(|_missing| format!("no PostgreSQL {version}"))?;
+    // A download that broke can leave the folder without programs.
+    let installed = (installed.ok().filter(|folder| folder.join("bin/initdb").exists()))
+        .ok_or_else(|| format!("no PostgreSQL {version}"))?;
     let reached = command(Path::new("test"), "postgres")
         .arg("-x")
         .arg(installed.join("bin/initdb"))
