@@ -857,6 +857,27 @@ fn seeds_that_once_failed_pass() {
             14_007_196,
             "an outdated router served just before it reached its coordinator",
         ),
+        (
+            17_112_521,
+            "a server returned with a snapshot that no router had seen",
+        ),
+        (17_105_732, "a router took the routes of a record from a backup"),
+        (
+            17_102_219,
+            "a node passed for a proxy, and its contents were forgotten",
+        ),
+        (
+            17_005_303,
+            "a server was not read when its name lost its fixed address",
+        ),
+        (
+            17_107_518,
+            "a router read before it had seen the notices of an outage",
+        ),
+        (
+            17_004_924,
+            "a router without servers still reached a machine that had left",
+        ),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,
