@@ -97,7 +97,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
     (Rule::ChangesClearOtherOwners, (100_421, 8), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::SettingsTravel, (84, 0), |plan| {
+    (Rule::SettingsTravel, (84, 1), |plan| {
         plan.cluster.has_tags && plan.cluster.routers > 1 && has(plan, lists)
     }),
     (Rule::NamesAreAskedAgain, (24, 0), |plan| {
