@@ -2,27 +2,17 @@
 
 import json
 import os
-import signal
 import socket
 import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Sequence
 from contextlib import ExitStack
-from pathlib import Path
 
-BIN = Path(os.environ.get("HEARTH_BIN_DIR", Path(__file__).resolve().parents[2] / "target" / "hearth"))
+from kit import BIN as BIN
+from kit import free_port as free_port
+
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-# A script that is told to stop takes its servers with it.
-signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 class Server:

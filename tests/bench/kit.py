@@ -13,13 +13,19 @@ import tempfile
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 ROOT = Path(__file__).resolve().parents[2]
-# What is released, where `ops/release` leaves it.
-BIN = Path(os.environ.get("HEARTH_BIN_DIR", ROOT / "target" / "hearth"))
+# The programs of `cargo build --release`. HEARTH_BIN_DIR=target/hearth names those of `ops/release`.
+BIN = Path(os.environ.get("HEARTH_BIN_DIR") or Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "release")).resolve()
+# Only `ops/release` uses profile-guided optimisation.
+IS_OPS_RELEASE = BIN.name == "hearth"
+# Servers that are compared take turns of this length. Short turns spread a disturbance over all of them.
+SLICE_SECONDS = 0.25
+# `tests/bench/all` sets this variable to a file. `table` appends each table to it, as one line of JSON.
+TABLES_VARIABLE = "HEARTH_BENCH_TABLES"
 
-# The keys and values of DESIGN: 100,000 keys of 32 bytes, values of 100, 50 connections.
+# 100,000 keys of 32 bytes, values of 100, 50 connections.
 SHAPE = ["-K", "32", "-d", "100", "--key-maximum", "100000", "-c", "50"]
 MODES = {
     "get p1": ["--ratio", "0:1", "--pipeline", "1"],
@@ -37,13 +43,32 @@ LARGE_MODES = {
     "set 900k": ("1:0", 900_000),
 }
 LARGE_TOTAL_BYTES = 100_000_000
-ALL_MODES = [*MODES, *LARGE_MODES]
+# Single gets with another number of connections.
+CLIENT_MODES = {"get c8": 8, "get c200": 200}
+# What each mode is called in a table.
+LABELS = {
+    "get p1": "get",
+    "set p1": "set",
+    "90/10 p1": "90 % gets, 10 % sets",
+    "get p16": "16 gets at once",
+    "get p32": "32 gets at once",
+    "mget 50": "get of 50 keys",
+    "get c8": "get, 8 clients",
+    "get c200": "get, 200 clients",
+    "get 10k": "get of 10 KB",
+    "get 100k": "get of 100 KB",
+    "set 100k": "set of 100 KB",
+    "set 900k": "set of 900 KB",
+}
+ALL_MODES = list(LABELS)
 
 
 def load_of(mode: str) -> tuple[list[str], list[str]]:
     """The flags and the shape of a mode, for `bench`."""
     if mode in MODES:
         return MODES[mode], SHAPE
+    if mode in CLIENT_MODES:
+        return MODES["get p1"], [*SHAPE[:-1], str(CLIENT_MODES[mode])]
     ratio, size = LARGE_MODES[mode]
     return ["--ratio", ratio], ["-K", "32", "-d", str(size), "--key-maximum", str(LARGE_TOTAL_BYTES // size), "-c", "50"]
 
@@ -51,19 +76,24 @@ def load_of(mode: str) -> tuple[list[str], list[str]]:
 def ours(name: str) -> str:
     path = BIN / name
     if not path.is_file():
-        sys.exit(f"no {path}: ops/release --only binary makes it (20 minutes); or name another build's folder by HEARTH_BIN_DIR")
+        sys.exit(f"no {path}: run `cargo build --release`, or set HEARTH_BIN_DIR to the folder of another build")
     return str(path)
+
+
+def find_peer(variable: str | None, name: str | None) -> str | None:
+    """The program that the environment variable names, or else the one called `name`."""
+    path = os.environ.get(variable) if variable else None
+    if path and not Path(path).is_file():
+        sys.exit(f"{variable}={path} is not a file")
+    # Debian installs nutcracker in /usr/sbin, which only root has on the PATH.
+    return path or (shutil.which(name) or shutil.which(name, path="/usr/sbin") if name else None)
 
 
 def peers(*wanted: tuple[str, str | None, str | None]) -> list[tuple[str, str]]:
     """Programs to stand beside ours: (label, path) of those that are here. MEMCACHED=path names a build of your own."""
     found = []
     for label, variable, name in wanted:
-        path = os.environ.get(variable) if variable else None
-        if path and not Path(path).is_file():
-            sys.exit(f"{variable}={path} is not a file")
-        path = path or (shutil.which(name) if name else None)
-        if path:
+        if path := find_peer(variable, name):
             found.append((label, path))
         else:
             print(f"without {label}: {f'set {variable}=path' if variable else f'no {name} on PATH'}")
@@ -79,6 +109,12 @@ def free_port() -> int:
 # A script that is told to stop takes its servers with it, as one that ends does.
 for stop in (signal.SIGTERM, signal.SIGHUP):
     signal.signal(stop, lambda number, _frame: sys.exit(128 + number))
+
+
+class Backend(Protocol):
+    """What a proxy can send its requests to: a server, or a link to one."""
+
+    port: int
 
 
 class Server:
@@ -166,11 +202,11 @@ def threads(args):
     return () if "-t" in args else ("-t", "1")
 
 
-def named(backends):
+def named(backends: Sequence[Backend]) -> list[str]:
     return [f"n{index}=127.0.0.1:{backend.port}" for index, backend in enumerate(backends)]
 
 
-def router(backends: Sequence[Server], core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
+def router(backends: Sequence[Backend], core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
     port = free_port()
     servers = ",".join(named(backends))
     argv = [ours("router"), "-l", "127.0.0.1", "-p", str(port), *threads(args), "--sharded", servers, *args]
@@ -223,7 +259,7 @@ def memcached_proxy(path, backends, core=0):
     return memcached("memcached-proxy", path, memory=64, core=core, args=["-o", f"proxy_config={config.name}"])
 
 
-def proxies(backends):
+def proxies(backends: Sequence[Backend]) -> list[Server]:
     """The proxies that are here, over `backends`."""
     found = [nutcracker(path, backends) for _, path in peers(("twemproxy", "NUTCRACKER", "nutcracker"))]
     return found + [memcached_proxy(path, backends) for _, path in peers(("memcached-proxy", "MEMCACHED_PROXY", None))]
@@ -285,40 +321,52 @@ def bench(
     return figures
 
 
-def compare(ours, peer, flags, shape=SHAPE):
-    """One mode in alternating slices: CPU us per request of both, our CPU ratio to the peer, our throughput ratio."""
-    figures = bench([peer, ours], flags, shape)
-    cpu = {target["name"]: target["server_cpu_us_per_request"] for target in figures["targets"]}
-    ratio = figures["ratios"][0]
-    if ratio["target"] == ours.name:
-        return cpu, ratio["cpu"], ratio["throughput"]
-    return cpu, 1 / ratio["cpu"], 1 / ratio["throughput"]
+def compare(servers: Sequence[Server], mode: str, rounds: int) -> dict[str, Any]:
+    """The figures of one mode. Their `ratios` are those of the first server to each of the others."""
+    flags, shape = load_of(mode)
+    figures = bench(servers, [*flags, "--rounds", str(rounds), "--slice", str(SLICE_SECONDS)], shape)
+    for target in figures["targets"]:
+        # A miss is cheaper than a hit.
+        if target["hits"] and target["hit_rate"] < 0.999 or target["gets"] and not target["hits"]:
+            sys.exit(f"{target['name']}, {mode}: hit rate {target['hit_rate']}; the figures would mean nothing")
+    print(f"  {mode}: CPU ratio " + ", ".join(f"{ratio['cpu']:.2f}" for ratio in figures["ratios"]), flush=True)
+    return figures
 
 
-def compare_all(title, ours, peers, modes, rounds):
-    """A table of `modes`: ours beside each peer."""
-    names = [ours.name, *(peer.name for peer in peers)]
-    header = ["", *(f"{name} us" for name in names)]
-    header += [f"cpu / {peer.name}" for peer in peers] + [f"req/s / {peer.name}" for peer in peers]
-    rows = []
-    for mode in modes:
-        cpu, ratios, throughput = {}, [], []
-        flags, shape = load_of(mode)
-        # One peer at a time: the neighbour of each slice of ours is a slice of that peer.
-        for peer in peers:
-            seen, ratio, faster = compare(ours, peer, [*flags, "--rounds", str(rounds)], shape)
-            cpu |= seen
-            ratios.append(f"{ratio:.2f}x")
-            throughput.append(f"{faster:.2f}x")
-        rows.append([mode, *(f"{cpu[name]:.2f}" for name in names), *ratios, *throughput])
-        print(f"  {mode}: {', '.join(ratios)}", flush=True)
-    table(title, header, rows)
+def cost_ratio(ratio: float) -> str:
+    """Hearth's cost divided by a peer's. It is bold where Hearth is behind."""
+    return f"**{ratio:.2f}**" if round(ratio, 2) > 1 else f"{ratio:.2f}"
+
+
+def speed_ratio(ratio: float) -> str:
+    """Hearth's speed divided by a peer's. It is bold where Hearth is behind."""
+    return f"**{ratio:.2f}**" if round(ratio, 2) < 1 else f"{ratio:.2f}"
+
+
+def compare_all(ours: Server, peers: Sequence[Server], modes: Sequence[str], rounds: int, setting: str = "") -> None:
+    """One table of `modes` for each peer. `setting` ends its title."""
+    runs = {mode: compare([ours, *peers], mode, rounds) for mode in modes}
+    for place, peer in enumerate(peers):
+        rows = []
+        for mode, figures in runs.items():
+            pair, ratio = (figures["targets"][0], figures["targets"][place + 1]), figures["ratios"][place]
+            cpu = [f"{target['server_cpu_us_per_request']:.1f}" for target in pair]
+            speed = [f"{float(format(target['requests_per_second'], '.3g')):,.0f}" for target in pair]
+            rows.append([LABELS[mode], *cpu, cost_ratio(ratio["cpu"]), *speed, speed_ratio(ratio["throughput"])])
+        header = ["request", f"CPU µs, {ours.name}", peer.name, "ratio", f"requests/s, {ours.name}", peer.name, "ratio"]
+        table(f"CPU time per request and requests per second, compared with {peer.name}{setting}", header, rows)
 
 
 def table(title: str, header: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
+    """Prints a table. `tests/bench/all` copies its words to the manual, so write them for that reader."""
+    lines = [[str(cell) for cell in row] for row in [header, *rows]]
+    if path := os.environ.get(TABLES_VARIABLE):
+        with open(path, "a", encoding="utf-8") as file:
+            file.write(json.dumps({"title": title, "header": lines[0], "rows": lines[1:]}) + "\n")
     print(f"\n{title}")
-    widths = [max(len(str(row[column])) for row in [header, *rows]) for column in range(len(header))]
-    for row in [header, *rows]:
-        cells = [str(cell).ljust(width) if column == 0 else str(cell).rjust(width) for column, (cell, width) in enumerate(zip(row, widths))]
+    lines = [[cell.strip("*") for cell in row] for row in lines]
+    widths = [max(len(row[column]) for row in lines) for column in range(len(header))]
+    for row in lines:
+        cells = [cell.ljust(width) if column == 0 else cell.rjust(width) for column, (cell, width) in enumerate(zip(row, widths))]
         print("  ".join(cells).rstrip())
     sys.stdout.flush()
