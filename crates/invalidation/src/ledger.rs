@@ -327,7 +327,7 @@ impl Ledger {
         if let Some(standing) = state.standing.as_mut().filter(|_| is_first) {
             // End the read lease until these servers were polled, because other routers may have announced
             // pending deletes there.
-            standing.reads_until = None;
+            (standing.reads_until, standing.polled_until) = (None, None);
             state.check_lease(clock::now());
         }
         state.pair_twins();
@@ -400,7 +400,7 @@ impl Ledger {
         let is_waiting = || {
             let state = self.state.lock();
             let is_unasked = |account: &Account| !account.gate.has_read_lease() && !account.has_entries();
-            state.is_blind(clock::now()) || state.accounts.iter().any(is_unasked)
+            state.lacks_polls(clock::now()) || state.accounts.iter().any(is_unasked)
         };
         let looked = async {
             loop {
@@ -421,7 +421,7 @@ impl Ledger {
         state
             .standing
             .as_ref()
-            .is_none_or(|standing| standing.reads_until.is_some())
+            .is_none_or(|standing| standing.polled_until.is_some())
     }
 
     /// Returns the handle through which requests check a server's state without the ledger's lock.
@@ -746,7 +746,7 @@ impl Ledger {
                     && account.is_known(account.backlog.last(), u64::MAX, known),
                 is_stale: account.is_noticed()
                     || account.flagged.as_ref().is_some_and(|flagged| flagged.by_others),
-                is_closed: account.is_closed() || !account.gate.has_read_lease() || state.is_blind(now),
+                is_closed: account.is_closed() || !account.gate.has_read_lease() || state.lacks_polls(now),
                 started_unix: account.started_unix,
                 totals: account.totals,
             })

@@ -292,3 +292,19 @@ fn a_pipelined_read_never_sees_the_write_behind_it() {
         }
     });
 }
+
+#[test]
+fn routers_that_reach_their_coordinator_take_deletes_while_all_servers_are_down() {
+    in_cluster(cluster(2, 1), async |world| {
+        (0..3).for_each(|server| set_links(&world, server, Link::Refuses));
+        let mut talk = Talk::with(&world, 0).await;
+        for key in 0..10 {
+            sleep(SECOND).await;
+            assert_eq!(
+                talk.ask(&format!("delete k{key}~"), 1).await.0,
+                ["NOT_FOUND"],
+                "{key}"
+            );
+        }
+    });
+}

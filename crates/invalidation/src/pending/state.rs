@@ -132,6 +132,9 @@ pub(crate) struct Standing {
     /// The end of the read lease. Until then, this router is sure to know every pending delete of other routers
     /// that it must respect.
     pub reads_until: Option<Instant>,
+    /// The same by the latest polls alone. It is later than the lease while no server answers, because reads then wait
+    /// for another poll.
+    pub polled_until: Option<Instant>,
     /// Whether the read lease has expired. Every read must then check the ledger under its lock.
     pub is_blind: bool,
     /// Whether neither a server nor the coordinator has answered for 3 s. This router's list of servers may then
@@ -392,6 +395,13 @@ impl LedgerState {
         self.standing
             .as_ref()
             .is_some_and(|standing| standing.reads_until.is_none_or(|until| until <= now))
+    }
+
+    /// Whether the polls of the servers are too old to show the routers that serve without the coordinator.
+    pub(crate) fn lacks_polls(&self, now: Instant) -> bool {
+        self.standing
+            .as_ref()
+            .is_some_and(|standing| standing.polled_until.is_none_or(|until| until <= now))
     }
 
     /// Allows or blocks reads from all servers when the read lease has begun or expired.

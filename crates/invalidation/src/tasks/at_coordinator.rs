@@ -207,7 +207,7 @@ impl Announcer {
             // that serve without the coordinator. A coordinator that knows no other router may have lost its
             // records, so a server must have answered too.
             let is_alone = records.members.iter().all(|process| cluster.is_own(process));
-            let is_blind = state.is_blind(now) || is_alone && !cluster.has_met_server.get();
+            let is_blind = state.lacks_polls(now) || is_alone && !cluster.has_met_server.get();
             while let Some((version, _)) = self
                 .unheard
                 .pop_front_if(|(_, revision)| *revision <= heard && !is_blind)

@@ -193,11 +193,12 @@ impl Lookout {
                 .iter()
                 .all(|post| post.is_newer_than(at, self.overdue.get()))
         };
-        let until = until.filter(|_| self.alone_at.get().is_none_or(has_looked));
+        let reads_until = until.filter(|_| self.alone_at.get().is_none_or(has_looked));
         let has_servers = !posts.is_empty() || state.accounts.iter().all(|account| account.server.is_none());
         let is_cut_off = cluster.is_cut_off(now);
         if let Some(standing) = state.standing.as_mut().filter(|_| has_servers) {
-            standing.reads_until = standing.reads_until.max(until);
+            standing.reads_until = standing.reads_until.max(reads_until);
+            standing.polled_until = standing.polled_until.max(until);
             standing.is_cut_off = is_cut_off;
         }
         state.refuse_if_cut_off();
