@@ -23,7 +23,7 @@ pub(super) struct Moves {
     source: Address,
     /// For each server of `before`, whether it is the source.
     is_source: Vec<bool>,
-    /// For each server of `after`, what it needs from the source, and its indexes in `before`.
+    /// For each server of `after`, what it needs from the source, and if anything, its indexes in `before`.
     targets: Vec<(Need, Vec<usize>)>,
 }
 
@@ -40,11 +40,10 @@ impl Moves {
             before.has_copies() || after.has_copies() || !before.leaves_keys_to(source, &after);
         let target = |(address, need): (&Address, Need)| {
             let gains = || gives_new_keys && !after.leaves_keys_to(address, &before);
-            let is_needed = address != source && (need != Need::NewKeys || gains());
-            (
-                if is_needed { need } else { Need::Nothing },
-                before.places_of(address),
-            )
+            match address != source && (need != Need::NewKeys || gains()) {
+                true => (need, before.places_of(address)),
+                false => (Need::Nothing, Vec::new()),
+            }
         };
         Self {
             targets: after.addresses().zip(needs).map(target).collect(),
@@ -69,7 +68,11 @@ impl Moves {
         if !had.iter().any(|old| self.is_source[*old]) {
             return Vec::new();
         }
-        let mut owners = self.after.owners(key, key);
+        // Placing a key takes one hash for each server, and a replacement keeps all places.
+        let mut owners = match self.before.places_alike(&self.after) {
+            true => had.clone(),
+            false => self.after.owners(key, key),
+        };
         owners.retain(|owner| match &self.targets[*owner] {
             (Need::Nothing, _) => false,
             (Need::NewKeys, places) => !places.iter().any(|old| had.contains(old)),

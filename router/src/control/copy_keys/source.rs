@@ -17,6 +17,7 @@ use servers::limited::{Lack, learn};
 use servers::plain::Connection;
 use servers::selection::Forgotten;
 use servers::server::Server;
+use service::histogram::Totals;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, sleep_until};
 use tracing::{info, warn};
@@ -66,6 +67,19 @@ impl Default for Allowance {
             pace: parking_lot::Mutex::default(),
         }
     }
+}
+
+impl Allowance {
+    /// Keeps up to date what latency the clients are used to.
+    pub(crate) fn note_usual(&self, shared: &Shared) {
+        self.pace.lock().note_usual(clock::now(), || latencies(shared));
+    }
+}
+
+/// The latencies of all replies of servers to clients' requests.
+fn latencies(shared: &Shared) -> Totals {
+    let servers = shared.registry.destinations();
+    stats::totals(&Vec::from_iter(servers.iter().flat_map(|(_, counted)| counted)))
 }
 
 /// A server from which items are copied to the servers that own their keys in the new hash ring, `after`.
@@ -419,16 +433,7 @@ impl Source {
         let now = clock::now();
         let until = match self.shared.settings.warm_rate {
             Some(rate) => began + Duration::from_micros(copied * lanes as u64 * 1_000_000 / u64::from(rate)),
-            None => {
-                let latencies = || {
-                    let servers = self.shared.registry.destinations();
-                    stats::totals(&Vec::from_iter(servers.iter().flat_map(|(_, counted)| counted)))
-                };
-                self.allowance
-                    .pace
-                    .lock()
-                    .spend(items, now, self.is_alone, latencies)
-            }
+            None => (self.allowance.pace.lock()).spend(items, now, self.is_alone, || latencies(&self.shared)),
         };
         // Even a sleep of zero takes a millisecond.
         if until > now {

@@ -86,7 +86,13 @@ impl Driver {
                     self.learn_entries(entries.borrow().clone());
                 }
                 () = ledger.contents_changed() => {}
-                Some(done) = self.jobs.tasks.join_next() => self.job_ended(done),
+                Some(done) = self.jobs.tasks.join_next() => {
+                    self.job_ended(done);
+                    // A change has a job for each server, and a round takes time for each job.
+                    while let Some(done) = self.jobs.tasks.try_join_next() {
+                        self.job_ended(done);
+                    }
+                }
                 Some(Ok(look)) = self.sources.hosts.looks.join_next() => self.sources.hosts.learn(look, clock::now()),
                 Some(order) = orders.recv(), if is_free => self.obey(order).await,
                 Ok(()) = names.changed(), if is_free => self.names_changed(),

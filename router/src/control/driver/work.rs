@@ -173,6 +173,7 @@ impl Driver {
     /// Moves the end of the copying later while it makes progress.
     pub(super) fn observe_copying(&mut self) {
         self.give_up_unknown_placements();
+        self.jobs.allowance.note_usual(&self.shared);
         if self
             .seen
             .followed

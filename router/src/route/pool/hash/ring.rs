@@ -179,7 +179,7 @@ impl KeyRing {
     }
 
     /// Whether two rings give each key the same indexes.
-    fn places_alike(&self, other: &Self) -> bool {
+    pub(crate) fn places_alike(&self, other: &Self) -> bool {
         let have_same_zones = !matches!(self.copies, Copies::Several(_)) || self.zones == other.zones;
         self.checksum == other.checksum && self.copies == other.copies && have_same_zones
     }
