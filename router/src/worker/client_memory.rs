@@ -18,7 +18,7 @@ use super::sessions::uploads::Upload;
 use crate::wire::ids::ClientId;
 
 /// A request of this size needs a reservation if it arrives in parts.
-pub(super) const LONG_REQUEST_BYTES: usize = 32 << 10;
+const LONG_REQUEST_BYTES: usize = 32 << 10;
 /// The free space behind a long request, so that the read of its end shows whether the socket is empty.
 const SLACK_BYTES: usize = 4 << 10;
 /// The eighths of the limit for long requests.
@@ -141,6 +141,20 @@ impl Core {
         self.sessions.flight.prefer_newest(stalled.len().div_ceil(2));
         for id in stalled {
             self.close_for_memory(id);
+        }
+    }
+
+    /// Sends long requests before the turn ends. Their bytes are still in the CPU's cache, and the send buffers stay
+    /// small enough to be reused. A larger one would need new pages in each turn.
+    #[cold]
+    pub(super) fn flush_long_requests(&mut self) {
+        for id in &self.dirty_servers {
+            if let Some(upstream) = self.servers.get_mut(*id)
+                && upstream.unsent_bytes() >= LONG_REQUEST_BYTES
+            {
+                // The server stays in the list, so the end of the turn reports its failures and sets its deadline.
+                upstream.flush(self.now);
+            }
         }
     }
 

@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
-use super::client_memory::LONG_REQUEST_BYTES;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
@@ -370,20 +369,6 @@ impl Core {
             || !self.dirty_servers.is_empty()
             || !self.sessions.dirty.is_empty()
             || self.sessions.flight.has_next()
-    }
-
-    /// Sends long requests before the turn ends. Their bytes are still in the CPU's cache, and the send buffers stay
-    /// small enough to be reused. A larger one would need new pages in each turn.
-    #[cold]
-    pub(super) fn flush_long_requests(&mut self) {
-        for id in &self.dirty_servers {
-            if let Some(upstream) = self.servers.get_mut(*id)
-                && upstream.unsent_bytes() >= LONG_REQUEST_BYTES
-            {
-                // The server stays in the list, so the end of the turn reports its failures and sets its deadline.
-                upstream.flush(self.now);
-            }
-        }
     }
 
     fn flush_servers(&mut self) {
