@@ -188,7 +188,7 @@ pub(super) struct Settings {
     /// Example: --ttl-jitter-mode symmetric
     #[arg(long, value_name = "MODE", help_heading = heading::MEMORY, hide_short_help = true)]
     ttl_jitter_mode: Option<String>,
-    /// HTTP address for metrics [default: none]
+    /// HTTP address of the page and the metrics [default: none]
     ///
     /// It serves /metrics (Prometheus), /healthz and /readyz. Without this option, the node uses the environment variable
     /// HEARTH_NODE_ADMIN, which the container image sets.

@@ -114,12 +114,15 @@ fn warning(pool: &Pool, server: &Server) -> Option<String> {
             "{name} is a proxy, so no items are copied: each moved key is missed once. It must not lead back to these routers."
         )),
         (None, Role::Joins) if server.foreign_items > 0 => Some(format!(
-            "{name} holds {} items that may be old or another application's. {} will be deleted.",
-            count(server.foreign_items),
-            if server.is_shared {
-                "Those with a prefix of --own-keys"
-            } else {
-                "They"
+            "{name} holds {} that may be old or another application's. {} will be deleted.",
+            match server.foreign_items {
+                1 => "1 item".to_owned(),
+                items => format!("{} items", count(items)),
+            },
+            match server.foreign_items {
+                _ if server.is_shared => "Items with a prefix of --own-keys",
+                1 => "It",
+                _ => "They",
             }
         )),
         (None, _) => None,

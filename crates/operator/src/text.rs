@@ -86,7 +86,10 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -
     let widest = |column: usize| lines.iter().map(|line| width(&line[column])).max();
     let mut columns: Vec<(usize, usize)> = used.map(|column| (column, widest(column).unwrap_or(0))).collect();
     let needed: usize = columns.iter().map(|(_, width)| width + 2).sum();
-    for _ in WIDTH + 2..needed {
+    // Narrow gaps are better than a shortened address.
+    let is_tight = needed > WIDTH + 2 && needed - columns.len() <= WIDTH + 1;
+    let gap = if is_tight { " " } else { "  " };
+    for _ in (WIDTH + 2..needed).filter(|_| !is_tight) {
         if let Some((_, width)) = columns.iter_mut().max_by_key(|(_, width)| *width) {
             *width -= 1;
         }
@@ -103,7 +106,7 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -
         let _ = writeln!(
             out,
             "{}",
-            Vec::from_iter(columns.iter().map(cell)).join("  ").trim_end()
+            Vec::from_iter(columns.iter().map(cell)).join(gap).trim_end()
         );
     }
     out
@@ -188,6 +191,13 @@ mod tests {
         );
         assert!(text.lines().all(|line| width(line) == WIDTH), "{text}");
         assert!(text.contains("\nstartx") && text.ends_with("xend    1 %\n") && !text.contains("ZONE"));
+    }
+
+    #[test]
+    fn a_table_that_is_a_little_too_wide_shortens_nothing() {
+        let row = ["a", "b", "c"].map(|letter| letter.repeat(26));
+        let text = table(["A", "B", "C"], std::slice::from_ref(&row));
+        assert_eq!(text.lines().nth(1), Some(row.join(" ").as_str()));
     }
 
     #[test]

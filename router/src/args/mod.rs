@@ -759,7 +759,7 @@ pub struct Options {
     #[arg(help_heading = heading::PERFORMANCE, hide_short_help = true)]
     pub busy_poll: Duration,
 
-    /// HTTP address for metrics and changes
+    /// HTTP address of the page, metrics and changes
     ///
     /// It serves /metrics (Prometheus), /healthz, /readyz and /topology.
     ///

@@ -56,8 +56,9 @@ pub(crate) fn like(options: &Options, client: &str, key: &str) -> Result<String,
         HashKind::names().filter(|name| placed_by(name).is_ok_and(|(_, place)| place.name == **holder));
     let others: Vec<&str> = others.collect();
     Err(format!(
-        "{client} puts {key:?} on {}, but {holder} has it. A prefix that the client does not hash is said with \
-         --hash-skip-prefix; these would put it there: {}",
+        "{client} puts {key:?} on {}, but {holder} has it.\n\
+         If the client leaves a prefix out of its hash, name it with --hash-skip-prefix.\n\
+         These hashes would put it there: {}",
         place.name,
         others.join(", ")
     ))

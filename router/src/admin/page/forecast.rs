@@ -122,10 +122,9 @@ pub(super) fn of_pool(servers: &[(u64, Answer)], keys: Keys) -> Value {
     let prefixes = prefixes.filter(|prefix| known.iter().all(|one| one.prefixes.contains_key(*prefix)));
     let mut prefixes: Vec<(&String, [f64; 4])> = prefixes
         .map(|prefix| {
-            (
-                prefix,
-                factors.map(|factor| sum(&|one| one.prefixes[prefix].at(factor))),
-            )
+            // A prefix has a sample of its own, whose error can make it seem larger than the whole.
+            let of = |one: &Estimate, factor| one.prefixes[prefix].at(factor).min(one.misses.at(factor));
+            (prefix, factors.map(|factor| sum(&|one| of(one, factor))))
         })
         .collect();
     prefixes.sort_by(|(_, one), (_, other)| other[0].total_cmp(&one[0]));

@@ -196,7 +196,9 @@ impl Driver {
         let is_waiting =
             !self.seen.wants.is_empty() || !self.view.wants.is_empty() || self.seen.offer.is_some();
         let obstacle = match is_waiting {
-            true if !self.serving.is_reachable() => Some("this router does not reach its coordinator"),
+            true if !self.serving.is_reachable() && !self.is_alone() => {
+                Some("this router does not reach its coordinator")
+            }
             true if self.file.error.is_some() => Some("this router cannot write to its --state folder"),
             true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => {
                 Some("the coordinator may have forgotten routers: they get a few seconds to notice")
