@@ -22,7 +22,7 @@ impl Store {
         let Some(shard) = self.shards.get(cursor.shard) else {
             return (0, None);
         };
-        let (count, next) = shard.0.lock().drop_forgotten(cursor.bucket, BITE);
+        let (count, next) = shard.0.lock().drop_forgotten(cursor.position, BITE);
         (count, Some(cursor.at(next)))
     }
 

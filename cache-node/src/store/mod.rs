@@ -450,8 +450,8 @@ impl Store {
     }
 
     /// Scans all live items in small steps (`lru_crawler metadump`). Start with `ScanCursor::default()` and
-    /// pass the returned cursor until it is `None`. Items that change during the scan may be visited twice or
-    /// missed. The callback must not call the store.
+    /// pass the returned cursor until it is `None`. An item that exists during the whole scan is visited, seldom
+    /// twice. The callback must not call the store.
     pub fn scan(
         &self,
         cursor: ScanCursor,
@@ -459,7 +459,7 @@ impl Store {
         visit: &mut impl FnMut(&[u8], Item<'_>),
     ) -> Option<ScanCursor> {
         let shard = &self.shards.get(cursor.shard)?.0;
-        let next = shard.lock().scan(cursor.bucket, BITE, now.0, visit);
+        let next = shard.lock().scan(cursor.position, BITE, now.0, visit);
         Some(cursor.at(next))
     }
 }
@@ -468,17 +468,17 @@ impl Store {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScanCursor {
     shard: usize,
-    bucket: usize,
+    position: usize,
 }
 
 impl ScanCursor {
-    /// The position at this bucket of the same shard, or without one at the start of the next shard.
-    const fn at(self, bucket: Option<usize>) -> Self {
-        match bucket {
-            Some(bucket) => Self { bucket, ..self },
+    /// The cursor at this position of the same shard, or without one at the start of the next shard.
+    const fn at(self, position: Option<usize>) -> Self {
+        match position {
+            Some(position) => Self { position, ..self },
             None => Self {
                 shard: self.shard + 1,
-                bucket: 0,
+                position: 0,
             },
         }
     }

@@ -67,18 +67,15 @@ impl Shard {
         }
     }
 
-    /// Removes the forgotten items of `buckets` buckets, starting at `from`. Returns how many, and the next bucket.
+    /// Removes the forgotten items of `buckets` buckets, starting at `from`. Returns how many, and the next position.
     pub(in crate::store) fn drop_forgotten(&mut self, from: usize, buckets: usize) -> (u64, Option<usize>) {
-        let (next, all, mut count) = (from + buckets, self.index.buckets(), 0);
-        let mut keys = Vec::new();
-        for bucket in from..next.min(all) {
-            self.index.for_each_in(&self.arena, bucket, |_slot, loc| {
-                let key = key_of(&self.arena, loc);
-                if self.is_forgotten(key) {
-                    keys.push(key.to_vec());
-                }
-            });
-        }
+        let (mut keys, mut count) = (Vec::new(), 0);
+        let next = self.index.scan(&self.arena, from, buckets, |_slot, loc| {
+            let key = key_of(&self.arena, loc);
+            if self.is_forgotten(key) {
+                keys.push(key.to_vec());
+            }
+        });
         for key in &keys {
             let key = Lookup {
                 key,
@@ -90,6 +87,6 @@ impl Shard {
             }
             self.forget_on_flash(key);
         }
-        (count, (next < all).then_some(next))
+        (count, next)
     }
 }

@@ -97,10 +97,6 @@ impl Index {
         self.items
     }
 
-    pub(super) fn buckets(&self) -> usize {
-        self.buckets
-    }
-
     /// Returns the number of frames that the primary and overflow buckets occupy.
     pub(super) fn frames(&self) -> usize {
         self.pages.len() + self.overflow_pages.len()
@@ -352,11 +348,31 @@ impl Index {
         true
     }
 
-    /// Calls `visit` for every entry in one primary bucket and its overflow buckets.
-    pub(super) fn for_each_in(&self, arena: &Arena, bucket: usize, mut visit: impl FnMut(Slot, Location)) {
-        if bucket >= self.buckets {
-            return;
+    /// Calls `visit` for the entries of `buckets` buckets. A scan begins with `from` 0, and goes on with the position
+    /// that is returned.
+    ///
+    /// A position is a key hash with its bits reversed. In that order each bucket is one range, and a split or a merge
+    /// moves no entry. So a scan misses none, however the index changes between its steps.
+    pub(super) fn scan(
+        &self,
+        arena: &Arena,
+        mut from: usize,
+        buckets: usize,
+        mut visit: impl FnMut(Slot, Location),
+    ) -> Option<usize> {
+        let unsplit = self.mask >> 1;
+        for _ in 0..buckets {
+            let bucket = self.bucket_of(from.reverse_bits() as u64);
+            self.for_each_in(arena, bucket, &mut visit);
+            let is_split = (bucket | (self.mask ^ unsplit)) < self.buckets;
+            let known_bits = if is_split { self.mask } else { unsplit };
+            from = (from | !known_bits.reverse_bits()).checked_add(1)?;
         }
+        Some(from)
+    }
+
+    /// Calls `visit` for every entry in one primary bucket and its overflow buckets.
+    fn for_each_in(&self, arena: &Arena, bucket: usize, mut visit: impl FnMut(Slot, Location)) {
         let mut at = self.primary(arena, bucket);
         loop {
             let line = arena.line(at);

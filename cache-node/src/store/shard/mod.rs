@@ -485,7 +485,7 @@ impl Shard {
         });
     }
 
-    /// Visits the live items of `buckets` buckets, starting at `from`. Returns the next bucket, if any.
+    /// Visits the live items of `buckets` buckets, starting at `from`. Returns the next position, if any.
     pub(super) fn scan(
         &mut self,
         from: usize,
@@ -494,22 +494,18 @@ impl Shard {
         visit: &mut impl FnMut(&[u8], Item<'_>),
     ) -> Option<usize> {
         self.flush_if_due(now);
-        let (next, all) = (from + buckets, self.index.buckets());
-        for bucket in from..next.min(all) {
-            self.index.for_each_in(&self.arena, bucket, |slot, loc| {
-                let found = FoundItem {
-                    slot,
-                    loc,
-                    header: Header::read(self.arena.tail(loc.pos())),
-                    freq: Index::freq(&self.arena, slot),
-                };
-                let key = key_of(&self.arena, loc);
-                if !self.is_gone(&found, now) && !self.is_forgotten(key) {
-                    visit(key, self.view(&found, now));
-                }
-            });
-        }
-        (next < all).then_some(next)
+        self.index.scan(&self.arena, from, buckets, |slot, loc| {
+            let found = FoundItem {
+                slot,
+                loc,
+                header: Header::read(self.arena.tail(loc.pos())),
+                freq: Index::freq(&self.arena, slot),
+            };
+            let key = key_of(&self.arena, loc);
+            if !self.is_gone(&found, now) && !self.is_forgotten(key) {
+                visit(key, self.view(&found, now));
+            }
+        })
     }
 
     /// Registers a listener for evictions.

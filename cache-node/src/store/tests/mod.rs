@@ -6,6 +6,7 @@ mod expiry;
 mod image;
 mod large;
 mod model;
+mod scans;
 mod threads;
 
 use protocol::UnixSeconds;
