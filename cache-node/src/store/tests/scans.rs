@@ -37,7 +37,7 @@ fn a_scan_visits_each_lasting_item_while_many_others_come_and_go() {
             }
             _ => {}
         }
-        cursor = store.scan(at, now(&store), &mut |key, _item| drop(seen.insert(key.to_vec())));
+        cursor = store.scan(at, now(&store), &mut |key, _item| seen.extend([key.to_vec()]));
         steps += 1;
     }
     assert!(steps > 100, "{steps}");
