@@ -15,7 +15,7 @@ nodes:
   cpu: 500m
   extraArgs: []
   # Time limit for copying the items of a stopping node to the other nodes.
-  # null: 60 s for each GiB of memory and of flash, and at least 600 s.
+  # null: 250 s for each GiB of memory and 60 s for each GiB of flash, and at least 600 s.
   handOverSeconds: null
   # After a node is lost, the other nodes get its keys after this time.
   absentSeconds: 60

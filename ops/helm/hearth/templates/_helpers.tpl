@@ -195,11 +195,11 @@ livenessProbe:
 {{ add (include "hearth.mebibytes" . | trim | int) (div (include "hearth.mebibytes" . | trim | int) 4) 64 }}Mi
 {{- end }}
 
-{{/* Time limit of a hand-over. A GiB holds about 5 million small items, which take 60 s at a third of the full pace. */}}
+{{/* Time limit of a hand-over. At the slowest pace, a GiB takes 250 s in small items, and 60 s in those of flash. */}}
 {{- define "hearth.handOverSeconds" -}}
 {{- if kindIs "invalid" .handOverSeconds }}
-{{- $mebibytes := add (include "hearth.memory" .memory) (include "hearth.memory" ((.flash).size | default "0Mi")) }}
-{{- max 600 (div (mul $mebibytes 60) 1024) }}
+{{- $flash := mul (include "hearth.memory" ((.flash).size | default "0Mi")) 60 }}
+{{- max 600 (div (add (mul (include "hearth.memory" .memory) 250) $flash) 1024) }}
 {{- else }}{{ int .handOverSeconds }}
 {{- end }}
 {{- end }}
