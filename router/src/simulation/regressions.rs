@@ -878,6 +878,7 @@ fn seeds_that_once_failed_pass() {
             17_004_924,
             "a router without servers still reached a machine that had left",
         ),
+        (19_017_690, "a change waited for a machine that its name had left"),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,

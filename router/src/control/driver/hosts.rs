@@ -30,6 +30,8 @@ use crate::shared::MovedName;
 
 /// The least time between two lookups of a name that is in question, and between two looks at its machines.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// How long a replacement waits for a machine that does not answer, and that the leader's DNS does not name.
+const UNNAMED_PATIENCE_MS: u64 = 10_000;
 /// The cause of the changes that this module requests.
 const CAUSE: &str = "DNS";
 
@@ -293,6 +295,7 @@ impl Driver {
             self.raise_questions(&records, now);
             self.answer_questions(&records, now);
             self.rename_successors();
+            self.withdraw_replacements();
         }
         if self.sources.hosts.asked_at.is_none_or(|at| now >= at + ASK_AGAIN) {
             self.sources.hosts.asked_at = Some(now);
@@ -520,6 +523,38 @@ impl Driver {
                 "the names of running servers have new addresses: copying their items"
             );
             self.request(&pool, want);
+        }
+    }
+
+    /// Withdraws a replacement that an outdated answer may have caused, because it would wait for ever. A router that
+    /// still gets that answer asks again.
+    fn withdraw_replacements(&mut self) {
+        if self.view.wants.is_empty() || self.view.leader() != Some(&self.place.terms.id) {
+            return;
+        }
+        for (pool, record) in self.idle_pools() {
+            let is_unnamed = |address: String| {
+                let is_unnamed =
+                    unpinned(&address).is_some_and(|(plain, ip)| !self.answer_for(&plain).contains(&ip));
+                let pool = pool.clone();
+                is_unnamed && self.has_failed(&Job::Probe { pool, address })
+            };
+            let is_outdated = |want: &Want| {
+                let mut joining = addresses(&want.servers)
+                    .into_iter()
+                    .filter(|it| !addresses(&record.new).contains(it));
+                want.from == CAUSE
+                    && want.unix_ms + UNNAMED_PATIENCE_MS <= self.seen.unix_ms
+                    && joining.any(is_unnamed)
+            };
+            if self.open_want(&pool).is_some_and(is_outdated) {
+                info!(
+                    pool,
+                    "the new machine of a server does not answer, and its name no longer leads there"
+                );
+                let want = self.want_addresses(&pool, &record, &BTreeMap::new());
+                self.request(&pool, want);
+            }
         }
     }
 
