@@ -61,7 +61,8 @@ impl Ledger {
         true
     }
 
-    /// Tells the workers which keys may need clearing.
+    /// Gives the workers the patterns of all pending deletes on memcached. A request for a matching key then waits
+    /// until the router has deleted the key's old value.
     pub(crate) fn publish_patterns(&self, state: &LedgerState) {
         let accounts = state.accounts.iter().filter(|account| account.takes_receipts());
         let deletes = accounts.flat_map(|account| account.patterns());

@@ -346,7 +346,8 @@ impl Ledger {
         }
     }
 
-    /// A few broken connections make a cache look like a proxy, whose contents nobody checks. So a cache gets more tries.
+    /// Asks what kind of server this is. A server whose connections break looks like a proxy, and the router does not
+    /// check a proxy's contents. So if the server was a cache before, the router asks several times.
     async fn ask_kind(&self, server: &Server) -> io::Result<Kind> {
         let was_cache = self.kind(&self.replica(server)).is_some_and(Kind::is_greeted);
         for _ in 0..if was_cache { PROXY_RECHECKS } else { 0 } {

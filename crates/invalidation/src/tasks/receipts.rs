@@ -1,10 +1,11 @@
 //! Deletes the old values of keys on a memcached, and spares the values that were stored after a delete by pattern.
 //!
-//! memcached cannot tell the two apart, so routers leave a **receipt** before they store a new value. It is an empty
-//! item, and proves that the key had no value at some moment after the delete was opened. An item with a receipt is
-//! therefore new. Without its receipt, a new value is deleted once, as if it had been evicted.
+//! memcached does not say whether an item is older than the delete. So a router deletes the key's old value, and then
+//! stores an empty item that records this: a **receipt**. Any later value of that key is new. If the receipt is lost,
+//! the router deletes the new value once, as if memcached had evicted it.
 //!
-//! The receipt of the empty key **opens** a delete. Its router writes it when the sweep may begin.
+//! Routers write receipts only for a delete that is **open**. The router that took the delete opens it when it may
+//! begin to delete the listed keys. For that it writes the receipt of the empty key.
 
 use std::io;
 
