@@ -79,7 +79,7 @@ pub(super) fn delete(session: &Session, args: &args::Delete) -> Result<(), Failu
         return Err(Failure::Incomplete { why, result });
     }
     if deletion.saved && deletion.at_all_routers {
-        let text = "The servers delete them in the background. You can store new values now.";
+        let text = "The servers delete them in the background.";
         session.result(&answer, &paragraph("", text));
         return Ok(());
     }
