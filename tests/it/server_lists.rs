@@ -124,22 +124,25 @@ fn a_signal_ends_a_router_while_changes_wait_for_each_other() {
     for _ in 0..4 {
         let first = named(&servers, &[0, 1, 2]).join(",");
         let args = ["-t", "2", "--sharded", &first, "--drain-timeout", "1s"];
+        // At full speed, a change can end between two looks at it.
+        let args = [&args[..], &["--migration-rate", "1"]].concat();
         let mut router = Process::start(Program::Router, &args);
         fill(&mut Client::connect(router.addr()), "key-");
-        let asked: Vec<_> = [&[0, 1][..], &[0, 1, 2], &[1, 2]]
-            .into_iter()
-            .map(|picked| {
-                let servers = named(&servers, picked);
-                let body = serde_json::json!({"servers": servers, "force": true}).to_string();
-                scrape::ask(router.admin(), "POST", "/topology", "", &body).expect("it is asked")
-            })
-            .collect();
-        eventually(PATIENCE, "a change is under way", || {
-            match told(&router, "/change")["phase"] != "steady" {
+        let ask = |picked: &[usize]| {
+            let body = serde_json::json!({"servers": named(&servers, picked), "force": true}).to_string();
+            scrape::ask(router.admin(), "POST", "/topology", "", &body).expect("it is asked")
+        };
+        let running = ask(&[0, 1]);
+        eventually(PATIENCE, "a change copies items", || {
+            let change = told(&router, "/change");
+            match change["phase"] == "pull" {
                 true => Ok(()),
-                false => Err("steady".to_owned()),
+                false => Err(change.to_string()),
             }
         });
+        let asked = [running, ask(&[0, 1, 2]), ask(&[1, 2])];
+        // Gives the router a turn to read the two changes that wait.
+        told(&router, "/change");
         router.signal(Signal::TERM);
         assert!(router.wait(Duration::from_secs(30)).success());
         drop(asked);
