@@ -20,7 +20,12 @@ fn check(name: &str, command: &mut Command) {
 fn the_models_are_as_expected() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
     let scratch = TempDir::new().expect("a scratch folder");
-    for (name, ops) in [("coordination", "2"), ("writes", "3"), ("late_stores", "3")] {
+    for (name, ops) in [
+        ("coordination", "2"),
+        ("writes", "3"),
+        ("marker_copies", "3"),
+        ("late_stores", "3"),
+    ] {
         let program = scratch.path().join(name);
         let mut build = Command::new("rustc");
         build.args(["-O", "--edition", "2021", "-o"]).arg(&program);

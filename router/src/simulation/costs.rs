@@ -163,7 +163,7 @@ fn requests_take_the_round_trips_that_the_manual_names() {
         "miss 1, set 1, hit 1, incr 1, 20 incr 1, delete 1, add 1, 50 misses 1",
         "miss 2, set 3, hit 1, incr 3, 20 incr 6, delete 3, add 3, 50 misses 2",
         "miss 2, set 3, hit 1, incr 1, 20 incr 1, delete 2, add 2, 50 misses 2",
-        "miss 5, set 7, hit 1, incr 3, 20 incr 8, delete 6, add 6, 50 misses 5",
+        "miss 3, set 5, hit 1, incr 3, 20 incr 8, delete 4, add 4, 50 misses 3",
     ];
     assert_eq!(found, expected);
 }

@@ -365,10 +365,14 @@ impl Notes {
             let is_guess = guess.is_some();
             let read = match (guess, ahead.take()) {
                 (Some(guess), _) => guess,
-                (None, Some((reply, before))) => {
-                    known = before;
-                    Self::parse(reply)?
-                }
+                (None, Some((reply, before))) => match Self::parse(reply)? {
+                    // A pool with copies may have taken this marker back since.
+                    read if Writer::decode(read.writer).nonce == nonce => self.read(look, cx).await?,
+                    read => {
+                        known = before;
+                        read
+                    }
+                },
                 (None, None) => self.read(look, cx).await?,
             };
             // A route to several pools can report a conflict although the pool that is read took the change.

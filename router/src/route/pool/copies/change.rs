@@ -16,6 +16,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use invalidation::MARKER_SUFFIX;
 use servers::clock;
 
 use super::claims;
@@ -40,7 +41,7 @@ const LATER_WRITE_PATIENCE: Duration = Duration::from_millis(300);
 const LATER_WRITE_LOOK: Duration = Duration::from_millis(5);
 
 /// The owners of the key, as one write deals with them.
-struct Change<'m> {
+pub(super) struct Change<'m> {
     owners: &'m Owners,
     request: &'m Rc<OwnedRequest>,
     cx: &'m TaskContext,
@@ -62,17 +63,8 @@ pub(super) async fn change(
     cx: &TaskContext,
 ) -> Reply {
     let Team { holders, cleared } = owners.of(&request.key, &request.hashed);
-    let mut change = Change {
-        owners,
-        request,
-        cx,
-        missed: Missed::default(),
-        followers: Vec::new(),
-        cleared: cleared.clone(),
-        ended: cx.connections_ended(),
-        began: clock::now(),
-        leader_changes: 0,
-    };
+    let mut change = Change::at(holders[0], owners, request, cx);
+    change.cleared.clone_from(&cleared);
     let (leader, found) = match change.look_at_all(holders).await {
         Ok(leader) => leader,
         Err(failure) => return change.give_up(failure),
@@ -108,6 +100,56 @@ pub(super) async fn change(
 }
 
 impl<'m> Change<'m> {
+    /// A write that begins now.
+    pub(super) fn at(
+        leader: &Member,
+        owners: &'m Owners,
+        request: &'m Rc<OwnedRequest>,
+        cx: &'m TaskContext,
+    ) -> Self {
+        Self {
+            owners,
+            request,
+            cx,
+            missed: Missed::default(),
+            followers: Vec::new(),
+            cleared: Vec::new(),
+            ended: cx.connections_ended(),
+            began: clock::now(),
+            leader_changes: leader.account.changes(),
+        }
+    }
+
+    pub(super) fn miss(&mut self, member: &'m Member, failure: Reply) {
+        self.missed.add(member, failure);
+    }
+
+    /// Records the pending deletes of the servers that were missed, and returns what the client gets.
+    pub(super) async fn finish(mut self, answer: Reply) -> Reply {
+        self.missed.record(self.request, self.cx).await;
+        self.missed.answer(answer, self.owners.ledger())
+    }
+
+    /// Ends a write that the first of `holders` has taken without step 1.
+    pub(super) async fn catch_up(mut self, holders: &[&'m Member], answer: Reply) -> Reply {
+        let leader = holders[0];
+        let followers = holders[1..].iter().filter(|member| !self.missed.has(member));
+        let asked = Vec::from_iter(followers.map(|member| Asked::look(member, self.request, self.cx)));
+        self.note(asked.into_iter()).await;
+        let spread = match self.read_again(leader, 0).await {
+            Ok((value, cas)) => self.spread(leader, value, cas).await,
+            Err(failure) => Err(failure),
+        };
+        let answer = match spread {
+            Ok(()) => answer,
+            Err(failure) => {
+                self.missed.add(leader, failure.clone());
+                self.give_up(failure)
+            }
+        };
+        self.finish(answer).await
+    }
+
     /// Step 1. Returns the leader and what it holds. If only a follower has the item, the leader gets a copy first.
     async fn look_at_all(&mut self, mut holders: Vec<&'m Member>) -> Result<(&'m Member, Found), Reply> {
         let (request, cx) = (self.request, self.cx);
@@ -261,6 +303,33 @@ impl<'m> Change<'m> {
         }
     }
 
+    /// Prepares another try of step 3. The first `claimed` of the cleared owners have their claims already.
+    async fn read_again(
+        &mut self,
+        leader: &Member,
+        claimed: usize,
+    ) -> Result<(Option<Value>, Option<u64>), Reply> {
+        self.claim_missing().await;
+        for member in self.cleared.split_off(claimed) {
+            claims::delete(member, self.request, &mut self.missed, self.cx).await;
+        }
+        self.read(leader).await
+    }
+
+    /// Replaces the followers' markers with claims. A marker that is stored [at once](super::at_once) can win step 3
+    /// without a read of the leader, but not against a claim.
+    async fn claim_all(&mut self) {
+        let members = Vec::from_iter(self.followers.drain(..).map(|follower| follower.member));
+        let claimed = claims::claim(&members, self.request, &mut self.missed, self.cx).await;
+        self.followers.extend(claimed.iter().filter_map(|claimed| {
+            Some(Follower {
+                member: claimed.member,
+                found: Found::Claim(claimed.claim?.cas()),
+                is_claimed: true,
+            })
+        }));
+    }
+
     /// Step 3, which ends when each follower has `value`, a later one or none. `cas` is that of the leader.
     async fn spread(
         &mut self,
@@ -272,13 +341,11 @@ impl<'m> Change<'m> {
         let had_copies = self.followers.iter().any(|follower| !follower.is_claimed);
         let mut written = Vec::new();
         for round in 0..STORES {
+            if round == STORES - 1 && request.key.ends_with(MARKER_SUFFIX) {
+                self.claim_all().await;
+            }
             if round > 0 {
-                let cleared = self.cleared.len();
-                self.claim_missing().await;
-                for member in self.cleared.split_off(cleared) {
-                    claims::delete(member, request, &mut self.missed, cx).await;
-                }
-                (value, cas) = self.read(leader).await?;
+                (value, cas) = self.read_again(leader, self.cleared.len()).await?;
             }
             let mut asked = Vec::new();
             for follower in self.followers.drain(..) {
@@ -310,13 +377,13 @@ impl<'m> Change<'m> {
     }
 
     /// Whether no copy of an old value can have been made since step 2 began.
-    fn is_quick(&self) -> bool {
+    pub(super) fn is_quick(&self) -> bool {
         self.owners.copies_wait(&self.request.key, &self.request.hashed) && clock::now() <= self.began + QUICK
     }
 
     /// Looks at the owners that had this write's value, each with its cas unique. A later write changes all of them.
     /// If only some have changed, those may have lost the value and got a copy of the old one.
-    async fn expect_no_copy(&mut self, written: Vec<(&'m Member, u64)>) {
+    pub(super) async fn expect_no_copy(&mut self, written: Vec<(&'m Member, u64)>) {
         let (request, cx) = (self.request, self.cx);
         let deadline = cx.now().after(LATER_WRITE_PATIENCE);
         loop {

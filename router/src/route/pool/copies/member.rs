@@ -142,10 +142,14 @@ pub(super) struct Missed<'m> {
 
 impl<'m> Missed<'m> {
     pub(super) fn add(&mut self, member: &'m Member, failure: Reply) {
-        if self.waiting.iter().all(|known| known.place != member.place) {
+        if !self.has(member) {
             self.waiting.push(member);
         }
         self.failure.get_or_insert(failure);
+    }
+
+    pub(super) fn has(&self, member: &Member) -> bool {
+        self.waiting.iter().any(|known| known.place == member.place)
     }
 
     /// Forgets a server that has failed once, and then answered.

@@ -9,6 +9,7 @@
 //! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
 //! | `write` | sets |
 //! | `change` | `add`, `incr` and the other commands that depend on the item |
+//! | `at_once` | the markers of late stores |
 //! | `delete` | deletes |
 //! | `touch` | `touch` and `gat` |
 //! | `pace` | notices slow writes, so that a slow server is set aside |
@@ -38,6 +39,8 @@ mod touch;
 mod change;
 mod write;
 
+mod at_once;
+
 #[cfg(test)]
 mod tests;
 
@@ -63,6 +66,7 @@ use crate::route::engine::{
 use crate::wire::ids::PoolId;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
+use at_once::MarkerStores;
 use filling::Filling;
 pub(crate) use member::LAST_SECONDS;
 use member::Member;
@@ -140,6 +144,7 @@ impl Copies {
             reads: Reads::new(self.reading, id),
             repairs: Repairs::new(&owners),
             pace: Pace::new(&owners),
+            markers: MarkerStores::default(),
             owners,
         });
         builder.worker.set_pool(id, &route);
@@ -155,6 +160,7 @@ struct CopiesRoute {
     reads: Reads,
     repairs: Repairs,
     pace: Pace,
+    markers: MarkerStores,
 }
 
 impl CopiesRoute {
@@ -265,6 +271,10 @@ impl Route for CopiesRoute {
             Op::Touch | Op::Gat | Op::Gats if !request.expires_at_once(unix()) => Box::pin(async move {
                 let touch = pin!(touch::touch(&self.owners, &self.repairs, &request, &cx));
                 self.timed(touch, &request, &cx).await
+            }),
+            _ if at_once::is_marker_store(&request) => Box::pin(async move {
+                let store = self.markers.store(&self.owners, &self.repairs, &request, &cx);
+                self.as_change(store.await)
             }),
             _ if is_change(&request) => Box::pin(async move {
                 let change = pin!(change::change(&self.owners, &self.repairs, &request, &cx));

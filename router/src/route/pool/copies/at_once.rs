@@ -1,0 +1,192 @@
+//! Stores a marker of late stores on all owners in one round trip.
+//!
+//! ```text
+//! all, at once   ms MARKER … ME c    or C92, with the cas unique that each owner gave this worker's last store
+//! ```
+//! | answers | what follows |
+//! |---|---|
+//! | all have stored it | nothing |
+//! | the leader refuses | the followers' copies are taken back |
+//! | a follower refuses an add | it may have a marker that the leader has lost. The new one is taken back, and the add becomes an ordered [change](super::change) |
+//! | a follower refuses a swap | it gets the leader's marker, as in a change |
+//!
+//! So a follower can hold a marker for a moment that the leader never had. Clients must not see such a value, but they
+//! do not read markers. `docs/model/marker_copies.rs` checks every schedule.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use ahash::AHashMap;
+use bytes::Bytes;
+use invalidation::MARKER_SUFFIX;
+
+use super::change::{Change, change};
+use super::decide::is_refused;
+use super::member::{Found, Member, may_have_done};
+use super::owners::Owners;
+use super::restore::Repairs;
+use crate::route::engine::TaskContext;
+use crate::route::engine::task::join_all;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest};
+
+/// For how many markers a worker remembers the cas uniques.
+const REMEMBERED_MAX: usize = 4096;
+
+/// The owners that have stored the marker, each with its cas unique.
+type Written<'m> = Vec<(&'m Member, u64)>;
+
+pub(super) fn is_marker_store(request: &OwnedRequest) -> bool {
+    matches!(request.op, Op::Add | Op::Cas) && request.key.ends_with(MARKER_SUFFIX)
+}
+
+/// What the owners have answered to a store.
+struct Uniques {
+    /// In the order of the owners.
+    of_owners: Vec<u64>,
+    /// The worker's count of closed connections. A server that has restarted uses the same cas uniques again.
+    ended: u64,
+}
+
+#[derive(Default)]
+pub(super) struct MarkerStores {
+    last: RefCell<AHashMap<Bytes, Uniques>>,
+}
+
+impl MarkerStores {
+    pub(super) async fn store(
+        &self,
+        owners: &Owners,
+        repairs: &Repairs,
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Reply {
+        match self.try_at_once(owners, request, cx).await {
+            Some(reply) => reply,
+            None => Box::pin(change(owners, repairs, request, cx)).await,
+        }
+    }
+
+    /// The request for each of `holders`. `None` if one of them is unwell, or its cas unique is unknown.
+    fn stores_for(
+        &self,
+        holders: &[&Member],
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Option<Vec<Rc<OwnedRequest>>> {
+        let last = self.last.borrow_mut().remove(&request.key);
+        let is_well = |member: &&Member| {
+            !member.account.is_behind.load(Ordering::Acquire) && member.may_read(&request.key)
+        };
+        if !holders.iter().all(is_well) {
+            return None;
+        }
+        let Some(compared) = request.cas_compared() else {
+            return Some(vec![Rc::clone(request); holders.len()]);
+        };
+        let last =
+            last.filter(|last| last.of_owners[0] == compared && last.ended == cx.connections_ended())?;
+        let store = |cas: &u64| request.with_cas_compared(*cas).map(Rc::new);
+        last.of_owners.iter().map(store).collect()
+    }
+
+    fn remember(&self, request: &OwnedRequest, written: &Written<'_>, ended: u64) {
+        let mut last = self.last.borrow_mut();
+        if last.len() >= REMEMBERED_MAX {
+            last.clear();
+        }
+        let of_owners = written.iter().map(|(_, cas)| *cas).collect();
+        last.insert(Bytes::copy_from_slice(&request.key), Uniques { of_owners, ended });
+    }
+
+    /// Returns `None` if the store has left nothing behind, and needs the ordered steps.
+    async fn try_at_once(
+        &self,
+        owners: &Owners,
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Option<Reply> {
+        if !owners.copies_wait(&request.key, &request.hashed) {
+            return None;
+        }
+        let holders = owners.in_order(&request.key, &request.hashed).holders;
+        let (stores, leader) = (self.stores_for(&holders, request, cx)?, holders[0]);
+        let (mut change, ended) = (Change::at(leader, owners, request, cx), cx.connections_ended());
+        let look = Rc::new(request.describe()?);
+        let asked = Vec::from_iter(
+            holders
+                .iter()
+                .zip(&stores)
+                .map(|(member, store)| member.ask(store, cx)),
+        );
+        // After a refusal, this tells a marker from a claim.
+        let look = leader.ask(&look, cx);
+        let replies = join_all(asked).await;
+
+        let (mut written, mut refusing) = (Written::new(), Vec::new());
+        for (&member, reply) in holders.iter().zip(&replies) {
+            match (reply.kind(), reply.meta_flag(b'c')) {
+                (Kind::Stored, cas) => written.push((member, cas.unwrap_or(0))),
+                _ if member.place == leader.place && !may_have_done(reply) => {}
+                _ if matches!(reply, Reply::Failed { .. }) => change.miss(member, reply.clone()),
+                _ => refusing.push(member),
+            }
+        }
+        let answer = replies.into_iter().next()?;
+        if may_have_done(&answer) {
+            return Some(change.finish(answer).await);
+        }
+        if answer.kind() != Kind::Stored {
+            take_back(&written, &mut change, request, cx).await;
+            let is_final = matches!(answer.kind(), Kind::Exists | Kind::NotStored)
+                && Found::of(look.await).is_ok_and(|found| !found.is_absent() && is_refused(request, found));
+            let answer = change.finish(answer).await;
+            return is_final.then_some(answer);
+        }
+        if request.op == Op::Add
+            && !refusing.is_empty()
+            && take_back(&written, &mut change, request, cx).await
+        {
+            change.finish(answer).await;
+            return None;
+        }
+        if !refusing.is_empty() {
+            return Some(Box::pin(change.catch_up(&holders, answer)).await);
+        }
+        if written.len() == holders.len() {
+            self.remember(request, &written, ended);
+        }
+        if !change.is_quick() {
+            if request.op == Op::Cas {
+                Box::pin(change.expect_no_copy(written)).await;
+            } else if leader.look(request, cx).await.ok().and_then(Found::cas) != Some(written[0].1) {
+                // The add may have reached a follower only after that had evicted a later marker.
+                return Some(Box::pin(change.catch_up(&holders, answer)).await);
+            }
+        }
+        Some(change.finish(answer).await)
+    }
+}
+
+/// Removes the marker from the servers that still hold it. Returns false if the first of them may have kept it, or a
+/// later marker that builds on it.
+async fn take_back<'m>(
+    written: &Written<'m>,
+    change: &mut Change<'m>,
+    request: &OwnedRequest,
+    cx: &TaskContext,
+) -> bool {
+    let ask = |&(member, cas): &(&'m Member, u64)| {
+        Some((member, member.ask(&Rc::new(request.give_back(cas)?), cx)))
+    };
+    let mut is_gone = None;
+    for (member, reply) in Vec::from_iter(written.iter().filter_map(ask)) {
+        let reply = reply.await;
+        is_gone.get_or_insert(matches!(reply.kind(), Kind::Deleted | Kind::NotFound));
+        if reply.failed() {
+            change.miss(member, reply);
+        }
+    }
+    is_gone.unwrap_or(true)
+}
