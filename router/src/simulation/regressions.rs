@@ -879,6 +879,10 @@ fn seeds_that_once_failed_pass() {
             "a router without servers still reached a machine that had left",
         ),
         (19_017_690, "a change waited for a machine that its name had left"),
+        (
+            20_002_987,
+            "a switch left no server in common with an isolated router",
+        ),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,

@@ -458,6 +458,11 @@ impl Driver {
                 }));
             }
         }
+        // A switch waits for a router that serves without the coordinator. If this router left the old machines
+        // meanwhile, it would miss the pending deletes that the other one announces there.
+        if !self.seen.out_of_touch.is_empty() {
+            hosts.proposed.clear();
+        }
         // Names that swap their machines switch together. Otherwise two servers would be one for a while.
         let moving = BTreeSet::from_iter(hosts.proposed.keys().cloned());
         hosts.proposed.retain(|address, machine| {
