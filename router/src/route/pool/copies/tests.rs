@@ -2,10 +2,11 @@
 //! In the transcripts, `|` separates the steps.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::route::config::live_state::LiveState;
-use crate::route::tree::testing::{Recording, tree};
+use crate::route::tree::testing::{POOLS, Recording, tree};
 
 const ITEM: &str = "HD c5 f0 s1 t-1~";
 const CLAIM: &str = "HD c5 f1213355080 s0 t4~";
@@ -15,8 +16,15 @@ const CLAIM_AND_LOOK: &str = "f: claim if missing | f: look | g: claim if missin
 /// A request, the replies of the three owners, and the expected transcript.
 type Case<'c> = (&'c str, [&'c [&'c str]; 3], &'c str);
 
-fn play(line: &str, [l, f, g]: [&[&str]; 3]) -> String {
-    let tree = tree(r#"{"type": "ReplicatedPoolRoute", "pool": "R", "read_others": 0}"#);
+const ROUTE: &str = r#"{"type": "ReplicatedPoolRoute", "pool": "R", "read_others": 0}"#;
+/// The transcripts call it `k` too, because it has the owners of that key.
+const MARKER: &str = "k|#|hearth.misses";
+
+fn play(line: &str, replies: [&[&str]; 3]) -> String {
+    play_in(&tree(ROUTE), line, replies)
+}
+
+fn play_in(tree: &Recording, line: &str, [l, f, g]: [&[&str]; 3]) -> String {
     let plan = tree.plan("get k~");
     let servers = plan.lines().filter_map(|line| line.trim().split_once(" at "));
     let names: Vec<&str> = servers.map(|(name, _)| name).collect();
@@ -26,6 +34,7 @@ fn play(line: &str, [l, f, g]: [&[&str]; 3]) -> String {
         story = story.replace(&format!("{name} is owed"), &format!("{role} is owed"));
     }
     let words = [
+        (MARKER, "k"),
         ("ms k 0 F1213355080 T5 c~~", "claim"),
         ("ms k 0 ME F1213355080 T5 c~~", "claim if missing"),
         ("mg k c f s t u~", "look"),
@@ -381,4 +390,81 @@ fn a_pool_may_be_read_nearby() {
     assert_eq!(first().len(), 1, "each has its own");
     (0..10_000).for_each(|_| tree.seen(b"k"));
     assert_eq!(first().len(), 2, "and a hot one is on both");
+}
+
+/// Plays stores of one marker after each other. Each has its condition and the replies of the three owners.
+fn store_marker(stores: &[(&str, [&[&str]; 3])]) -> String {
+    let live = LiveState::default();
+    live.filling.do_routers_wait.store(true, Ordering::Relaxed);
+    let tree = Recording::in_state(&format!(r#"{{{POOLS}, "route": {ROUTE}}}"#), &live);
+    let play = |(condition, replies): &(&str, _)| {
+        let story = play_in(&tree, &format!("ms {MARKER} 1 {condition} c~x~"), *replies);
+        story.replace("ms k 1 ", "").replace(" c~x~", "")
+    };
+    Vec::from_iter(stores.iter().map(play)).pop().unwrap()
+}
+
+const ADDED: (&str, [&[&str]; 3]) = ("ME", [&["HD c5~", ITEM], &["HD c6~"], &["HD c7~"]]);
+
+#[test]
+fn a_marker_goes_to_all_owners_at_once_with_the_cas_unique_of_each() {
+    assert_eq!(
+        store_marker(&[ADDED]),
+        "l: ME | f: ME | g: ME | l: look | => HD c5~"
+    );
+    assert_eq!(
+        store_marker(&[ADDED, ("C5", ADDED.1)]),
+        "l: C5 | f: C6 | g: C7 | l: look | => HD c5~"
+    );
+    let foreign = store_marker(&[ADDED, ("C9", [&[ITEM, "EX~"], &[ITEM], &[ITEM]])]);
+    assert!(foreign.starts_with("f: look | g: look | l: look"), "{foreign}");
+}
+
+#[test]
+fn a_marker_that_the_leader_refuses_is_taken_back() {
+    assert_eq!(
+        store_marker(&[("ME", [&["NS~", ITEM], &["HD c6~", "HD~"], &["NS~"]])]),
+        "l: ME | f: ME | g: ME | l: look | f: md k C6~ | => NS~"
+    );
+    let claimed = store_marker(&[(
+        "ME",
+        [
+            &["NS~", CLAIM, ITEM],
+            &["NS~", "NS~", ITEM],
+            &["NS~", "NS~", ITEM],
+        ],
+    )]);
+    assert!(
+        claimed.contains(CLAIM_AND_LOOK),
+        "a claim is no marker: {claimed}"
+    );
+}
+
+#[test]
+fn a_new_marker_does_not_replace_one_that_only_a_follower_has() {
+    let leader: &[&str] = &["HD c5~", ITEM, "HD~", ITEM];
+    let story = store_marker(&[(
+        "ME",
+        [leader, &["NS~", "NS~", ITEM], &["HD c7~", "HD~", "NS~", ITEM]],
+    )]);
+    let taken_back = "l: ME | f: ME | g: ME | l: look | l: md k C5~ | g: md k C7~";
+    assert!(
+        story.starts_with(&format!("{taken_back} | {CLAIM_AND_LOOK}")),
+        "{story}"
+    );
+}
+
+#[test]
+fn a_follower_that_refuses_a_marker_gets_that_of_the_leader() {
+    let leader: &[&str] = &["HD c8~", ITEM, "VA 1 t-1 f0 c8~y~"];
+    let busy: &[&str] = &["EX~", ITEM, "EX~", ITEM, "EX~", ITEM, "HD c20~", "HD~", ITEM];
+    let story = store_marker(&[ADDED, ("C5", [leader, busy, &["timeout"]])]);
+    let lost = "l: read | f: C5 F0 T0~y~ | f: look";
+    assert_eq!(
+        story,
+        format!(
+            "l: C5 | f: C6 | g: C7 | l: look | f: look | {lost} | {lost} | f: claim | l: read | f: C20 F0 T0~y~ \
+             | f: look | g is owed k | => HD c8~"
+        )
+    );
 }
