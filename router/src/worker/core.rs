@@ -341,7 +341,9 @@ impl Core {
         // A failed write to a server can wake tasks that send more requests. Repeat a few times, and leave
         // the rest to the next loop iteration.
         for _ in 0..4 {
-            walk::run_tasks(self);
+            if !self.calls.is_idle() {
+                walk::run_tasks(self);
+            }
             if self.dirty_servers.is_empty() {
                 break;
             }

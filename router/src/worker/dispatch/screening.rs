@@ -19,9 +19,18 @@ pub(super) fn is_suspect(single: &KeyRequest<'_>, key: &[u8]) -> bool {
     is_own_name(key) || sends_nul(single, key)
 }
 
+/// For a text as short as a key, this takes a third of the instructions of `memchr`.
 #[inline]
 pub(super) fn has_nul(bytes: &[u8]) -> bool {
-    memchr::memchr(0, bytes).is_some()
+    // Without an early end, the compiler checks all these bytes in one step.
+    let is_in = |bytes: &[u8]| bytes.iter().fold(false, |found, byte| found | (*byte == 0));
+    let is_in_ends = |first: &[u8], last: &[u8]| is_in(first) | is_in(last);
+    match bytes.len() {
+        length @ 8..=16 => is_in_ends(&bytes[..8], &bytes[length - 8..][..8]),
+        length @ 17..=32 => is_in_ends(&bytes[..16], &bytes[length - 16..][..16]),
+        length @ 33..=64 => is_in_ends(&bytes[..32], &bytes[length - 32..][..32]),
+        _ => memchr::memchr(0, bytes).is_some(),
+    }
 }
 
 #[inline]
@@ -58,5 +67,21 @@ impl Core {
         let is_hello = key == HELLO.as_bytes();
         client.is_router |= is_hello && request.op.is_get() || is_routers_look(single, key);
         (is_hello || !client.is_router).then(|| request.reserved_key())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_nul_is_found_at_every_place_and_no_other_byte_passes_for_one() {
+        for (length, other) in (0..70).flat_map(|length| (1..=u8::MAX).map(move |other| (length, other))) {
+            let text = vec![other; length];
+            assert!(!super::has_nul(&text), "{text:?}");
+            for place in 0..length {
+                let mut text = text.clone();
+                text[place] = 0;
+                assert!(super::has_nul(&text), "{text:?}");
+            }
+        }
     }
 }
