@@ -2,7 +2,7 @@
 //! requests then share one write to a server, all parts of a multiget arrive together, and the thread wakes
 //! less often.
 //!
-//! The delay adds latency, so it is limited to `--batch_delay` and to a quarter of the servers' response
+//! The delay adds latency, so it is limited to `--batch_delay` and to half of the servers' response
 //! time. A worker does not wait if it is lightly loaded, already has large batches, or has too few clients to
 //! gain anything.
 
@@ -15,7 +15,7 @@ const WINDOW_US: u64 = 10_000;
 /// To measure its load, a worker times only one in this many event loop iterations.
 const TIMED: u64 = 8;
 /// The delay for batching requests is at most the servers' response time divided by this number.
-const PART_OF_ROUND_TRIP: u64 = 4;
+const PART_OF_ROUND_TRIP: u64 = 2;
 /// A batching delay below this length costs as much as it saves, so the worker skips it.
 const WORTH_WAITING_US: u64 = 20;
 /// If this many sockets are ready in one event loop iteration, the batch of requests is large enough without
@@ -163,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_worker_waits_for_a_quarter_of_what_its_servers_take() {
-        let wait = Bench::new(100).settled((30, 10), MANY, 200).next(1).unwrap();
+    fn a_busy_worker_waits_for_half_of_what_its_servers_take() {
+        let wait = Bench::new(100).settled((30, 10), MANY, 100).next(1).unwrap();
         assert!((45..=50).contains(&wait), "{wait}");
     }
 
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn no_delay_when_servers_reply_quickly() {
-        assert_eq!(Bench::new(100).settled((30, 10), MANY, 60).next(1), None);
+        assert_eq!(Bench::new(100).settled((30, 10), MANY, 30).next(1), None);
     }
 
     #[test]
