@@ -158,6 +158,24 @@ impl Core {
         }
     }
 
+    /// Sends long replies before the turn ends, for the same reasons.
+    #[cold]
+    pub(super) fn flush_long_replies(&mut self) {
+        let sessions = &mut self.sessions;
+        for id in &sessions.dirty {
+            if let Some(client) = sessions.clients.get_mut(*id)
+                && client.out.len() >= LONG_REQUEST_BYTES
+                && (client.sent, client.withheld) == (0, 0)
+                && client.relay.is_none()
+            {
+                // The client stays in the list, so the end of the turn counts its memory and resumes it.
+                let written = client.flush(&mut sessions.buffers);
+                sessions.counters.bytes_written.add(written as u64);
+                client.note_transfer(written, self.now);
+            }
+        }
+    }
+
     /// Updates a client's memory count. While the total is over the limit, closes the client that has held
     /// the most memory for the longest time.
     pub(super) fn enforce_client_memory(&mut self, id: ClientId) {

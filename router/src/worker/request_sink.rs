@@ -84,10 +84,11 @@ impl RequestSink for Core {
             return self.send(server, request, to, quiet);
         }
         self.writing = Some(server);
-        let start = upstream.out().len();
-        request.encode(upstream.out());
+        let out = upstream.out();
+        let start = out.len();
+        request.encode(out);
         if request.op == Op::Set {
-            let len_bytes = upstream.out().len() - start;
+            let len_bytes = out.len() - start;
             upstream.value_sizes.stored(len_bytes);
         }
         request.note(upstream.note());
@@ -319,7 +320,9 @@ impl Core {
             let Some(upstream) = self.servers.get_mut(id) else {
                 return;
             };
-            let more = match upstream.receive(scratch, self.now) {
+            let received = upstream.receive(scratch, self.now);
+            let may_be_long = matches!(received, Received::Own(..));
+            let more = match received {
                 Received::Nothing => false,
                 Received::Connected => true,
                 Received::Scratch(length, more) => {
@@ -341,6 +344,9 @@ impl Core {
                 }
             };
             self.report_failures(id);
+            if may_be_long {
+                self.flush_long_replies();
+            }
             if !more {
                 return;
             }

@@ -137,7 +137,7 @@ impl Sessions {
             self.tally.count_reply(client, seq, got);
         }
         if client.out.capacity() == 0 {
-            client.out = self.buffers.take();
+            client.out = self.buffers.take(len_bytes);
         }
         if client.queue.fill(seq, &mut client.out, write) {
             self.flight.end(client.queue.take_arrived());
@@ -197,7 +197,7 @@ impl Sessions {
             return;
         };
         if client.out.capacity() == 0 {
-            client.out = self.buffers.take();
+            client.out = self.buffers.take(0);
         }
         client.queue.push(&mut client.out, write);
         mark(&mut self.dirty, client, id);

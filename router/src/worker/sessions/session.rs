@@ -315,17 +315,29 @@ pub(crate) struct Relay {
 
 /// A pool of spare output buffers, so that idle clients hold none.
 #[derive(Debug, Default)]
-pub(crate) struct Buffers(Vec<Vec<u8>>);
+pub(crate) struct Buffers {
+    small: Vec<Vec<u8>>,
+    /// Without it, the allocator would return the pages of each long reply to the kernel.
+    large: Vec<u8>,
+}
 
 impl Buffers {
-    pub(crate) fn take(&mut self) -> Vec<u8> {
-        self.0.pop().unwrap_or_default()
+    /// A buffer for a reply of `len_bytes`. Its capacity counts as the client's memory, so it is not much larger.
+    #[inline]
+    pub(crate) fn take(&mut self, len_bytes: usize) -> Vec<u8> {
+        if len_bytes > BUFFER_KEPT_BYTES && (len_bytes..2 * len_bytes).contains(&self.large.capacity()) {
+            return std::mem::take(&mut self.large);
+        }
+        self.small.pop().unwrap_or_default()
     }
 
     fn give_back(&mut self, mut buffer: Vec<u8>) {
-        if self.0.len() < BUFFERS_KEPT && buffer.capacity() <= BUFFER_KEPT_BYTES {
-            buffer.clear();
-            self.0.push(buffer);
+        buffer.clear();
+        match buffer.capacity() {
+            ..=BUFFER_KEPT_BYTES if self.small.len() >= BUFFERS_KEPT => {}
+            ..=BUFFER_KEPT_BYTES => self.small.push(buffer),
+            capacity if capacity <= UNREAD_MAX_BYTES => self.large = buffer,
+            _ => {}
         }
     }
 }
