@@ -218,7 +218,7 @@ type Simulation = Result<(Outcome, Curves, Vec<Stretch>), String>;
 fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> Simulation {
     if scenario.cluster.mode == Mode::Attach {
         return Err(format!(
-            "what else the nodes hold is not known; `{} forecast` watches a running fleet",
+            "the other items of these servers are unknown. `{} forecast` watches a running fleet",
             crate::program::name()
         ));
     }

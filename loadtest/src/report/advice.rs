@@ -156,7 +156,9 @@ fn needed(outcome: &Outcome) -> Option<String> {
     let (peak, for_good) = (costs::peak(outcome)?, costs::for_good(outcome));
     let more = |times: f64| format!("{:.0} % more requests", (times - 1.0) * 100.0);
     let at_first = match peak.times {
-        times if times > TIMES_MAX => format!("{} of all reads", percent(Some(peak.share))),
+        times if times > TIMES_MAX => {
+            format!("{} of the reads that go to the cache", percent(Some(peak.share)))
+        }
         times if peak.is_clear() => format!("{} its usual number of requests", times_words(times)),
         times => more(times),
     };
@@ -167,7 +169,9 @@ fn needed(outcome: &Outcome) -> Option<String> {
         return matters.then(|| format!("{at_first} {}", how_long(outcome)));
     };
     let lasting = match costs::lasting(outcome) {
-        Some([with, _]) if times > TIMES_MAX => format!("{} of all reads", percent(Some(1.0 - with))),
+        Some([with, _]) if times > TIMES_MAX => {
+            format!("{} of the reads that go to the cache", percent(Some(1.0 - with)))
+        }
         _ if times >= 2.0 => format!("{} its usual number", times_words(times)),
         _ => more(times),
     };

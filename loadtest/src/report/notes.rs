@@ -11,6 +11,8 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let forecast = outcome
         .unpredictable
         .as_ref()
+        // Nobody expects a forecast of a run in which nothing happens.
+        .filter(|_| !outcome.measured.events.is_empty())
         .map(|why| format!("There is no forecast: {why}."));
     let has_changes = outcome
         .measured
