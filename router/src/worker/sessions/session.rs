@@ -341,3 +341,17 @@ impl Buffers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Buffers, UNREAD_MAX_BYTES};
+
+    #[test]
+    fn the_buffer_of_a_long_reply_serves_the_next_one_of_about_its_size() {
+        let mut buffers = Buffers::default();
+        buffers.give_back(Vec::with_capacity(300_000));
+        buffers.give_back(Vec::with_capacity(UNREAD_MAX_BYTES + 1));
+        let taken = [100, 100_000, 400_000, 200_000, 200_000].map(|bytes| buffers.take(bytes).capacity());
+        assert_eq!(taken, [0, 0, 0, 300_000, 0]);
+    }
+}
