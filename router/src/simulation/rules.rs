@@ -94,7 +94,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
         plan.cluster.weather == Weather::Rolling
     }),
     (Rule::DeletesClaim, (116, 37), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100_421, 8), |plan| {
+    (Rule::ChangesClearOtherOwners, (100_421, 18), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 1), |plan| {
