@@ -429,6 +429,29 @@ fn verifying_client_libraries_connect_over_tls() {
 }
 
 #[test]
+fn each_way_in_serves_clients_while_the_plain_port_is_closed() {
+    let (cert, key, folder) = (
+        cert("first.pem"),
+        cert("first.key"),
+        TempDir::new().expect("a folder"),
+    );
+    let node = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+    let closed = |args: &[&str]| router(&node.addr().to_string(), &[&["-p", "off"], args].concat());
+
+    let secure = closed(&["--tls-port", "0", "--tls-cert", &cert, "--tls-key", &key]);
+    assert_eq!(secure.plain(), None);
+    let address = format!(
+        "localhost:{}:ascii:tls",
+        secure.tls().expect("it says where").port()
+    );
+    reaches(&router(&address, &["--tls-ca", &self::cert("root.pem")]));
+
+    let socket = folder.path().join("router.sock");
+    let _local = closed(&["-s", socket.to_str().expect("a plain path")]);
+    reaches(&router(&format!("unix:{}", socket.display()), &[]));
+}
+
+#[test]
 fn new_certificates_are_loaded_without_a_restart_and_bad_ones_are_ignored() {
     if Command::new("python3").arg("--version").output().is_err() {
         return crate::skipped("TLS clients", "there is no python3 on PATH");

@@ -175,7 +175,7 @@ impl Worker {
             waker: Waker::from(Arc::clone(&control_waker)),
         };
         let mut core = Core::new(number, config, shared, common, ready);
-        // A simulated worker has no listener, and so no io_uring.
+        // Only clients of the plain port use io_uring. A simulated worker has none.
         if listeners.tcp.is_some() {
             match Ring::new() {
                 Ok(ring) => core.ring = Some(ring),
@@ -362,19 +362,16 @@ impl Worker {
     fn accept(&mut self) {
         self.listener_waker.0.taken();
         let Self {
-            listener: Some(listener),
+            listener,
             unix,
             tls,
             core,
             accept_fails,
             ..
-        } = self
-        else {
-            return;
-        };
+        } = self;
         let mut cx = Context::from_waker(&self.listener_waker.1);
         for _ in 0..ACCEPTS_PER_TURN {
-            let accepted = match next_client(listener, unix.as_ref(), tls.as_ref(), &mut cx) {
+            let accepted = match next_client(listener.as_ref(), unix.as_ref(), tls.as_ref(), &mut cx) {
                 Poll::Ready(Ok((Accepted::Tls(stream), peer))) => match core.settings.tls.accept(stream) {
                     Some(session) => Poll::Ready(Ok((Socket::Tls(Box::new(session)), peer))),
                     None => continue,
@@ -463,7 +460,7 @@ enum Accepted {
 
 /// Accepts the next client from any listener, with its IP address.
 fn next_client(
-    tcp: &TcpListener,
+    tcp: Option<&TcpListener>,
     unix: Option<&UnixListener>,
     tls: Option<&TcpListener>,
     cx: &mut Context<'_>,
@@ -477,6 +474,9 @@ fn next_client(
     if let Some(Poll::Ready(accepted)) = unix.map(|unix| unix.poll_accept(cx)) {
         return Poll::Ready(accepted.map(|(stream, _)| (Accepted::Plain(Socket::Unix(stream)), None)));
     }
+    let Some(tcp) = tcp else {
+        return Poll::Pending;
+    };
     tcp.poll_accept(cx).map_ok(|(stream, peer)| {
         let _ = stream.set_nodelay(true);
         (Accepted::Plain(Socket::Tcp(stream)), Some(peer.ip()))
