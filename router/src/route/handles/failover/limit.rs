@@ -25,8 +25,10 @@ pub(super) struct FailoverLimit {
     /// Tokens per request, 0 to 1.
     rate: f64,
     burst: f64,
-    tokens: Cell<f64>,
 }
+
+/// How many tokens a worker's bucket lacks. It outlasts a new configuration, which would otherwise fill the bucket.
+pub(super) type Spent = Cell<f64>;
 
 impl From<WrittenLimit> for FailoverLimit {
     fn from(written: WrittenLimit) -> Self {
@@ -34,23 +36,36 @@ impl From<WrittenLimit> for FailoverLimit {
         Self {
             rate: written.rate.0,
             burst,
-            tokens: Cell::new(burst),
         }
     }
 }
 
 impl FailoverLimit {
     /// Adds the tokens that one incoming request earns for the failover limit.
-    pub(super) fn request(&self) {
-        self.tokens.set((self.tokens.get() + self.rate).min(self.burst));
+    pub(super) fn request(&self, spent: &Spent) {
+        spent.set((spent.get().min(self.burst) - self.rate).max(0.0));
     }
 
     /// Takes a token for one failover. Returns false if none is left.
-    pub(super) fn allows(&self) -> bool {
-        let left = self.tokens.get() - 1.0;
-        if left >= 0.0 {
-            self.tokens.set(left);
+    pub(super) fn allows(&self, spent: &Spent) -> bool {
+        let is_allowed = spent.get() + 1.0 <= self.burst;
+        if is_allowed {
+            spent.set(spent.get() + 1.0);
         }
-        left >= 0.0
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FailoverLimit, Spent};
+
+    #[test]
+    fn a_new_limit_does_not_fill_the_bucket() {
+        let (spent, of) = (Spent::default(), |burst| FailoverLimit { rate: 0.5, burst });
+        let allowed = |limit: FailoverLimit| (0..9).filter(|_| limit.allows(&spent)).count();
+        assert_eq!([of(4.0), of(4.0), of(6.0)].map(allowed), [4, 0, 2]);
+        (0..2).for_each(|_| of(2.0).request(&spent));
+        assert_eq!(allowed(of(2.0)), 1);
     }
 }

@@ -30,7 +30,7 @@ use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use errors::FailoverErrors;
 pub(crate) use exptime::build as build_with_exptime;
-use limit::FailoverLimit;
+use limit::{FailoverLimit, Spent};
 use policy::{OrderSettings, Policy, PolicySettings};
 
 /// Settings that all failover handles have.
@@ -115,15 +115,15 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Chec
     if children.len() < 2 {
         return Ok(children.into_iter().next().unwrap_or_else(null::blueprint));
     }
-    // Each worker clones the settings and so has its own token bucket for the failover limit.
-    let settings = parking_lot::Mutex::new(settings);
+    let bucket = format!("failover limit at {}", checker.path());
     Ok(Blueprint::new(move |builder| {
         let children = builder.all(&children);
         Rc::new(FailoverRoute {
             failures: children.iter().map(|_| Cell::new(0)).collect(),
             children,
             ledger: Arc::clone(&builder.invalidations),
-            settings: settings.lock().clone(),
+            settings: settings.clone(),
+            spent: builder.worker.inherit(&bucket),
         })
     }))
 }
@@ -145,6 +145,7 @@ struct Settings {
 }
 
 struct FailoverRoute {
+    spent: Rc<Spent>,
     children: Box<[Handle]>,
     /// The number of consecutive failures of each child.
     failures: Box<[Cell<u32>]>,
@@ -173,7 +174,12 @@ impl FailoverRoute {
             } => self.failures[child].get() > self.settings.timeouts_until_tko,
             _ => unsent(reply),
         };
-        is_free || self.settings.limit.as_ref().is_none_or(FailoverLimit::allows)
+        is_free
+            || self
+                .settings
+                .limit
+                .as_ref()
+                .is_none_or(|limit| limit.allows(&self.spent))
     }
 
     /// Whether the fast path applies: try the children in list order and return the last reply.
@@ -328,7 +334,7 @@ impl Route for FailoverRoute {
                 return Step::Task;
             }
             if let Some(limit) = self.settings.limit.as_ref().filter(|_| !cx.explains) {
-                limit.request();
+                limit.request(&self.spent);
             }
             return match self
                 .settings
