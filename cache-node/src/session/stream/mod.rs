@@ -65,7 +65,7 @@ impl<'n> ReplyStream<'n> {
         out: &mut BytesMut,
     ) -> Option<Self> {
         match order {
-            // memcached's documentation shows an `OK` before a key dump, but no memcached version sends it.
+            // memcached sends an `OK` before a key dump only from 1.6.43 on. The node reports an earlier version.
             StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style, None, node))),
             StreamRequest::Selected => Some(Self::Dump(Dump::new(DumpFormat::Short, selected, node))),
             StreamRequest::Sizes => Some(Self::Sizes(Sizes::default())),

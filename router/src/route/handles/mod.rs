@@ -189,8 +189,8 @@ pub(crate) const HANDLES: &[HandleKind] = handles! {
     /// Answers from `warm`, and copies the items to `staging` with their flags and time to live.
     "StagingRoute" => staging::build,
     /// Answers gets that miss in `cold` from `warm`, and copies the items to `cold` with their flags and time to
-    /// live. This
-    /// needs servers with the command `mg`. From older servers, items are copied only if you set `exptime`.
+    /// live. `cold` needs servers with meta commands and cas uniques. From `warm` servers without the command `mg`,
+    /// items are copied only if you set `exptime`.
     "WarmUpRoute" => warm_up::build,
 };
 
