@@ -137,6 +137,9 @@ fn whole<'a>(request: &Put<'a>, expires: Option<Seconds>) -> NewItem<'a> {
 
 fn decide<'a>(request: &Put<'a>, expires: Option<Seconds>, item: Option<&Item<'_>>) -> (Change<'a>, Status) {
     let whole = whole(request, expires);
+    // Anything that is added to a router's claim would turn it into a value.
+    let is_claim = |item: &Item<'_>| item.flags == protocol::CLAIM_FLAGS && item.value.is_empty();
+    let item = item.filter(|item| !(request.extends() && is_claim(item)));
     match (request.mode, request.compare, item) {
         (SetMode::Add, _, None) => (Change::Put(whole), Status::Done),
         (SetMode::Add, _, Some(_)) => (Change::Keep, Status::NotStored),

@@ -8,9 +8,8 @@ use protocol::{Response, encode, responses};
 
 use crate::reply::{ReplyFormat, ReplyKind};
 
-/// The client flags that mark a placeholder item, whose value is empty. They include none of the bits that
-/// route handles use.
-pub const PLACEHOLDER_FLAGS: u32 = u32::from_be_bytes(*b"HRTH");
+/// The client flags that mark a placeholder item, whose value is empty.
+pub const PLACEHOLDER_FLAGS: u32 = protocol::CLAIM_FLAGS;
 /// The placeholder flags in decimal, as they appear in a meta reply.
 const WRITTEN_FLAGS: &[u8] = b"1213355080";
 

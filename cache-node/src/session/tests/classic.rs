@@ -82,6 +82,24 @@ fn add_stores_only_what_is_not_there_and_replace_only_what_is() {
 }
 
 #[test]
+fn nothing_is_added_to_the_claim_of_a_router() {
+    check(
+        r"> set k 1213355080 0 0\r\n
+          < STORED
+          > append k 0 0 1\r\na
+          < NOT_STORED
+          > ms k 1 MP\r\na
+          < NS
+          > mg k s
+          < HD s0
+          > set k 1213355080 0 1\r\nx
+          < STORED
+          > append k 0 0 1\r\na
+          < STORED",
+    );
+}
+
+#[test]
 fn append_and_prepend_keep_flags_and_need_an_item() {
     check(
         r"> append k 0 0 1\r\na

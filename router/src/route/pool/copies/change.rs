@@ -30,7 +30,7 @@ use crate::route::engine::task::Subrequest;
 use crate::route::pool::copy::{self, fetch};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{OwnedRequest, Value};
+use crate::wire::request::{CLAIM_FLAGS, Op, OwnedRequest, Value};
 
 /// A write that has reached all owners within this time is ahead of every copy of the old value.
 const QUICK: Duration = Duration::from_millis(20);
@@ -263,6 +263,17 @@ impl<'m> Change<'m> {
             (None, Some(item)) if !item.failed() => Ok(held_in(&item)),
             (None, _) => self.read(leader).await,
         };
+        if let Ok((Some((CLAIM_FLAGS, ..)), Some(cas))) = held
+            && matches!(request.op, Op::Append | Op::Prepend)
+            && let Some(give_back) = request.give_back(cas)
+        {
+            // After many conflicts the command runs without a cas unique, and memcached has added to a claim.
+            let reply = leader.ask(&Rc::new(give_back), cx).await;
+            if reply.failed() {
+                self.missed.add(leader, reply);
+            }
+            return (self.give_up(Reply::plain(Kind::NotStored, request)), None);
+        }
         let spread = match held {
             Ok((value, cas)) => self.spread(leader, value.clone(), cas).await.map(|()| value),
             Err(failure) => Err(failure),

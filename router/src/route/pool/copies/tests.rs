@@ -468,3 +468,13 @@ fn a_follower_that_refuses_a_marker_gets_that_of_the_leader() {
         )
     );
 }
+
+#[test]
+fn an_append_that_has_landed_on_a_claim_is_taken_back() {
+    let leader: &[&str] = &[ITEM, "HD~", "VA 1 t4 f1213355080 c9~x~", "HD~"];
+    let story = play("append k 0 0 1~x~", [leader, &[ITEM], &[ITEM]]);
+    assert!(
+        story.ends_with("l: read | l: md k C9~ | => NOT_STORED~"),
+        "{story}"
+    );
+}
