@@ -55,6 +55,32 @@ fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
 }
 
 #[test]
+fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
+    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let state = state(&folder, "router");
+    let start = |count: usize, more: &[&str]| {
+        let list = server_list(&servers[..count]);
+        let tags = &["a", "b", "c"][..count];
+        let hash = json!({"hash_func": "rendezvous", "tags": tags});
+        let pool = json!({"servers": Vec::from_iter(list.split(',')), "hash": hash});
+        let config = json!({"pools": {"main": pool}, "route": "PoolRoute|main"}).to_string();
+        Process::start_router(folder.path(), &config, &[&["--state", &state], more].concat())
+    };
+    write(&mut Client::connect(start(3, &[]).addr()), "kept");
+    for _ in 0..2 {
+        says(&start(2, &["--migration-rate", "1"]), r#""phase":"pull""#);
+    }
+    let restarted = start(2, &[]);
+    says(&restarted, AT_REST);
+    let hits = read(
+        &mut Client::connect(restarted.addr()),
+        "kept",
+        "after the restarts",
+    );
+    assert_eq!(hits, STORED);
+}
+
+#[test]
 fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
     let (servers, folder) = (nodes(4), TempDir::new().expect("a scratch folder"));
     let state = state(&folder, "router");

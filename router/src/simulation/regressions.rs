@@ -883,6 +883,7 @@ fn seeds_that_once_failed_pass() {
             20_002_987,
             "a switch left no server in common with an isolated router",
         ),
+        (21_000_190, "a router lost the tags of a change in two restarts"),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,

@@ -344,8 +344,12 @@ impl Driver {
                 self.doubt_unclean(config, &pool, &record);
             }
             let is_changing = self.builder.all_moving().next().is_some() || !self.view.wants.is_empty();
+            // After an edit while the router was down, only an earlier configuration has the tags of the list in force.
+            let is_edited = self.seen.followed.iter().any(|(pool, record)| {
+                (self.own.layout.pools.get(pool)).is_some_and(|own| own.hash != record.hash)
+            });
             let earlier_matter =
-                is_changing || !self.seen.wants.is_empty() || !self.moved.doubts().is_empty();
+                is_changing || is_edited || !self.seen.wants.is_empty() || !self.moved.doubts().is_empty();
             self.builder.remember(config);
             self.builder.used(config, earlier_matter);
             self.file.is_unsaved = true;
