@@ -39,6 +39,29 @@ fn a_gigabyte_multiget_is_paced_by_its_reader_and_blocks_no_other_client() {
     greedy.expect("END\r\nVALUE small 0 4\r\nhere\r\nEND\r\n");
 }
 
+#[test]
+fn one_client_may_get_more_than_the_part_of_its_thread_while_the_router_has_room() {
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let options = format!(
+        "-t 16 --client-memory 256MiB --server-timeout 60s --sharded {}",
+        node.addr()
+    );
+    let router = Process::start(Program::Router, &options.split(' ').collect::<Vec<_>>());
+    let keys = Vec::from_iter((0..24).map(|number| format!("big{number}")));
+    let (mut writer, value) = (Client::behind_router(node.addr()), vec![b'b'; 1_000_000]);
+    keys.iter().for_each(|key| writer.set(key, &value));
+    // The router expects small values for this client, so it requests all keys at once.
+    let mut client = Client::connect(router.addr());
+    client.set("small", "here");
+    let small = client.try_get_all(&vec!["small".to_owned(); 100]);
+    assert!(matches!(small, Ok(Ok(_))), "{small:?}");
+    let found = client
+        .try_get_all(&keys)
+        .expect("it stays open")
+        .expect("no error");
+    assert!(found.iter().all(|found| found.as_ref() == Some(&value)));
+}
+
 /// Starts a server, and a router that has 16 MiB for its clients.
 fn router_with_little_memory() -> (Process, Process) {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);

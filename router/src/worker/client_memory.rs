@@ -3,8 +3,10 @@
 //! 1. Long requests wait for their share of it ([`uploads`](super::sessions::uploads)).
 //! 2. Gets of large values wait while unread replies take their share ([`flight`](super::sessions::flight)).
 //! 3. Clients that have stalled are closed if others wait for their memory.
-//! 4. At the limit, the largest users are closed.
+//! 4. At the limit, the largest users are closed. A worker may exceed its part while all workers together use less
+//!    than half, because the size of a reply is known only when it arrives.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -104,6 +106,7 @@ impl Core {
             .is_some()
         {
             self.close_stalled_clients();
+            self.close_largest_clients();
         }
         while let Some((id, upload)) = self.sessions.uploads.next(self.upload_limit_bytes()) {
             match self.sessions.clients.get_mut(id) {
@@ -115,7 +118,7 @@ impl Core {
             }
         }
         let check_at = self.client_memory.check_at.unwrap_or(self.now.after(STALL_CHECK));
-        self.client_memory.check_at = self.is_memory_awaited().then_some(check_at);
+        self.client_memory.check_at = (self.is_memory_awaited() || self.exceeds_part()).then_some(check_at);
         self.nearest = nearer(self.nearest, self.client_memory.check_at);
     }
 
@@ -176,8 +179,7 @@ impl Core {
         }
     }
 
-    /// Updates a client's memory count. While the total is over the limit, closes the client that has held
-    /// the most memory for the longest time.
+    /// Updates a client's memory count, and closes clients if the worker is over its limit.
     pub(super) fn enforce_client_memory(&mut self, id: ClientId) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -188,11 +190,25 @@ impl Core {
         } else if client.holds_since.is_none() || client.counted_replies == 0 && replies > 0 {
             client.holds_since = Some(self.now);
         }
-        let memory = &self.sessions.counters.client_memory;
-        memory.set(memory.get() + holds as u64 - std::mem::replace(&mut client.counted, holds) as u64);
+        let held = std::mem::replace(&mut client.counted, holds);
         let before = std::mem::replace(&mut client.counted_replies, replies);
+        self.count_memory(held, holds);
         self.count_replies(before, replies);
-        while self.sessions.counters.client_memory.get() > self.settings.client_memory {
+        if self.exceeds_part() {
+            // Other workers may need their parts later.
+            (self.client_memory.check_at).get_or_insert(self.now.after(STALL_CHECK));
+            self.close_largest_clients();
+        }
+    }
+
+    fn exceeds_part(&self) -> bool {
+        self.sessions.counters.client_memory.get() > self.settings.client_memory
+    }
+
+    /// Closes the clients that have held the most memory for the longest time, until the worker is within its limit.
+    fn close_largest_clients(&mut self) {
+        let half = self.settings.client_memory * self.settings.threads as u64 / 2;
+        while self.exceeds_part() && self.common.client_bytes.load(Ordering::Relaxed) > half {
             let clients = self.sessions.clients.iter();
             let Some((greediest, _)) = clients.max_by_key(|(_, client)| greed(client, self.now)) else {
                 return;
@@ -203,9 +219,21 @@ impl Core {
 
     /// Returns the memory of a client that is gone.
     pub(super) fn release_client_memory(&mut self, client: &Client) {
-        self.sessions.counters.client_memory.sub(client.counted as u64);
+        self.count_memory(client.counted, 0);
         self.sessions.uploads.end(client.upload);
         self.count_replies(client.counted_replies, 0);
+    }
+
+    /// Records that a client held `before` bytes, and holds `after` now.
+    fn count_memory(&self, before: usize, after: usize) {
+        if before != after {
+            let (own, change) = (
+                &self.sessions.counters.client_memory,
+                (after as u64).wrapping_sub(before as u64),
+            );
+            own.set(own.get().wrapping_add(change));
+            self.common.client_bytes.fetch_add(change, Ordering::Relaxed);
+        }
     }
 
     /// Records that a client's replies took `before` bytes, and take `after` now.
@@ -234,7 +262,7 @@ impl Core {
                 .and_then(|client| client.socket.peer());
             warn!(
                 client = client.map(tracing::field::display),
-                "closing clients to free --client-memory: look for clients that stop in a request or do not read, or raise the limit"
+                "closing clients to free --client-memory: look for clients that stop in a request, do not read, or get many large values at once, or raise the limit"
             );
         }
         self.sessions.counters.connections_over_memory.add(1);

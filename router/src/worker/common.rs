@@ -1,7 +1,7 @@
 //! The state that the workers share with each other, and that no other thread reads.
 
 use std::io;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
@@ -13,6 +13,8 @@ use crate::route::engine::reloads::Reloads;
 pub(crate) struct Common {
     /// The number of client connections of all workers.
     pub(super) clients: AtomicUsize,
+    /// The memory that these clients hold.
+    pub(super) client_bytes: AtomicU64,
     /// The timer thread, which wakes workers at their deadlines.
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
@@ -25,6 +27,7 @@ impl Common {
     pub(crate) fn start() -> io::Result<Self> {
         Ok(Self {
             clients: AtomicUsize::new(0),
+            client_bytes: AtomicU64::new(0),
             timer: TimerThread::start()?,
             reloads: Arc::default(),
             background: OnceLock::new(),
