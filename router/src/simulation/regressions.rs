@@ -884,6 +884,10 @@ fn seeds_that_once_failed_pass() {
             "a switch left no server in common with an isolated router",
         ),
         (21_000_190, "a router lost the tags of a change in two restarts"),
+        (
+            22_002_896,
+            "a name left its items on a machine that it had shared",
+        ),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,

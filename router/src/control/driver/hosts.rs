@@ -163,6 +163,7 @@ impl Driver {
             machines.insert(address, ips.clone());
         }
         self.pass_on_late_writes(&machines);
+        self.empty_shared_machines(&machines);
         let hosts = &mut self.sources.hosts;
         hosts.is_waiting = machines.values().any(Vec::is_empty);
         if *self.builder.machines != machines {
@@ -197,6 +198,31 @@ impl Driver {
             for to in next.keys().filter(gets_it) {
                 let ledger = &self.shared.invalidations;
                 ledger.share_late_writes(&Address::written(from), &Address::written(to));
+            }
+        }
+    }
+
+    /// Two names share a machine for a while if they swap, and one of them has to wait. When that one leaves, its items
+    /// stay on the other's server, and no write reaches them any more.
+    fn empty_shared_machines(&self, next: &Machines) {
+        let used = &self.builder.machines;
+        for (address, ips) in used
+            .iter()
+            .filter(|(address, ips)| next.get(*address) == Some(ips))
+        {
+            let leaves_it = |(other, of_other): (&String, &Vec<IpAddr>)| {
+                port_of(other) == port_of(address)
+                    && !ips.is_empty()
+                    && of_other == ips
+                    && next
+                        .get(other)
+                        .is_some_and(|next| !next.iter().any(|ip| ips.contains(ip)))
+            };
+            if used.iter().any(leaves_it)
+                && let Some(server) = self.server_in_use(address)
+            {
+                // The server is not read until it is empty, so nothing has to wait for the result.
+                drop(self.shared.invalidations.record(&server, Scope::All));
             }
         }
     }
