@@ -27,8 +27,9 @@ pub(super) struct FailoverLimit {
     burst: f64,
 }
 
-/// How many tokens a worker's bucket lacks. It outlasts a new configuration, which would otherwise fill the bucket.
-pub(super) type Spent = Cell<f64>;
+/// The tokens of one worker, or `None` before its first request. They outlast a new configuration, which would
+/// otherwise fill the bucket.
+pub(super) type Bucket = Cell<Option<f64>>;
 
 impl From<WrittenLimit> for FailoverLimit {
     fn from(written: WrittenLimit) -> Self {
@@ -42,30 +43,31 @@ impl From<WrittenLimit> for FailoverLimit {
 
 impl FailoverLimit {
     /// Adds the tokens that one incoming request earns for the failover limit.
-    pub(super) fn request(&self, spent: &Spent) {
-        spent.set((spent.get().min(self.burst) - self.rate).max(0.0));
+    pub(super) fn request(&self, bucket: &Bucket) {
+        let tokens = bucket.get().unwrap_or(self.burst);
+        bucket.set(Some((tokens + self.rate).min(self.burst)));
     }
 
     /// Takes a token for one failover. Returns false if none is left.
-    pub(super) fn allows(&self, spent: &Spent) -> bool {
-        let is_allowed = spent.get() + 1.0 <= self.burst;
-        if is_allowed {
-            spent.set(spent.get() + 1.0);
+    pub(super) fn allows(&self, bucket: &Bucket) -> bool {
+        let left = bucket.get().unwrap_or(self.burst) - 1.0;
+        if left >= 0.0 {
+            bucket.set(Some(left));
         }
-        is_allowed
+        left >= 0.0
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FailoverLimit, Spent};
+    use super::{Bucket, FailoverLimit};
 
     #[test]
     fn a_new_limit_does_not_fill_the_bucket() {
-        let (spent, of) = (Spent::default(), |burst| FailoverLimit { rate: 0.5, burst });
-        let allowed = |limit: FailoverLimit| (0..9).filter(|_| limit.allows(&spent)).count();
-        assert_eq!([of(4.0), of(4.0), of(6.0)].map(allowed), [4, 0, 2]);
-        (0..2).for_each(|_| of(2.0).request(&spent));
-        assert_eq!(allowed(of(2.0)), 1);
+        let (bucket, of) = (Bucket::default(), |burst| FailoverLimit { rate: 0.5, burst });
+        let allowed = |limit: FailoverLimit| (0..9).filter(|_| limit.allows(&bucket)).count();
+        assert_eq!([of(4.0), of(4.0), of(6.0)].map(allowed), [4, 0, 0]);
+        (0..8).for_each(|_| of(2.0).request(&bucket));
+        assert_eq!(allowed(of(2.0)), 2);
     }
 }

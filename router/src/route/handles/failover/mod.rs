@@ -30,7 +30,7 @@ use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use errors::FailoverErrors;
 pub(crate) use exptime::build as build_with_exptime;
-use limit::{FailoverLimit, Spent};
+use limit::{Bucket, FailoverLimit};
 use policy::{OrderSettings, Policy, PolicySettings};
 
 /// Settings that all failover handles have.
@@ -123,7 +123,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Chec
             children,
             ledger: Arc::clone(&builder.invalidations),
             settings: settings.clone(),
-            spent: builder.worker.inherit(&bucket),
+            bucket: builder.worker.inherit(&bucket),
         })
     }))
 }
@@ -145,7 +145,7 @@ struct Settings {
 }
 
 struct FailoverRoute {
-    spent: Rc<Spent>,
+    bucket: Rc<Bucket>,
     children: Box<[Handle]>,
     /// The number of consecutive failures of each child.
     failures: Box<[Cell<u32>]>,
@@ -179,7 +179,7 @@ impl FailoverRoute {
                 .settings
                 .limit
                 .as_ref()
-                .is_none_or(|limit| limit.allows(&self.spent))
+                .is_none_or(|limit| limit.allows(&self.bucket))
     }
 
     /// Whether the fast path applies: try the children in list order and return the last reply.
@@ -334,7 +334,7 @@ impl Route for FailoverRoute {
                 return Step::Task;
             }
             if let Some(limit) = self.settings.limit.as_ref().filter(|_| !cx.explains) {
-                limit.request(&self.spent);
+                limit.request(&self.bucket);
             }
             return match self
                 .settings
