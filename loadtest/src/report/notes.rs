@@ -11,7 +11,7 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let forecast = outcome
         .unpredictable
         .as_ref()
-        // Nobody expects a forecast of a run in which nothing happens.
+        // The forecast is about the scenario's events, so a report without events leaves this note out.
         .filter(|_| !outcome.measured.events.is_empty())
         .map(|why| format!("There is no forecast: {why}."));
     let has_changes = outcome

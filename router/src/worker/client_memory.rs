@@ -161,7 +161,8 @@ impl Core {
         }
     }
 
-    /// Sends long replies before the turn ends, for the same reasons.
+    /// Sends long replies before the turn ends. Their bytes are still in the CPU's cache, and the next long reply can
+    /// reuse the buffer.
     #[cold]
     pub(super) fn flush_long_replies(&mut self) {
         let sessions = &mut self.sessions;
@@ -195,7 +196,7 @@ impl Core {
         self.count_memory(held, holds);
         self.count_replies(before, replies);
         if self.exceeds_part() {
-            // Other workers may need their parts later.
+            // The worker checks again later, because the clients of other workers may grow meanwhile.
             (self.client_memory.check_at).get_or_insert(self.now.after(STALL_CHECK));
             self.close_largest_clients();
         }

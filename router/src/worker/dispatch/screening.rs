@@ -19,7 +19,7 @@ pub(super) fn is_suspect(single: &KeyRequest<'_>, key: &[u8]) -> bool {
     is_own_name(key) || sends_nul(single, key)
 }
 
-/// For a text as short as a key, this takes a third of the instructions of `memchr`.
+/// For a text as short as a key, this takes fewer instructions than `memchr`.
 #[inline]
 pub(super) fn has_nul(bytes: &[u8]) -> bool {
     // Without an early end, the compiler checks all these bytes in one step.

@@ -120,7 +120,8 @@ impl MarkerStores {
                 .zip(&stores)
                 .map(|(member, store)| member.ask(store, cx)),
         );
-        // After a refusal, this tells a marker from a claim.
+        // If the leader refuses, this look shows whether it holds a marker or only a claim. A claim counts as
+        // a missing marker, so the ordered steps must then decide.
         let look = leader.ask(&look, cx);
         let replies = join_all(asked).await;
 

@@ -100,7 +100,7 @@ pub(super) async fn change(
 }
 
 impl<'m> Change<'m> {
-    /// A write that begins now.
+    /// Starts a write. [`Change::is_quick`] counts its time from now.
     pub(super) fn at(
         leader: &Member,
         owners: &'m Owners,
