@@ -58,6 +58,9 @@ struct Search {
     first: u16,
     /// How many of the other owners have had their turn.
     passed: u16,
+    /// A bit for each of the other owners that has its turn before the rest, because it is near. It is set once,
+    /// so that new estimates of distances cannot change the order in the middle of a read.
+    nearby: u16,
     has_first_missed: bool,
     has_missed: bool,
     was_late: bool,
@@ -74,22 +77,25 @@ impl Search {
     }
 
     const fn read(memo: u64) -> Self {
-        let [a, b, c, d, has_first_missed, has_missed, was_late, is_patient] = memo.to_le_bytes();
+        let [a, b, c, d, e, f, flags, _] = memo.to_le_bytes();
         Self {
             first: u16::from_le_bytes([a, b]),
             passed: u16::from_le_bytes([c, d]),
-            has_first_missed: has_first_missed != 0,
-            has_missed: has_missed != 0,
-            was_late: was_late != 0,
-            is_patient: is_patient != 0,
+            nearby: u16::from_le_bytes([e, f]),
+            has_first_missed: flags & 1 != 0,
+            has_missed: flags & 2 != 0,
+            was_late: flags & 4 != 0,
+            is_patient: flags & 8 != 0,
         }
     }
 
     #[inline]
     fn memo(self) -> u64 {
-        let ([a, b], [c, d]) = (self.first.to_le_bytes(), self.passed.to_le_bytes());
-        let (e, f) = (self.has_first_missed.into(), self.has_missed.into());
-        u64::from_le_bytes([a, b, c, d, e, f, self.was_late.into(), self.is_patient.into()])
+        let flags = u64::from(self.has_first_missed)
+            | u64::from(self.has_missed) << 1
+            | u64::from(self.was_late) << 2
+            | u64::from(self.is_patient) << 3;
+        u64::from(self.first) | u64::from(self.passed) << 16 | u64::from(self.nearby) << 32 | flags << 48
     }
 }
 
@@ -223,7 +229,8 @@ impl Reads {
             _ if search.passed == 0 => (search.has_first_missed, search.has_missed) = (true, true),
             _ => {
                 // One more miss is final, unless that server may lack items too, or a late one may have it.
-                let asked = others(owners, search, cx.request).nth(usize::from(search.passed) - 1);
+                let others = others(owners, search, cx.request);
+                let asked = others.get(usize::from(search.passed) - 1);
                 let is_full = asked.is_some_and(|asked| !asked.is_filling()) && !owners.is_changing();
                 if std::mem::replace(&mut search.has_missed, true) && is_full && !search.was_late {
                     return Step::Accept;
@@ -236,7 +243,11 @@ impl Reads {
     /// Asks the next owner that can be read, or ends the read.
     fn next<'r>(&self, owners: &'r Owners, mut search: Search, cx: &mut RouteContext<'_>) -> Step<'r> {
         let key = cx.request.key;
-        for member in others(owners, search, cx.request).skip(usize::from(search.passed)) {
+        if self.reading.from == ReadFrom::Nearest && search.passed == 0 && !search.is_patient {
+            search.nearby = nearby_bits(&others(owners, search, cx.request), key);
+        }
+        let waiting = others(owners, search, cx.request).into_iter();
+        for member in waiting.skip(usize::from(search.passed)) {
             search.passed += 1;
             if member.may_read(key) {
                 cx.memo = search.memo();
@@ -342,29 +353,40 @@ fn take_back<'o>(owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Mem
     slow.may_read(request.key).then_some(slow)
 }
 
-/// The owners of the key in order, without the one that was asked first.
-fn others<'o>(
-    owners: &'o Owners,
-    search: Search,
-    request: &RequestRef<'_>,
-) -> impl Iterator<Item = &'o Member> + use<'o> {
-    let holders = owners.in_order(request.key, request.hashed).holders.into_iter();
-    holders.filter(move |member| member.place != usize::from(search.first))
+/// The owners of the key in the order of their turns, without the one that was asked first.
+fn others<'o>(owners: &'o Owners, search: Search, request: &RequestRef<'_>) -> Vec<&'o Member> {
+    let mut others = owners.in_order(request.key, request.hashed).holders;
+    others.retain(|member| member.place != usize::from(search.first));
+    let nearby = (0..others.len().min(u16::BITS as usize)).filter(|turn| search.nearby >> turn & 1 != 0);
+    for (front, turn) in nearby.enumerate() {
+        others[front..=turn].rotate_right(1);
+    }
+    others
+}
+
+/// A bit for each nearby server among the first 16 of `members`.
+fn nearby_bits(members: &[&Member], key: &[u8]) -> u16 {
+    let is_nearby = nearby_among(members, key);
+    let turns = (0..u16::BITS).zip(members);
+    turns.fold(0, |bits, (turn, member)| {
+        bits | u16::from(is_nearby(member)) << turn
+    })
+}
+
+/// Returns a test of whether a server is about as near as the nearest of `members` that can be read. Every server
+/// passes it while no distance is known.
+fn nearby_among<'k>(members: &[&Member], key: &'k [u8]) -> impl Fn(&Member) -> bool + use<'k> {
+    let micros = move |member: &Member| member.round_trip.micros().filter(|_| member.may_read(key));
+    let least = members.iter().filter_map(|member| micros(member)).min();
+    let limit = least.map(|least| least.saturating_add(least / 2).saturating_add(NEARBY_MICROS));
+    move |member| limit.is_none_or(|limit| micros(member).is_some_and(|micros| micros <= limit))
 }
 
 /// The first nearby owner of the key, or any nearby owner if the key is hot.
 fn nearest<'o>(owners: &'o Owners, request: &RequestRef<'_>, is_hot: bool) -> &'o Member {
     let mut all = owners.all_warm(request);
-    let micros = |member: &Member| {
-        member
-            .round_trip
-            .micros()
-            .filter(|_| member.may_read(request.key))
-    };
-    if let Some(least) = all.iter().filter_map(|member| micros(member)).min() {
-        let nearby = least.saturating_add(least / 2).saturating_add(NEARBY_MICROS);
-        all.retain(|member| micros(member).is_some_and(|micros| micros <= nearby));
-    }
+    let is_nearby = nearby_among(&all, request.key);
+    all.retain(|member| is_nearby(member));
     let place = if is_hot { host::random::below(all.len()) } else { 0 };
     all.get(place)
         .copied()

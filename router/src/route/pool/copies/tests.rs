@@ -392,6 +392,32 @@ fn a_pool_may_be_read_nearby() {
     assert_eq!(first().len(), 2, "and a hot one is on both");
 }
 
+#[test]
+fn after_a_failure_or_a_miss_the_next_nearest_server_is_asked() {
+    let live = LiveState::default();
+    let config = r#"{
+        "pools": {"P": {"servers": ["far=a:1", "here=b:1", "between=c:1"]}},
+        "route": {"type": "ReplicatedPoolRoute", "pool": "P", "read": "nearest"}
+    }"#;
+    let tree = Recording::in_state(config, &live);
+    let found = [("a:1", 60), ("b:1", 1), ("c:1", 10)];
+    let found = found.map(|(at, millis)| (at.to_owned(), Some(Duration::from_millis(millis))));
+    live.round_trips.learn(found.into_iter());
+    let asked = |here: &str, between: &str| -> BTreeSet<String> {
+        let replies: [(&str, &[&str]); 3] = [("here", &[here]), ("between", &[between]), ("far", &["END~"])];
+        let servers = |key: u32| {
+            let story = tree.play(&format!("get k{key}~"), &replies);
+            let gets = story.lines().filter_map(|line| line.split_once(": get "));
+            Vec::from_iter(gets.map(|(server, _)| server)).join(" ")
+        };
+        (0..50).map(servers).collect()
+    };
+    let only = |order: &str| BTreeSet::from([order.to_owned()]);
+    assert_eq!(asked("END~", "END~"), only("here between"));
+    assert_eq!(asked("timeout", "END~"), only("here between far"));
+    assert_eq!(asked("timeout", "timeout"), only("here between far"));
+}
+
 /// Plays stores of one marker after each other. Each has its condition and the replies of the three owners.
 fn store_marker(stores: &[(&str, [&[&str]; 3])]) -> String {
     let live = LiveState::default();
