@@ -1,6 +1,6 @@
 //! Clients that do not read their replies, or never finish a request, must not affect other clients.
 
-use std::{fs, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use tests::{
     client::Client,
@@ -8,6 +8,7 @@ use tests::{
     eventually,
     process::{Process, Program},
     scrape,
+    sockets::Socket,
 };
 
 const MIB: usize = 1 << 20;
@@ -213,22 +214,10 @@ fn unread_replies_of_a_node_do_not_pile_up_in_the_kernel() {
         },
     );
     let peer = greedy.stream().local_addr().expect("an address");
-    let queued = unsent_bytes(node.addr().port(), peer.port());
+    let queued = Socket::find(node.addr(), peer).expect("a socket").unsent_bytes;
     // Unread replies must not pile up in kernel socket buffers. TCP memory is shared by the whole machine,
     // and 600 such clients would exhaust it on a 24 GiB machine.
     assert!((1..1 << 20).contains(&queued), "{queued} bytes");
-}
-
-/// The number of bytes in the kernel's send queue of the local TCP connection from port `from` to port `to`.
-fn unsent_bytes(from: u16, to: u16) -> usize {
-    let ends = [from, to].map(|port| format!(":{port:04X}"));
-    let sockets = fs::read_to_string("/proc/net/tcp").expect("the sockets of this machine");
-    let mut rows = sockets
-        .lines()
-        .map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let row = rows.find(|row| row[1].ends_with(&ends[0]) && row[2].ends_with(&ends[1]));
-    let row = row.expect("a socket between the two");
-    usize::from_str_radix(row[4].split(':').next().unwrap_or_default(), 16).expect("a number of bytes")
 }
 
 /// A request for a megabyte or more that never ends: an unfinished set, or a get whose reply is not read.

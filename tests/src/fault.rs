@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     io::{Read, Write},
     net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{
@@ -13,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use crate::clock::pause;
+use crate::{clock::pause, sockets::Socket};
 
 /// What the proxy does to traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,30 +95,12 @@ impl Link {
     }
 }
 
-/// Whether `process` opened this connection, according to the socket tables in `/proc`.
+/// Whether `process` opened this connection.
 fn is_of(client: &TcpStream, process: u32) -> bool {
     let (Ok(ours), Ok(theirs)) = (client.local_addr(), client.peer_addr()) else {
         return false;
     };
-    let ends = [theirs, ours].map(|end| format!(":{:04X}", end.port()));
-    let sockets = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-    let inode = sockets.lines().find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let is_it = ends
-            .iter()
-            .all(|end| fields.next().is_some_and(|field| field.ends_with(end)));
-        // Skip the state, queue, timer, user and timeout columns to reach the inode.
-        fields.nth(6).filter(|_| is_it)
-    });
-    let Some(socket) = inode.map(|inode| format!("socket:[{inode}]")) else {
-        return false;
-    };
-    let open = fs::read_dir(format!("/proc/{process}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    open.filter_map(|file| fs::read_link(file.path()).ok())
-        .any(|file| file.as_os_str() == socket.as_str())
+    Socket::find(theirs, ours).is_some_and(|socket| socket.is_of(process))
 }
 
 impl Shared {

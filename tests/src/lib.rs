@@ -27,6 +27,7 @@ pub mod process;
 pub mod prometheus;
 pub mod replicas;
 pub mod scrape;
+pub mod sockets;
 pub mod transcript;
 
 pub use eventually::eventually;
