@@ -183,7 +183,15 @@ fn a_bad_topology_is_refused_and_changes_nothing() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     let router = cluster.router();
     cluster.client().set("k", "v");
-    let before = topology(router);
+    // The state of a server changes by itself, when the router first reaches it.
+    let without_states = || {
+        let mut topology = topology(router);
+        for server in topology["pools"][0]["servers"].as_array_mut().expect("servers") {
+            server["state"].take();
+        }
+        topology
+    };
+    let before = without_states();
     let bodies = [
         "",
         "{",
@@ -208,7 +216,7 @@ fn a_bad_topology_is_refused_and_changes_nothing() {
         );
     }
     assert_eq!(
-        topology(router),
+        without_states(),
         before,
         "a refusal is no error of the configuration"
     );
