@@ -222,13 +222,10 @@ fn a_spool_that_cannot_be_written_makes_the_delete_an_error() {
     replicas.freeze(1);
     let mut acknowledged = Vec::new();
     let mut refused = 0;
-    for index in 0..3000 {
+    for index in 0..100_000 {
         let key = format!("key-{index:0100}");
         match client.ask(&format!("delete {key}")).as_str() {
-            "NOT_FOUND" | "DELETED" => {
-                assert!(refused == 0 || index > 0, "{key}");
-                acknowledged.push(key);
-            }
+            "NOT_FOUND" | "DELETED" => acknowledged.push(key),
             reply => {
                 assert_eq!(
                     reply,
