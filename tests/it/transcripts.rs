@@ -34,9 +34,18 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("transcripts")
 }
 
+/// Deletes every word of the case's requests that may be a key, plain or in base64.
+fn delete_keys_of(case: &Case, client: &mut Client) {
+    for word in case.words().into_iter().filter(|word| word.len() <= 250) {
+        client.send([b"delete ", word, b"\r\nmd ", word, b" b\r\n"].concat());
+    }
+    client.send("mn\r\n");
+    while client.read_line() != "MN" {}
+}
+
 /// Replays one file three times: at once, byte by byte, pipelined. Every failing case is listed, not only the first.
 fn replay(file: &str, against: Against) {
-    let cases = transcript::read(&folder().join(format!("{file}.txt")));
+    let mut cases = transcript::read(&folder().join(format!("{file}.txt")));
     assert!(!cases.is_empty(), "{file}.txt has no case");
     let cluster = match against.start() {
         Ok(cluster) => cluster,
@@ -50,8 +59,10 @@ fn replay(file: &str, against: Against) {
         subjects.push(Subject::Copies);
         crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
     }
-    // A flush starts a refill, which can hold the recache token of a stale item for a moment.
-    let avoids_refills = subjects.contains(&Subject::Copies) && file == "meta_stale";
+    // A flush starts a refill, whose claims and reads can show in replies for a moment. So a pool with copies is
+    // emptied key by key, and the cases that flush come last.
+    let has_copies = subjects.contains(&Subject::Copies);
+    cases.sort_by_key(|case| case.words().contains(&b"flush_all"[..]));
     let mut failures = Vec::new();
     let mut replayed = 0;
     for case in cases.iter().filter(|case| case.concerns(&subjects)) {
@@ -59,13 +70,13 @@ fn replay(file: &str, against: Against) {
             if pace == Pace::Pipelined && !case.can_be_pipelined() {
                 continue;
             }
-            match avoids_refills {
-                true => drop(cluster.client().ask("delete k")),
-                false => cluster.flush(),
-            }
             replayed += 1;
             if let Err(error) = case.replay(&mut cluster.client(), pace) {
                 failures.push(describe(file, case, pace, &error));
+            }
+            match has_copies {
+                true => delete_keys_of(case, &mut cluster.client()),
+                false => cluster.flush(),
             }
         }
     }

@@ -87,12 +87,11 @@ impl Cluster {
         Client::behind_router(self.servers.get(index).expect("a server with this index").addr())
     }
 
-    /// Flushes every server directly, bypassing the router.
+    /// Empties the cache as a client does. Behind a router's back, a refill could copy items from a server that is not
+    /// flushed yet to one that is.
     #[track_caller]
     pub fn flush(&self) {
-        for server in &self.servers {
-            Client::connect(server.addr()).exchange("flush_all\r\n", "OK\r\n");
-        }
+        self.client().exchange("flush_all\r\n", "OK\r\n");
     }
 }
 

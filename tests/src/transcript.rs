@@ -21,7 +21,11 @@
 //!   nothing more.
 //! - `! apart` skips the pipelined replay, for cases whose requests must be read one at a time.
 
-use std::{collections::BTreeMap, fs, io, iter, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io, iter,
+    path::Path,
+};
 
 use crate::client::{Client, show};
 
@@ -219,6 +223,20 @@ impl Case {
             Step::Hear(_) => true,
         };
         !self.apart && self.steps.iter().all(plain)
+    }
+
+    /// The words that are written out in the case's requests.
+    pub fn words(&self) -> BTreeSet<&[u8]> {
+        let sent = self.steps.iter().flat_map(|step| match step {
+            Step::Send(pieces) => &pieces[..],
+            Step::Hear(_) => &[],
+        });
+        let written = sent.filter_map(|piece| match piece {
+            Piece::Bytes(bytes) => Some(bytes),
+            Piece::Token { .. } => None,
+        });
+        let words = written.flat_map(|bytes| bytes.split(|byte| b" \r\n".contains(byte)));
+        words.filter(|word| !word.is_empty()).collect()
     }
 
     /// Replays the case on a fresh connection; the error says which line failed and what came instead.
