@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tests::{
     client::Client,
+    clock::pause,
     cluster::{Cluster, Layout},
     eventually,
-    process::Program,
+    process::{Process, Program},
 };
 
 fn pool(count: usize) -> Cluster {
@@ -170,4 +172,47 @@ fn a_cas_of_what_was_got_is_accepted_by_the_pool() {
             );
         }
     }
+}
+
+/// Sends `requests`, and stalls `server` for much longer than a get waits before it asks another copy.
+fn send_while_late(server: &Process, client: &mut Client, requests: &str) {
+    server.freeze();
+    client.send(requests);
+    pause(Duration::from_millis(300));
+    server.signal(Signal::CONT);
+}
+
+#[test]
+fn one_client_may_recache_a_stale_item_although_its_server_was_late() {
+    let args = ["-t", "1", "--server-timeout", "20s"];
+    let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &args);
+    crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
+    let (mut client, mut servers) = (cluster.client(), servers(&cluster));
+    let mut keys = Vec::from_iter((0..40).map(|index| format!("key-{index}")));
+    for key in &keys {
+        client.exchange(format!("ms {key} 1\r\nv\r\nmd {key} I\r\n"), "HD\r\nHD\r\n");
+    }
+    keys.retain(|key| servers[0].ask(&format!("me {key}")).starts_with("ME"));
+    assert!(!keys.is_empty());
+    let gets = String::from_iter(keys.iter().map(|key| format!("mg {key} v\r\n")));
+
+    send_while_late(&cluster.servers[0], &mut client, &gets);
+    client.expect("VA 1 X W\r\nv\r\n".repeat(keys.len()));
+    client.exchange(gets, "VA 1 Z X\r\nv\r\n".repeat(keys.len()));
+}
+
+#[test]
+fn a_flush_does_not_overtake_the_gets_before_it() {
+    let args = ["--server-timeout", "20s"];
+    let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &args);
+    crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
+    let mut client = cluster.client();
+    let keys = Vec::from_iter((0..40).map(|index| format!("key-{index}")));
+    keys.iter().for_each(|key| client.set(key, "v"));
+    let gets = String::from_iter(keys.iter().map(|key| format!("get {key}\r\n")));
+    let hits = String::from_iter(keys.iter().map(|key| format!("VALUE {key} 0 1\r\nv\r\nEND\r\n")));
+
+    send_while_late(&cluster.servers[0], &mut client, &(gets + "flush_all\r\n"));
+    client.expect(hits + "OK\r\n");
+    assert!(keys.iter().all(|key| client.get(key).is_none()));
 }

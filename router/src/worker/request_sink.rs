@@ -118,11 +118,8 @@ impl RequestSink for Core {
             ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
             ReplyTo::Discard => self.sessions.count_discarded_reply(target, reply),
-            ReplyTo::Line { .. }
-            | ReplyTo::Task { .. }
-            | ReplyTo::Call(_)
-            | ReplyTo::Superseded
-            | ReplyTo::Probe => {}
+            ReplyTo::Superseded => self.calls.worker.discard_late(target.expect, reply),
+            ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
         }
     }
 
@@ -223,7 +220,8 @@ impl RequestSink for Core {
         if seq.is_some_and(|seq| client.queue.is_read(seq)) {
             return false;
         }
-        let mut reads = client.queue.open_reads(&request.key);
+        let key = (request.expect != ReplyFormat::Flush).then_some(&request.key[..]);
+        let mut reads = client.queue.open_reads(key);
         reads.retain(|read| seq.is_none_or(|seq| seq.wrapping_sub(*read).cast_signed() > 0));
         let is_held = !reads.is_empty();
         if is_held {

@@ -8,6 +8,7 @@
 //! that each worker builds from it.
 
 pub(crate) mod explanation;
+mod lost_tokens;
 pub(crate) mod own_deletes;
 pub(crate) mod reloads;
 pub(crate) mod step;
@@ -60,7 +61,7 @@ pub(crate) trait Route {
         0
     }
 
-    /// Whether this handle's gets can take several steps, so that a write must wait for its client's earlier gets.
+    /// Whether a write must wait for its client's earlier gets, because these can take several steps.
     fn keeps_order_of_reads(&self) -> bool {
         false
     }

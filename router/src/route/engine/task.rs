@@ -94,6 +94,8 @@ pub(crate) struct WorkerContext {
     pub attempt: Cell<Attempt>,
     /// How many misses have begun to wait for the miss limiter.
     pub misses_held: Cell<u64>,
+    /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.
+    pub lost_tokens: Cell<u32>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.

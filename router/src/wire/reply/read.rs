@@ -117,6 +117,20 @@ impl Reply {
         self.meta_flag_is_there(b'W') && self.meta_flag_is_there(b'X')
     }
 
+    /// Turns the reply for a stale item whose recache token another reader has into that reader's reply.
+    pub(crate) fn as_winner(&self) -> Option<Self> {
+        if !(self.meta_flag_is_there(b'Z') && self.meta_flag_is_there(b'X')) {
+            return None;
+        }
+        let plain = self.clone().without_flags(b"Z");
+        let bytes = plain.bytes()?;
+        let (line, rest) = bytes.split_at(memchr::memchr(b'\r', bytes)?);
+        Some(Self::Encoded {
+            kind: plain.kind(),
+            bytes: [line, b" W", rest].concat().into(),
+        })
+    }
+
     /// Removes the flags named in `letters` from a meta reply.
     pub(crate) fn without_flags(self, letters: &[u8]) -> Self {
         let Self::Encoded { kind, bytes } = &self else {

@@ -131,9 +131,8 @@ impl Route for EveryServer {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let asked = cx.ask_all(&self.servers, &request);
         Box::pin(async move {
-            let mut replies = join_all(asked).await;
+            let mut replies = join_all(cx.ask_all(&self.servers, &request)).await;
             if matches!(self.merge, Merge::FlushTwice(_)) {
                 let answering = self
                     .servers
@@ -153,6 +152,10 @@ impl Route for EveryServer {
             }
             worst(replies).unwrap_or_else(|| Reply::said(Kind::Ok, lines::OK))
         })
+    }
+
+    fn keeps_order_of_reads(&self) -> bool {
+        matches!(self.merge, Merge::Flush(_) | Merge::FlushTwice(_))
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

@@ -147,8 +147,8 @@ impl Route for OwnKeysFlush {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, _request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let deleting = self.runtime.spawn(delete_own_keys(Arc::clone(&self.shared)));
         Box::pin(async move {
+            let deleting = self.runtime.spawn(delete_own_keys(Arc::clone(&self.shared)));
             // Another thread cannot wake a route's task.
             while !deleting.is_finished() {
                 cx.sleep(TICK).await;
@@ -159,6 +159,10 @@ impl Route for OwnKeysFlush {
                 Err(_) => Reply::server_error("the router is ending"),
             }
         })
+    }
+
+    fn keeps_order_of_reads(&self) -> bool {
+        true
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

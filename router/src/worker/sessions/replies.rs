@@ -106,13 +106,17 @@ impl ReplyQueue {
         place.is_some_and(|place| place.reads != Reads::NOTHING)
     }
 
-    /// The sequence numbers of the gets that may read `key`, and have no reply yet.
-    pub(crate) fn open_reads(&mut self, key: &[u8]) -> Vec<u32> {
-        let (reads, mut open) = (Reads::key(key), Vec::new());
+    /// The sequence numbers of the gets that may read `key`, and have no reply yet. `None` stands for all keys.
+    pub(crate) fn open_reads(&mut self, key: Option<&[u8]>) -> Vec<u32> {
+        let (reads, mut open) = (key.map(Reads::key), Vec::new());
         if std::mem::take(&mut self.has_reads) {
             for (at, place) in (0..).zip(&self.places).filter(|(_, place)| place.ready.is_none()) {
                 self.has_reads |= place.reads != Reads::NOTHING;
-                if place.reads == reads || place.reads == Reads::ANY_KEY {
+                let is_affected = match reads {
+                    Some(reads) => place.reads == reads || place.reads == Reads::ANY_KEY,
+                    None => place.reads != Reads::NOTHING,
+                };
+                if is_affected {
                     open.push(self.first.wrapping_add(at));
                 }
             }

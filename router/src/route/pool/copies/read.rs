@@ -220,10 +220,11 @@ impl Reads {
             _ if reply.failed() => cx.count_failover(),
             _ if !reply.is_miss() || cx.request.expect == ReplyFormat::MetaDebug => {
                 let first = owners.members.get(usize::from(search.first));
-                if let Some(first) = first.filter(|_| search.has_first_missed && reply.is_hit()) {
+                if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
                     cx.detach(repairs.of(first));
                 }
-                return Step::Accept;
+                let won = search.is_patient.then(|| cx.worker.with_lost_token(reply));
+                return won.flatten().map_or(Step::Accept, Step::Reply);
             }
             _ if !may_go_anywhere(cx.request) => return Step::Task,
             _ if search.passed == 0 => (search.has_first_missed, search.has_missed) = (true, true),
@@ -337,6 +338,12 @@ impl Reads {
             .copied()
             .unwrap_or(usual)
     }
+}
+
+/// Whether the reply is a hit that a repair could copy. It cannot copy a stale item, and would only hold its recache
+/// token for a while.
+fn can_be_copied(reply: ReplyRef<'_>) -> bool {
+    reply.is_hit() && !reply.to_reply().meta_flag_is_there(b'X')
 }
 
 /// Whether the server has failed, and is not only late.
