@@ -46,6 +46,8 @@ pub(crate) struct ConfigStatus {
 /// The progress of the current changes of servers, and what they are waiting for.
 #[derive(Debug, Clone)]
 pub(crate) struct Progress {
+    /// The epoch of the configuration that this describes. The next one is in use a moment before its progress shows.
+    pub epoch: u64,
     /// The phase of the change of servers. If several pools are changing, it is that of the least advanced one.
     pub phase: Phase,
     /// When the current phase of the change began. `None` until the control loop has run once.
@@ -107,6 +109,7 @@ pub(crate) struct PoolCopies {
 impl Default for Progress {
     fn default() -> Self {
         Self {
+            epoch: 0,
             phase: Phase::Steady,
             since: None,
             pools: BTreeMap::new(),

@@ -302,8 +302,10 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         let mut servers = config.pools.iter().flat_map(|view| &view.pool.servers);
         servers.any(|used| used.name == server)
     };
-    // A router that is not ready may have an outdated list. The records change before the progress does.
+    // A router that is not ready may have an outdated list. The records and the configuration change before the
+    // progress does.
     let is_unsettled = || {
+        let progress = admin.shared.change.progress.borrow().clone();
         let mut cluster = admin.shared.cluster.iter();
         cluster.any(|cluster| {
             cluster
@@ -311,7 +313,8 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
                 .lock()
                 .values()
                 .any(|ring| ring.phase != Phase::Steady)
-        }) || admin.shared.change.progress.borrow().phase != Phase::Steady
+        }) || progress.phase != Phase::Steady
+            || progress.epoch != admin.shared.config.load().epoch
             || !admin.shared.gate.is_ready()
     };
     while is_used() || is_unsettled() {

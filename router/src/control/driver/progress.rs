@@ -57,6 +57,7 @@ impl Driver {
         let is_waiting =
             !self.seen.wants.is_empty() || !self.view.wants.is_empty() || self.seen.offer.is_some();
         let progress = Progress {
+            epoch: self.shared.config.load().epoch,
             phase,
             since: before
                 .since
