@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use host::simulation::{self, Setup};
+
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::testing::{POOLS, Recording, tree};
 
@@ -418,19 +420,25 @@ fn after_a_failure_or_a_miss_the_next_nearest_server_is_asked() {
     assert_eq!(asked("timeout", "timeout"), only("here between far"));
 }
 
-/// Plays stores of one marker after each other. Each has its condition and the replies of the three owners.
-fn store_marker(stores: &[(&str, [&[&str]; 3])]) -> String {
+/// A store's condition, and the replies of the three owners.
+type MarkerStore = (&'static str, [&'static [&'static str]; 3]);
+
+/// Plays stores of one marker after each other. The clock stands still, because a slow store takes more steps.
+fn store_marker(stores: &[MarkerStore]) -> String {
     let live = LiveState::default();
     live.filling.do_routers_wait.store(true, Ordering::Relaxed);
     let tree = Recording::in_state(&format!(r#"{{{POOLS}, "route": {ROUTE}}}"#), &live);
-    let play = |(condition, replies): &(&str, _)| {
-        let story = play_in(&tree, &format!("ms {MARKER} 1 {condition} c~x~"), *replies);
-        story.replace("ms k 1 ", "").replace(" c~x~", "")
-    };
-    Vec::from_iter(stores.iter().map(play)).pop().unwrap()
+    let stores = stores.to_vec();
+    simulation::run(Setup::default(), async move {
+        let play = |(condition, replies): MarkerStore| {
+            let story = play_in(&tree, &format!("ms {MARKER} 1 {condition} c~x~"), replies);
+            story.replace("ms k 1 ", "").replace(" c~x~", "")
+        };
+        Vec::from_iter(stores.into_iter().map(play)).pop().unwrap()
+    })
 }
 
-const ADDED: (&str, [&[&str]; 3]) = ("ME", [&["HD c5~", ITEM], &["HD c6~"], &["HD c7~"]]);
+const ADDED: MarkerStore = ("ME", [&["HD c5~", ITEM], &["HD c6~"], &["HD c7~"]]);
 
 #[test]
 fn a_marker_goes_to_all_owners_at_once_with_the_cas_unique_of_each() {
