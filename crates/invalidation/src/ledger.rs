@@ -608,8 +608,7 @@ impl Ledger {
         if account.is_dismissed {
             return;
         }
-        (account.is_dismissed, account.contents) = (true, Acceptance::default());
-        account.dismissed_process = account.process.take();
+        (account.is_dismissed, account.contents, account.process) = (true, Acceptance::default(), None);
         for foreign in account.foreign.values_mut() {
             foreign.notice.whole = false;
             foreign.done.upto = foreign.notice.upto;

@@ -888,7 +888,6 @@ fn seeds_that_once_failed_pass() {
             22_002_896,
             "a name left its items on a machine that it had shared",
         ),
-        (23_015_654, "a name returned to a young machine that it had left"),
         (1_114_259, "a router took the routes of its dead predecessor"),
         (
             1_032_474,

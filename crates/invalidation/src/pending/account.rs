@@ -153,9 +153,6 @@ pub(crate) struct Account {
     pub started_unix: Option<u64>,
     /// Whether the server has left its pool. It is emptied before it rejoins, so it needs no pending deletes.
     pub is_dismissed: bool,
-    /// The process that ran when the server last left its pool. If another machine was emptied in its place, it
-    /// still has its old items.
-    pub dismissed_process: Option<Identity>,
     pub totals: Totals,
     /// Since when [`Self::is_idle`] has been true.
     pub idle_since: Option<Instant>,
@@ -192,7 +189,6 @@ impl Account {
             replaced_at: None,
             started_unix: None,
             is_dismissed: false,
-            dismissed_process: None,
             totals: Totals::default(),
             idle_since: None,
             has_helped: false,

@@ -72,14 +72,9 @@ pub(crate) fn sight(
         (account.contents).learn(state.recorded.get(&account.name), asked_at);
     }
     let was_met_here = account.met.iter().any(|met| met.has_origin_of(&seen.identity));
-    let is_seen = |identity: &Identity| identity.has_origin_of(&seen.identity);
-    let has_returned = (was_met_here || account.dismissed_process.as_ref().is_some_and(is_seen))
-        && (account.contents.own()).is_some_and(|own| !is_seen(&own.identity));
     let look = look(was_met, asked_at);
     let verdict = match account.contents.judge(seen, look) {
         _ if host::without(host::Rule::ContentsAreChecked) => Some(Verdict::Continued),
-        // Start times are too coarse to show that a young process ran before the accepted one.
-        Some(Verdict::Continued) if has_returned => Some(Verdict::Older),
         // A change of servers decides about the items of a server that joins.
         Some(Verdict::Unknown) if was_met_here || !account.is_in_use() => Some(Verdict::Older),
         verdict => verdict,
