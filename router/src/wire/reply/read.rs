@@ -117,7 +117,7 @@ impl Reply {
         self.meta_flag_is_there(b'W') && self.meta_flag_is_there(b'X')
     }
 
-    /// Turns the reply for a stale item whose recache token another reader has into that reader's reply.
+    /// Replaces the flag `Z` of a stale item with `W`, so that the client recaches it. `None` for other replies.
     pub(crate) fn as_winner(&self) -> Option<Self> {
         if !(self.meta_flag_is_there(b'Z') && self.meta_flag_is_there(b'X')) {
             return None;

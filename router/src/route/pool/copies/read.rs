@@ -340,8 +340,8 @@ impl Reads {
     }
 }
 
-/// Whether the reply is a hit that a repair could copy. It cannot copy a stale item, and would only hold its recache
-/// token for a while.
+/// Whether the reply is a hit that a repair could copy. A repair cannot copy a stale item, and would only keep its
+/// recache token from the clients for a while.
 fn can_be_copied(reply: ReplyRef<'_>) -> bool {
     reply.is_hit() && !reply.to_reply().meta_flag_is_there(b'X')
 }
