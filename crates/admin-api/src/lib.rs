@@ -6,6 +6,7 @@
 
 pub mod key_text;
 pub mod keys;
+pub mod misses;
 pub mod pending;
 pub mod preview;
 pub mod refusal;

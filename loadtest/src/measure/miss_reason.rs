@@ -1,5 +1,6 @@
-//! Classifies why a get missed. The first matching reason wins: compulsory, invalidated, expired, remapped,
-//! node cold, evicted.
+//! Collects the evidence for why a get of a run missed. [`miss_reason::classify`] chooses among the reasons.
+
+use miss_reason::{Evidence, Reason as Shared};
 
 use super::outcome::MissCounts;
 
@@ -42,14 +43,27 @@ pub enum Reason {
 /// Determines why a get sent to `owner` missed. `now` is in seconds since the start of the run.
 #[must_use]
 pub fn classify(last: Option<LastStore>, owner: Owner, now: u32) -> Reason {
-    match last {
-        None => Reason::Compulsory,
-        Some(last) if last.deleted => Reason::Invalidated,
-        Some(last) if last.expires_at != 0 && now >= last.expires_at => Reason::Expired,
-        Some(last) if last.home.node != owner.node => Reason::Remapped,
-        Some(last) if last.home.losses < owner.last_loss => Reason::NodeCold,
-        Some(_) => Reason::Evicted,
+    match miss_reason::classify(evidence(last, owner, now)) {
+        Shared::Compulsory => Reason::Compulsory,
+        Shared::Invalidated => Reason::Invalidated,
+        Shared::Expired => Reason::Expired,
+        Shared::Remapped => Reason::Remapped,
+        Shared::NodeCold => Reason::NodeCold,
+        // A run that knows of all other causes has only this one left.
+        _ => Reason::Evicted,
     }
+}
+
+/// What a run knows about a miss from its own requests and events. That includes no evidence for an eviction.
+pub(crate) fn evidence(last: Option<LastStore>, owner: Owner, now: u32) -> Evidence {
+    let Some(last) = last else {
+        return Evidence::NONE.with(Shared::Compulsory, true);
+    };
+    Evidence::NONE
+        .with(Shared::Invalidated, last.deleted)
+        .with(Shared::Expired, last.expires_at != 0 && now >= last.expires_at)
+        .with(Shared::Remapped, last.home.node != owner.node)
+        .with(Shared::NodeCold, last.home.losses < owner.last_loss)
 }
 
 impl MissCounts {

@@ -1,0 +1,83 @@
+//! Why reads miss, and what each event has cost.
+
+use std::collections::BTreeMap;
+
+use miss_reason::ByReason;
+use serde::{Deserialize, Serialize};
+
+/// `GET /misses` for one router, and `GET /cluster/misses` for all. The figures are up to two seconds old.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Misses {
+    /// The time at the router that answers, in Unix seconds. Events are dated by the same clock.
+    pub now_unix: u64,
+    /// Whether the figures of all routers that were asked for are included.
+    pub is_complete: bool,
+    /// The misses since each router's start, by pool.
+    pub pools: BTreeMap<String, ByReason>,
+    /// The misses per second in the last minute.
+    pub per_second: ByReason,
+    /// Names the main reason of the last minute, and what helps. `None` without misses.
+    pub sentence: Option<String>,
+    /// The events of the last week, oldest first. One that several routers have seen is listed once.
+    pub events: Vec<Event>,
+    #[serde(flatten)]
+    pub more: crate::More,
+}
+
+/// Something that has happened to the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Event {
+    /// When the router noticed the event, in Unix seconds.
+    pub at: u64,
+    /// For example "b restarted empty".
+    pub text: String,
+    /// How many events with this text the entry stands for.
+    pub times: u32,
+    /// `None` for an event that cannot remove items.
+    pub price: Option<Price>,
+    #[serde(flatten)]
+    pub more: crate::More,
+}
+
+/// What an event has cost so far.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Price {
+    pub kind: EventKind,
+    /// The misses that would have been hits without the event.
+    pub hits_lost: u64,
+    /// How long the event has lowered the hit rate. `None` while it still does, or until reads have shown its end.
+    pub normal_after_seconds: Option<u64>,
+    /// For example "about 12,400 hits lost, back to normal after 3 minutes".
+    pub text: String,
+}
+
+/// The ways in which an event can remove items, or hide them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum EventKind {
+    /// A server does not answer, or an operator has drained it.
+    Outage,
+    /// A server has restarted, or the router has emptied it.
+    Restart,
+    /// `flush_all`, at one server or at several.
+    Flush,
+    /// A delete by prefix, or of all keys of a table.
+    DeleteByPrefix,
+    /// Keys have moved to other servers with their values.
+    WarmChange,
+    /// Keys have moved to other servers without their values.
+    ColdChange,
+    /// A failing server was taken out of its pool's ring, or put back.
+    Ejection,
+    /// A kind of a later release.
+    #[default]
+    #[serde(other)]
+    Other,
+}
