@@ -43,6 +43,11 @@ LARGE_MODES = {
     "set 900k": ("1:0", 900_000),
 }
 LARGE_TOTAL_BYTES = 100_000_000
+# Sets at a server that evicts: the bytes of a value. It has FULL_MIB, and the keys would fill that twice.
+FULL_MODES = {"full 100": 100, "full 1k": 1_000, "full 10k": 10_000, "full 40k": 40_000, "full 100k": 100_000, "full 900k": 900_000}
+FULL_MIB = 200
+# What an item takes beside its value: its key, and about what either server adds.
+ITEM_BYTES = 80
 # Single gets with another number of connections.
 CLIENT_MODES = {"get c8": 8, "get c200": 200}
 # What each mode is called in a table.
@@ -61,6 +66,7 @@ LABELS = {
     "set 900k": "set of 900 KB",
 }
 ALL_MODES = list(LABELS)
+LABELS |= {mode: f"set of {size} bytes" if size < 1000 else f"set of {size // 1000} KB" for mode, size in FULL_MODES.items()}
 
 
 def load_of(mode: str) -> tuple[list[str], list[str]]:
@@ -69,6 +75,9 @@ def load_of(mode: str) -> tuple[list[str], list[str]]:
         return MODES[mode], SHAPE
     if mode in CLIENT_MODES:
         return MODES["get p1"], [*SHAPE[:-1], str(CLIENT_MODES[mode])]
+    if mode in FULL_MODES:
+        keys = 2 * (FULL_MIB << 20) // (FULL_MODES[mode] + ITEM_BYTES)
+        return MODES["set p1"], ["-K", "32", "-d", str(FULL_MODES[mode]), "--key-maximum", str(keys), "-c", "50"]
     ratio, size = LARGE_MODES[mode]
     return ["--ratio", ratio], ["-K", "32", "-d", str(size), "--key-maximum", str(LARGE_TOTAL_BYTES // size), "-c", "50"]
 
@@ -191,7 +200,7 @@ def memcached(name: str, path: str, memory: int = 1024, core: int = 0, wrap: Seq
     return Server(name, [*argv, *user, *args], port, core, wrap)
 
 
-def pogocache(path, memory="1gb", core=0):
+def pogocache(path: str, memory: str = "1gb", core: int = 0) -> Server:
     port = free_port()
     argv = [path, "-h", "127.0.0.1", "-p", str(port), "--threads", "1", "--maxmemory", memory, "--maxconns", "20000"]
     return Server("pogocache", argv, port, core)
@@ -345,7 +354,12 @@ def speed_ratio(ratio: float) -> str:
 
 def compare_all(ours: Server, peers: Sequence[Server], modes: Sequence[str], rounds: int, setting: str = "") -> None:
     """One table of `modes` for each peer. `setting` ends its title."""
-    runs = {mode: compare([ours, *peers], mode, rounds) for mode in modes}
+    cost_tables({mode: compare([ours, *peers], mode, rounds) for mode in modes}, setting)
+
+
+def cost_tables(runs: dict[str, dict[str, Any]], setting: str) -> None:
+    """One table for each peer, from the figures that `compare` has returned for each mode."""
+    ours, *peers = (target["name"] for target in next(iter(runs.values()))["targets"])
     for place, peer in enumerate(peers):
         rows = []
         for mode, figures in runs.items():
@@ -353,8 +367,8 @@ def compare_all(ours: Server, peers: Sequence[Server], modes: Sequence[str], rou
             cpu = [f"{target['server_cpu_us_per_request']:.1f}" for target in pair]
             speed = [f"{float(format(target['requests_per_second'], '.3g')):,.0f}" for target in pair]
             rows.append([LABELS[mode], *cpu, cost_ratio(ratio["cpu"]), *speed, speed_ratio(ratio["throughput"])])
-        header = ["request", f"CPU µs, {ours.name}", peer.name, "ratio", f"requests/s, {ours.name}", peer.name, "ratio"]
-        table(f"CPU time per request and requests per second, compared with {peer.name}{setting}", header, rows)
+        header = ["request", f"CPU µs, {ours}", peer, "ratio", f"requests/s, {ours}", peer, "ratio"]
+        table(f"CPU time per request and requests per second, compared with {peer}{setting}", header, rows)
 
 
 def table(title: str, header: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
