@@ -3,11 +3,11 @@
 //! Any change to the saved data must raise [`FORMAT`] and add a [`Step`] from the previous format. Older
 //! files pass through all later steps. The folders in `tests/stored` verify that each format still opens.
 
-use crate::store::RestoredShard;
+use crate::store::{RestoredShard, Tables};
 
 /// The version of the saved store's file format. Increase it with every change to the layout of the
 /// superblock, a shard's tables or a segment.
-pub(super) const FORMAT: u32 = 3;
+pub(super) const FORMAT: u32 = 4;
 
 /// A conversion of a saved shard from one file format version to the next.
 struct Step {
@@ -22,7 +22,21 @@ const STEPS: &[Step] = &[
         from: 2,
         convert: RestoredShard::repack_expiries,
     },
+    // Format 4 keeps large values in a heap, and in eviction queues of their own.
+    Step {
+        from: 3,
+        convert: RestoredShard::line_up_large_values,
+    },
 ];
+
+/// The tables that a shard has in this format.
+pub(super) const fn tables(format: u32) -> Tables {
+    if format < 4 {
+        Tables::WithoutHeap
+    } else {
+        Tables::WithHeap
+    }
+}
 
 /// Whether files of this format can be read.
 pub(super) fn is_known(format: u32) -> bool {

@@ -93,12 +93,12 @@ impl<'d> ShardFiles<'d> {
         attempt: Attempt,
         reader: &ShardReader<'_>,
     ) -> Result<RestoredShard, Refusal> {
-        let tables = self.read_tables(entry)?;
+        let (tables, kind) = (self.read_tables(entry)?, formats::tables(format));
         let mut sum = Xxh3::new();
         let mut shard = if self.in_memory {
             let file = MappedFile::new(self.dir.open_file(&self.frames)?)?;
             let len_bytes = file.len_bytes()?;
-            let mut shard = reader.read_tables::<Refusal>(&tables, Some(file))?;
+            let mut shard = reader.read_tables::<Refusal>(&tables, kind, Some(file))?;
             demand_lengths(&shard, entry, len_bytes, attempt)?;
             shard.enter(|_at, piece| {
                 sum.update(piece);
@@ -107,7 +107,7 @@ impl<'d> ShardFiles<'d> {
             shard
         } else {
             let file = self.dir.open_file(&self.frames)?;
-            let mut shard = reader.read_tables::<Refusal>(&tables, None)?;
+            let mut shard = reader.read_tables::<Refusal>(&tables, kind, None)?;
             demand_lengths(&shard, entry, file.metadata()?.size(), attempt)?;
             // Request read-ahead. This is only a hint, so an error is ignored.
             #[cfg(target_os = "linux")]

@@ -9,7 +9,8 @@ use protocol::UnixSeconds;
 use tempfile::TempDir;
 
 use super::{PersistDir, PersistError, Saved, is_in_memory};
-use crate::store::{Change, NewItem, Read, Store, StoreConfig};
+use crate::store::{Change, Item, NewItem, Read, Seconds, Store, StoreConfig};
+use bytes::BytesMut;
 
 const START: UnixSeconds = UnixSeconds(1_750_000_000);
 const ITEMS: u32 = 5000;
@@ -508,7 +509,7 @@ fn stored(number: u32) -> (Vec<u8>, u32, Option<u64>) {
 #[test]
 fn what_every_earlier_format_stored_opens_whole() {
     let folders = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored");
-    for name in ["memory-image-2", "memory-image-3"] {
+    for name in ["memory-image-2", "memory-image-3", "memory-image-4"] {
         let superblock = fs::read(folders.join(name).join("superblock")).unwrap();
         let saved_at = u64::from_le_bytes(*superblock[SAVED_AT..].first_chunk().unwrap());
         let saved_at = UnixSeconds(saved_at);
@@ -555,12 +556,34 @@ fn what_every_earlier_format_stored_opens_whole() {
             }
             folder.save(&store, saved_at, saved_at).unwrap();
             drop((store, folder));
-            let (_store, folder) = open(scratch.path(), &config, saved_at).unwrap();
+            let (store, folder) = open(scratch.path(), &config, saved_at).unwrap();
             assert_eq!(
                 (folder.restored.outcome, folder.restored.items),
                 ("warm", 200),
                 "{name} again"
             );
+            assert_large_values_outlive_their_segments(&store, store.seconds(saved_at));
         }
+    }
+}
+
+/// Writes twice the memory of a stored folder's store, while its large values are read.
+fn assert_large_values_outlive_their_segments(store: &Store, now: Seconds) {
+    for number in 0..2000 {
+        for large in [0, 50, 100, 150] {
+            let key = format!("key:{large}");
+            let mut found = BytesMut::new();
+            store.get(store.lookup(key.as_bytes()), now, Read::Plain, |item| {
+                item.expect("it is read too often to be evicted")
+                    .value
+                    .copy_to(&mut found);
+            });
+            assert!(found == stored(large).0, "{key}");
+        }
+        let (key, value) = (format!("new:{number}"), [0; 1000]);
+        let put = |_old: Option<Item<'_>>| (Change::Put(NewItem::new(&value)), ());
+        store
+            .update(store.lookup(key.as_bytes()), now, Read::Plain, &value, put)
+            .unwrap();
     }
 }

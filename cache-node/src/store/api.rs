@@ -212,13 +212,13 @@ store_counters! {
     limit_bytes,
     /// Bytes of memory in use for item segments, the index and the eviction history.
     used_bytes,
-    /// The part of the used memory that holds item segments.
+    /// The part of the used memory that holds items: segments, and the pieces of large values.
     segment_bytes,
     /// The part of the used memory that holds index pages.
     index_bytes,
     /// The part of the used memory that holds the eviction history (ghost fingerprints).
     ghost_bytes,
-    /// Total bytes of large values, which are stored as pieces in segments.
+    /// Total bytes of large values, which are stored in pieces.
     large_bytes,
     /// Number of items evicted to free memory.
     evicted,

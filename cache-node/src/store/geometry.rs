@@ -31,7 +31,8 @@ const LARGEST_ITEMS_PER_SHARD: u64 = 4;
 pub(super) const LIMIT_BYTES_MIN: u64 = 1 << 20;
 /// Fixed bytes per shard outside its frames: the shard struct and the initial capacity of its tables.
 const SHARD_FIXED_BYTES: u64 = 4 << 10;
-/// Bookkeeping bytes per frame: its row in the segment table and its entry in the free list.
+/// Bookkeeping bytes per frame: its row in the segment table and its entry in the free list. A higher number
+/// would refuse the saved memory of a full store.
 const FRAME_TABLE_BYTES: u64 = 44;
 
 /// The memory layout of a store.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::shard::LentValue;
+use super::shard::{LentValue, STEP_BYTES};
 use super::{Store, Value};
 use crate::budget::Budget;
 
@@ -13,8 +13,6 @@ use crate::budget::Budget;
 #[derive(Debug)]
 pub(crate) struct Loan {
     value: Arc<LentValue>,
-    /// The number of the piece in which the last read began, and its offset in the value.
-    piece: (usize, usize),
 }
 
 /// The item of a lent value was removed, and there was no memory to keep the value.
@@ -25,7 +23,7 @@ impl Loan {
     /// Borrows a value, unless it is one slice. `budget` pays for a copy if the store cannot keep the value.
     pub(crate) fn of(value: &Value<'_>, budget: &Arc<Budget>) -> Option<Self> {
         let value = value.0.lend(budget)?;
-        Some(Self { value, piece: (0, 0) })
+        Some(Self { value })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -37,33 +35,26 @@ impl Loan {
         self.value.copied_bytes()
     }
 
-    /// Appends a part of the value to `out`. The part must not begin before that of the previous call.
+    /// Appends a part of the value to `out`.
     pub(crate) fn read(
         &mut self,
         store: &Store,
         part: Range<usize>,
         out: &mut BytesMut,
     ) -> Result<(), ValueLost> {
-        let (mut number, mut offset) = self.piece;
         let mut next = part.start;
         while next < part.end {
-            // Lock for each piece separately, so that other threads can run in between.
+            // Lock for each step separately, so that other threads can run in between.
             let shard = store.shard(self.value.hash).lock();
             if let Some(moved) = self.value.moved.get() {
                 drop(shard);
                 out.extend_from_slice(&moved.as_ref().ok_or(ValueLost)?[next..part.end]);
                 break;
             }
-            let piece = shard.piece(self.value.row, number).ok_or(ValueLost)?;
-            let end = (offset + piece.len()).min(part.end);
-            if next < end {
-                if next == part.start {
-                    self.piece = (number, offset);
-                }
-                out.extend_from_slice(&piece[next - offset..end - offset]);
-                next = end;
-            }
-            (number, offset) = (number + 1, offset + piece.len());
+            let chunk = shard.chunks(self.value.row, next).next().ok_or(ValueLost)?;
+            let step = &chunk[..chunk.len().min(STEP_BYTES).min(part.end - next)];
+            out.extend_from_slice(step);
+            next += step.len();
         }
         Ok(())
     }

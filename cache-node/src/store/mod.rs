@@ -29,9 +29,9 @@ pub use api::{
 use geometry::Geometry;
 pub(crate) use image::{Head, in_parallel};
 pub(crate) use loan::{Loan, ValueLost};
-use shard::{CELL_BYTES_MAX, FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
 pub use shard::{EvictionListener, Item, Value, Visit};
-pub(crate) use shard::{RestoredShard, ShardReader, was_read};
+use shard::{FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
+pub(crate) use shard::{RestoredShard, ShardReader, Tables, was_read};
 use staging::{Concatenation, Pin, Staging};
 pub use words::Malformed;
 pub(crate) use words::{ImageError, Reader, Writer};
@@ -52,6 +52,8 @@ const EPOCH_LEAD: u64 = 2;
 /// How often an append or prepend tries to build a long value without holding the shard lock, before it does so
 /// under the lock.
 const JOIN_ATTEMPTS: usize = 3;
+/// A longer value is written to its shard before the lock for its update is taken.
+const STAGED_ABOVE_BYTES: usize = 16 << 10;
 /// Maximum number of stored records or index buckets that background work and scans process before they release
 /// a shard's lock.
 const BITE: usize = 64;
@@ -363,7 +365,7 @@ impl Store {
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
         let lock = self.shard(key.hash);
-        if incoming.len() > CELL_BYTES_MAX {
+        if incoming.len() > STAGED_ABOVE_BYTES {
             return Staging::write(lock, key, incoming, now)?.update(key, now, read, incoming, decide);
         }
         lock.lock().update(key, now, read, None, decide)

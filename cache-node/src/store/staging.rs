@@ -2,7 +2,7 @@
 //! that is being read. A staging holds a value that is written but not yet attached to an item.
 
 use super::api::{Change, End, Lookup, Read, Seconds, StoreError, Updated};
-use super::shard::{CELL_BYTES_MAX, Item, LOCKED_COPY_BYTES_MAX, Shard, Staged};
+use super::shard::{Item, LOCKED_COPY_BYTES_MAX, STEP_BYTES, Shard, Staged};
 use crate::sync::{Mutex, MutexGuard};
 
 /// Keeps a long value from being freed while it is read piece by piece.
@@ -31,6 +31,8 @@ impl Drop for Pin<'_> {
 pub(super) struct Staging<'s> {
     lock: &'s Mutex<Shard>,
     row: u32,
+    /// The bytes that were written so far.
+    written: usize,
     /// Whether no item has taken over the large value yet, so that it must be freed on drop.
     ours: bool,
 }
@@ -44,20 +46,29 @@ impl<'s> Staging<'s> {
         now: Seconds,
     ) -> Result<Self, StoreError> {
         let row = lock.lock().begin_large(key, value.len())?;
-        let staging = Self {
-            lock,
-            row,
-            ours: true,
-        };
-        let mut written = 0;
-        while written < value.len() {
-            written += staging.write_piece(&value[written..], now)?;
-        }
+        let mut staging = Self::of_row(lock, row);
+        staging.push(value, now)?;
         Ok(staging)
     }
 
-    fn write_piece(&self, rest: &[u8], now: Seconds) -> Result<usize, StoreError> {
-        self.lock.lock().write_piece(self.row, rest, now.0)
+    fn of_row(lock: &'s Mutex<Shard>, row: u32) -> Self {
+        Self {
+            lock,
+            row,
+            written: 0,
+            ours: true,
+        }
+    }
+
+    /// Writes the next bytes of the value.
+    fn push(&mut self, mut bytes: &[u8], now: Seconds) -> Result<(), StoreError> {
+        while !bytes.is_empty() {
+            let step = &bytes[..bytes.len().min(STEP_BYTES)];
+            let len = self.lock.lock().write_some(self.row, self.written, step, now.0)?;
+            self.written += len;
+            bytes = &bytes[len..];
+        }
+        Ok(())
     }
 
     /// Runs the update that may attach `incoming`, the large value written in advance, to an item.
@@ -151,13 +162,8 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         let begun = shard.begin_large(key, len);
         // Unlock first, because dropping a pin takes the lock.
         drop(shard);
-        let staging = Staging {
-            lock,
-            row: begun?,
-            ours: true,
-        };
-        let joined = Self {
-            staging,
+        let mut joined = Self {
+            staging: Staging::of_row(lock, begun?),
             old,
             more,
             end,
@@ -167,33 +173,30 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         Ok(Some(joined))
     }
 
-    fn fill(&self, now: Seconds) -> Result<(), StoreError> {
-        let mut out = StagingWriter {
-            staging: &self.staging,
-            now,
-            waiting: Vec::with_capacity(2 * CELL_BYTES_MAX),
-        };
+    fn fill(&mut self, now: Seconds) -> Result<(), StoreError> {
         if self.end == End::Front {
-            out.push(self.more)?;
+            self.staging.push(self.more, now)?;
         }
         match &self.old {
-            PreviousItem::Cell(bytes) => out.push(bytes)?,
+            PreviousItem::Cell(bytes) => self.staging.push(bytes, now)?,
             PreviousItem::Pieces(pin) => {
-                for number in 0.. {
+                let (mut offset, mut step) = (0, Vec::with_capacity(STEP_BYTES));
+                loop {
                     let shard = pin.lock.lock();
-                    let Some(piece) = shard.piece(pin.row, number) else {
+                    let Some(chunk) = shard.chunks(pin.row, offset).next() else {
                         break;
                     };
-                    out.waiting.extend_from_slice(piece);
+                    chunk[..chunk.len().min(STEP_BYTES)].clone_into(&mut step);
                     drop(shard);
-                    out.write_full()?;
+                    self.staging.push(&step, now)?;
+                    offset += step.len();
                 }
             }
         }
         if self.end == End::Back {
-            out.push(self.more)?;
+            self.staging.push(self.more, now)?;
         }
-        out.finish()
+        Ok(())
     }
 
     /// Returns the shard lock if the item has not changed since it was copied.
@@ -233,42 +236,5 @@ impl<'s, 'c> Concatenation<'s, 'c> {
             row: staging.row,
         };
         staging.update_locked(shard, key, now, read, staged, decide)
-    }
-}
-
-/// Buffers the bytes of a large value that is being written, so that they reach the shard in full pieces.
-struct StagingWriter<'a, 's> {
-    staging: &'a Staging<'s>,
-    now: Seconds,
-    waiting: Vec<u8>,
-}
-
-impl StagingWriter<'_, '_> {
-    fn push(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        for part in bytes.chunks(CELL_BYTES_MAX) {
-            self.waiting.extend_from_slice(part);
-            self.write_full()?;
-        }
-        Ok(())
-    }
-
-    fn write_full(&mut self) -> Result<(), StoreError> {
-        while self.waiting.len() >= CELL_BYTES_MAX {
-            self.write_one()?;
-        }
-        Ok(())
-    }
-
-    fn write_one(&mut self) -> Result<(), StoreError> {
-        let written = self.staging.write_piece(&self.waiting, self.now)?;
-        self.waiting.drain(..written);
-        Ok(())
-    }
-
-    fn finish(mut self) -> Result<(), StoreError> {
-        while !self.waiting.is_empty() {
-            self.write_one()?;
-        }
-        Ok(())
     }
 }

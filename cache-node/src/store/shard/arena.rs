@@ -1,5 +1,5 @@
-//! The memory of one shard: extents mapped from the system and divided into equal frames. A frame is either a
-//! log segment or an index page, so one limit bounds both. The memory is anonymous or backed by a file, with
+//! The memory of one shard: extents mapped from the system and divided into equal frames. A frame is a
+//! log segment, an index page or a part of the heap of large values, so one limit bounds all. The memory is anonymous or backed by a file, with
 //! the same positions in both cases.
 
 use std::io;

@@ -11,15 +11,15 @@
 //! padding  0 to 3 bytes
 //! ```
 //!
-//! A cell with key length zero is not an item. If [`LARGE`] is set, it is a piece of a large value, and its
-//! value begins with the row (u32) and the piece number (u32). Otherwise it is filler that covers a gap, and
+//! A cell with key length zero is not an item. If [`LARGE`] is set, it is a piece of a large value that was
+//! saved in format 3, and its value begins with the row (u32) and the piece number (u32). Otherwise it is filler that covers a gap, and
 //! its value length counts four-byte words.
 
 /// The size of a cell's header, which precedes the key.
 pub(super) const HEADER_BYTES: usize = 10;
 /// The alignment of cells in a segment, in bytes.
 pub(super) const WORD_BYTES: usize = 4;
-/// The size of a large value's handle. A handle starts each piece, and takes the place of the value in the
+/// The size of a large value's handle. A handle starts each piece in the log, and takes the place of the value in the
 /// large item's own cell.
 pub(super) const HANDLE_BYTES: usize = 8;
 

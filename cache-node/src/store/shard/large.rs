@@ -1,24 +1,25 @@
-//! Large values are stored as pieces in the log. They therefore need no separate allocation, cannot fragment
-//! memory, and are written, moved and freed piece by piece. A table row lists a value's pieces, and the
-//! item's cell refers to that row.
+//! The table of large values. A row lists a value's pieces, and the item's cell in the log refers to that row.
+//!
+//! The rows form eviction queues of their own, beside those of the segments. So a large value that stays for another
+//! turn is not copied.
+
+use eviction::Queue;
 
 use super::Shard;
 use super::arena::Location;
-use super::item::{DEAD, HANDLE_BYTES, HEADER_BYTES, Handle, Header, LARGE, RecordPrefix, WORD_BYTES};
-use super::ttl_class::CLASSES;
+use super::pieces::Piece;
+use super::queue::{Fifo, Linked, Links};
 use crate::store::api::{Lookup, StoreError};
 
-/// Maximum size of one record in a segment: an item with its value, or one piece of a large value. It limits
-/// how much is copied at once.
-pub(in crate::store) const CELL_BYTES_MAX: usize = 16 << 10;
+/// The size of the largest cell, an item with its value. Cells are copied when their segment is emptied, which
+/// costs larger ones more time than a row and pieces do.
+const CELL_BYTES_MAX: usize = 8 << 10;
 /// A cell takes at most a sixteenth of a frame, because that much can stay unused at the frame's end. Cells up
-/// to `CELL_BYTES_MIN` are always allowed, because pieces cost memory and time too.
+/// to `CELL_BYTES_MIN` are always allowed, because a row costs memory too.
 const CELLS_PER_FRAME: usize = 16;
 const CELL_BYTES_MIN: usize = 4 << 10;
-/// The memory of a large value outside the frames: its row, and the smallest allocation for its list of pieces.
-const ROW_BYTES: usize = size_of::<LargeValue>() + 32;
-/// If a segment has fewer free bytes than this, the next piece of a large value goes into a new segment.
-const PIECE_BYTES_MIN: usize = 1 << 10;
+/// The memory of a large value outside the frames, apart from its pieces: its row, and the overhead of an allocation.
+const ROW_BYTES: usize = size_of::<LargeValue>() + 24;
 /// The maximum length of a large value. Lengths must fit in 32 bits, and `-I` allows only 1 GiB anyway.
 const LARGE_BYTES_MAX: usize = 2 << 30;
 /// Maximum size of one value, in eighths of a shard's memory, excluding piece headers. It exceeds four because
@@ -27,35 +28,39 @@ const VALUE_EIGHTHS: usize = 5;
 /// Limit on the memory of large values that cannot be evicted, in eighths of a shard. These are values being
 /// written, or deleted but still being read.
 const PINNED_EIGHTHS: usize = 6;
-/// The bytes of header and handle that precede the data in each piece of a large value.
-const PIECE_FRONT_BYTES: usize = HEADER_BYTES + HANDLE_BYTES;
-/// The TTL class of the segments that hold pieces of large values. It is the longest, because a piece is
-/// written before its item's TTL is known.
-const PIECE_CLASS: usize = CLASSES - 1;
 
 /// The table of a shard's large values, which are stored in pieces.
 pub(super) struct LargeTable {
     pub(super) rows: Vec<LargeValue>,
     pub(super) unused: Vec<u32>,
+    /// The values that have an item, in each eviction queue.
+    fifos: [Fifo; 2],
+    queued_bytes: [usize; 2],
     /// Total bytes of large values that cannot be evicted: those still being written, and deleted ones still
     /// being read.
     pub(super) pinned_bytes: usize,
     /// Total bytes of all large values in the shard.
     pub(super) bytes: usize,
+    /// The number of their pieces.
+    pub(super) pieces: usize,
 }
 
 /// The entry of one large value in the shard's table of large values: its pieces, owning item and readers.
 #[derive(Debug)]
 pub(super) struct LargeValue {
-    /// The locations of the value's pieces, in order.
-    pub(super) pieces: Vec<Location>,
+    /// The value's pieces, in order.
+    pub(super) pieces: Vec<Piece>,
     /// The total length of the value in bytes.
-    pub(super) len: usize,
+    pub(super) len: u32,
     /// The key hash of the item that the value belongs to.
     pub(super) hash: u64,
     /// The location of the owning item's cell. It is unset while the value is being written and after the
-    /// item is removed.
+    /// item is removed. Only while it is set, the value is in `queue`.
     pub(super) head: Location,
+    pub(super) queue: Queue,
+    /// When the value entered its queue: see [`Log::next_turn`](super::segment::Log::next_turn).
+    pub(super) turn: u64,
+    pub(super) links: Links,
     /// Whether the value is still being written and belongs to no item yet.
     pub(super) staged: bool,
     /// The number of readers that are copying the value outside the shard lock.
@@ -69,16 +74,25 @@ impl LargeValue {
         len: 0,
         hash: 0,
         head: Location::NONE,
+        queue: Queue::Small,
+        turn: 0,
+        links: Links::ALONE,
         staged: false,
         readers: 0,
     };
 
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "a value is below 4 GiB, a piece above 1 KiB"
-    )]
-    fn next_number(&self) -> u32 {
-        self.pieces.len() as u32
+    pub(super) fn len(&self) -> usize {
+        self.len as usize
+    }
+}
+
+impl Linked for LargeValue {
+    fn links(&mut self) -> &mut Links {
+        &mut self.links
+    }
+
+    fn next(&self) -> u32 {
+        self.links.next
     }
 }
 
@@ -87,8 +101,11 @@ impl LargeTable {
         Self {
             rows: Vec::new(),
             unused: Vec::new(),
+            fifos: [Fifo::EMPTY; 2],
+            queued_bytes: [0; 2],
             pinned_bytes: 0,
             bytes: 0,
+            pieces: 0,
         }
     }
 
@@ -102,14 +119,16 @@ impl LargeTable {
 
     /// The memory that the rows in use need outside the frames.
     pub(super) fn table_bytes(&self) -> usize {
-        self.rows.len().saturating_sub(self.unused.len()) * ROW_BYTES
+        self.rows.len().saturating_sub(self.unused.len()) * ROW_BYTES + self.pieces * size_of::<Piece>()
     }
 
     /// Adds a table row for a large value that is about to be written, and returns its number.
     fn add(&mut self, hash: u64, len: usize) -> Option<u32> {
         let value = LargeValue {
             hash,
-            len,
+            len: u32::try_from(len).ok()?,
+            // The smallest allocation has room for three.
+            pieces: Vec::with_capacity(3),
             staged: true,
             ..LargeValue::UNUSED
         };
@@ -122,6 +141,53 @@ impl LargeTable {
         let row = u32::try_from(self.rows.len()).ok()?;
         self.rows.push(value);
         Some(row)
+    }
+
+    pub(super) fn push_piece(&mut self, row: u32, piece: Piece) {
+        self.pieces += 1;
+        self.row_mut(row).pieces.push(piece);
+    }
+
+    pub(super) fn replace_piece(&mut self, row: u32, number: usize, parts: Vec<Piece>) {
+        self.pieces += parts.len() - 1;
+        self.row_mut(row).pieces.splice(number..=number, parts);
+    }
+
+    /// The row of the oldest value of an eviction queue.
+    pub(super) fn oldest(&self, queue: Queue) -> Option<u32> {
+        self.fifos[queue as usize].oldest()
+    }
+
+    /// The bytes of the values in an eviction queue.
+    pub(super) fn bytes_in(&self, queue: Queue) -> usize {
+        self.queued_bytes[queue as usize]
+    }
+
+    /// Appends a value to the end of an eviction queue.
+    pub(super) fn line_up(&mut self, row: u32, queue: Queue, turn: u64) {
+        let value = self.row_mut(row);
+        (value.queue, value.turn) = (queue, turn);
+        self.queued_bytes[queue as usize] += value.len();
+        self.fifos[queue as usize].push(&mut self.rows, row);
+    }
+
+    /// Builds the eviction queues from the `queue` and `turn` of restored values.
+    pub(super) fn line_up_by_turn(&mut self) {
+        let rows = (0..)
+            .zip(&self.rows)
+            .filter(|(_row, value)| !value.pieces.is_empty());
+        let mut rows: Vec<_> = rows.map(|(row, value)| (value.turn, row, value.queue)).collect();
+        rows.sort_unstable_by_key(|&(turn, row, _queue)| (turn, row));
+        for (turn, row, queue) in rows {
+            self.line_up(row, queue, turn);
+        }
+    }
+
+    /// Removes a value from its eviction queue.
+    pub(super) fn take_out(&mut self, row: u32) {
+        let (queue, len) = (self.row(row).queue, self.row(row).len());
+        self.queued_bytes[queue as usize] -= len;
+        self.fifos[queue as usize].remove(&mut self.rows, row);
     }
 }
 
@@ -162,52 +228,6 @@ impl Shard {
         self.large.add(key.hash, len).ok_or(StoreError::OutOfMemory)
     }
 
-    /// Writes the next piece of a large value that has no item yet. Returns how many bytes of `rest` were
-    /// written.
-    ///
-    /// # Errors
-    /// If no memory is free, even after eviction.
-    pub(in crate::store) fn write_piece(
-        &mut self,
-        row: u32,
-        rest: &[u8],
-        now: u32,
-    ) -> Result<usize, StoreError> {
-        if !self.ensure_reserve(now) {
-            return Err(StoreError::OutOfMemory);
-        }
-        let hash = self.large.row(row).hash;
-        let queue = self.queue_for(hash);
-        let room = self.log.room(&self.arena, queue, PIECE_CLASS) / WORD_BYTES * WORD_BYTES;
-        let most = if room >= PIECE_BYTES_MIN {
-            room.min(self.cell_bytes_max())
-        } else {
-            self.cell_bytes_max()
-        };
-        let part = &rest[..rest.len().min(most - PIECE_FRONT_BYTES)];
-        let mut header = Header::new(0, HANDLE_BYTES + part.len(), 0, now);
-        header.set(LARGE, true);
-        let front = RecordPrefix {
-            header,
-            key: b"",
-            flags: 0,
-            cas: None,
-        };
-        let bytes = front.cell_bytes();
-        let pos = self
-            .log
-            .append(&mut self.arena, queue, PIECE_CLASS, 0, bytes)
-            .ok_or(StoreError::OutOfMemory)?;
-        let number = self.large.row(row).next_number();
-        let value = front.write(self.arena.tail_mut(pos));
-        value[..HANDLE_BYTES].copy_from_slice(&Handle { row, number }.to_bytes());
-        value[HANDLE_BYTES..].copy_from_slice(part);
-        self.large.row_mut(row).pieces.push(Location::at(pos));
-        self.counters.item_bytes += bytes as u64;
-        self.reclaim_for_write(now, bytes);
-        Ok(part.len())
-    }
-
     /// Writes a whole large value at once.
     ///
     /// # Errors
@@ -216,7 +236,7 @@ impl Shard {
         let row = self.begin_large(key, value.len())?;
         let mut written = 0;
         while written < value.len() {
-            match self.write_piece(row, &value[written..], now) {
+            match self.write_some(row, written, &value[written..], now) {
                 Ok(bytes) => written += bytes,
                 Err(error) => {
                     self.abandon_if_staged(row);
@@ -227,27 +247,33 @@ impl Shard {
         Ok(row)
     }
 
-    /// Attaches a completely written large value to the item whose cell is at `head`.
+    /// Attaches a completely written large value to the item whose cell is at `head`. It enters the queue of
+    /// that cell.
     pub(super) fn adopt_large(&mut self, row: u32, head: Location) {
         let value = self.large.row_mut(row);
         value.head = head;
         value.staged = false;
-        let len = value.len;
-        self.large.pinned_bytes -= len;
+        if value.pieces.len() > 3 {
+            value.pieces.shrink_to_fit();
+        }
+        self.large.pinned_bytes -= value.len();
+        let queue = self.log.place(&self.arena, head.pos()).0;
+        self.large.line_up(row, queue, self.log.next_turn());
     }
 
     /// Frees a large value that was written in advance but never attached to an item.
     pub(in crate::store) fn abandon_if_staged(&mut self, row: u32) {
         if self.large.row(row).staged {
-            self.free_pieces(row);
+            self.free_value(row);
         }
     }
 
     /// Frees the value of a removed item, once its last reader has finished.
     pub(super) fn disown_large(&mut self, row: u32) {
+        self.large.take_out(row);
         let value = self.large.row_mut(row);
         value.head = Location::NONE;
-        self.large.pinned_bytes += value.len;
+        self.large.pinned_bytes += value.len();
         self.pin(row);
         self.keep_if_lent(row);
         self.unpin(row);
@@ -257,20 +283,16 @@ impl Shard {
     pub(super) fn free_if_ownerless(&mut self, row: u32) {
         let value = self.large.row(row);
         if value.head.is_none() && (value.staged || !value.pieces.is_empty()) {
-            self.free_pieces(row);
+            self.free_value(row);
         }
     }
 
-    fn free_pieces(&mut self, row: u32) {
+    fn free_value(&mut self, row: u32) {
         let value = std::mem::replace(self.large.row_mut(row), LargeValue::UNUSED);
-        for loc in &value.pieces {
-            let header = Header::read(self.arena.tail(loc.pos()));
-            debug_assert!(header.has(LARGE) && !header.has(DEAD));
-            self.counters.item_bytes -= header.cell_bytes() as u64;
-            self.log.kill(&mut self.arena, loc.pos(), header);
-        }
-        self.large.pinned_bytes -= value.len;
-        self.large.bytes -= value.len;
+        self.free_pieces(&value.pieces, 0);
+        self.large.pinned_bytes -= value.len();
+        self.large.bytes -= value.len();
+        self.large.pieces -= value.pieces.len();
         self.large.unused.push(row);
     }
 
@@ -283,16 +305,7 @@ impl Shard {
         let value = self.large.row_mut(row);
         value.readers -= 1;
         if value.readers == 0 && value.head.is_none() {
-            self.free_pieces(row);
+            self.free_value(row);
         }
-    }
-
-    /// Returns the bytes of piece `number` of a large value, or `None` after the last piece.
-    pub(in crate::store) fn piece(&self, row: u32, number: usize) -> Option<&[u8]> {
-        let loc = *self.large.row(row).pieces.get(number)?;
-        let cell = self.arena.tail(loc.pos());
-        let header = Header::read(cell);
-        let value_at = header.value_at();
-        Some(&cell[value_at + HANDLE_BYTES..value_at + header.value_len()])
     }
 }

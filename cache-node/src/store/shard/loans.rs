@@ -71,7 +71,7 @@ impl Shard {
             let lent = Arc::new(LentValue {
                 hash: value.hash,
                 row,
-                len: value.len,
+                len: value.len(),
                 moved: OnceLock::new(),
                 budget: Arc::clone(budget),
             });
@@ -88,7 +88,7 @@ impl Shard {
             return;
         }
         loans.orphans.push_back(row);
-        loans.orphan_bytes += value.len;
+        loans.orphan_bytes += value.len();
         self.pin(row);
         self.free_returned_orphans();
     }
@@ -126,7 +126,7 @@ impl Shard {
         let mut copy = Region::with_small_pages(lent.len).ok()?;
         lent.budget.draw_for_copy(lent.len);
         let mut at = 0;
-        for piece in (0..).map_while(|number| self.piece(lent.row, number)) {
+        for piece in self.chunks(lent.row, 0) {
             copy[at..at + piece.len()].copy_from_slice(piece);
             at += piece.len();
         }
@@ -157,7 +157,7 @@ impl Shard {
 
     fn free_orphan(&mut self, row: u32) {
         self.loans.by_row.get_mut().remove(&row);
-        self.loans.orphan_bytes -= self.large.row(row).len;
+        self.loans.orphan_bytes -= self.large.row(row).len();
         self.unpin(row);
     }
 }

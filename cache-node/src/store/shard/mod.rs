@@ -6,11 +6,13 @@ mod bucket;
 mod evict;
 mod forget;
 mod ghost;
+mod heap;
 mod image;
 mod index;
 mod item;
 mod large;
 mod loans;
+mod pieces;
 mod put;
 mod queue;
 mod segment;
@@ -28,6 +30,7 @@ use self::arena::{Arena, Location};
 use self::evict::Reclaim;
 use self::forget::Order;
 use self::ghost::Ghosts;
+use self::heap::Heap;
 use self::index::{Index, Slot};
 use self::item::Header;
 use self::large::LargeTable;
@@ -36,10 +39,9 @@ use self::segment::Log;
 use super::api::{Change, Lookup, Read, Seconds, StoreConfig, StoreCounters, StoreError, Updated};
 use super::geometry::Geometry;
 
-pub(crate) use self::image::{RestoredShard, ShardImage, ShardReader};
+pub(crate) use self::image::{RestoredShard, ShardImage, ShardReader, Tables};
 pub(super) use self::index::IndexHit;
 pub(super) use self::item::Handle;
-pub(super) use self::large::CELL_BYTES_MAX;
 pub(super) use self::loans::LentValue;
 pub(super) use self::put::Staged;
 pub(super) use self::tier::Tier;
@@ -51,6 +53,9 @@ pub(super) use self::view::{ItemValue, Source, Worth};
 /// piece.
 pub(super) const LOCKED_COPY_BYTES_MAX: usize = 128 << 10;
 
+/// The bytes of such a longer value that are copied in one step.
+pub(super) const STEP_BYTES: usize = 32 << 10;
+
 /// One independently locked part of the store.
 pub(super) struct Shard {
     arena: Arena,
@@ -58,6 +63,7 @@ pub(super) struct Shard {
     ghosts: Ghosts,
     log: Log,
     large: LargeTable,
+    heap: Heap,
     loans: Loans,
     reclaim: Reclaim,
     policy: Policy,
@@ -141,6 +147,7 @@ impl Shard {
             ghosts,
             log,
             large,
+            heap: Heap::default(),
             loans: Loans::default(),
             reclaim: Reclaim::new(arena.limit()),
             policy: Policy::default(),
@@ -308,7 +315,7 @@ impl Shard {
         }
     }
 
-    /// Returns the bytes that an item occupies in the log, including the pieces of a large value.
+    /// Returns the bytes that an item occupies, including the pieces of a large value.
     pub(super) fn size_of(&self, found: &FoundItem) -> usize {
         let large = self.large_value(found).map_or(0, |handle| handle.number as usize);
         found.header.cell_bytes() + large
@@ -516,7 +523,7 @@ impl Shard {
     /// This shard's gauges and counters.
     pub(super) fn counters(&self) -> StoreCounters {
         let frame = self.arena.frame_bytes() as u64;
-        let segments = u64::from(self.log.segments()) * frame;
+        let segments = u64::from(self.log.segments() + self.heap.frames) * frame;
         let index = self.index.frames() as u64 * frame;
         let ghosts = self.ghosts.frames() as u64 * frame;
         StoreCounters {

@@ -292,7 +292,7 @@ impl Shard {
         payload: CellValue<'_>,
         class: usize,
     ) -> Result<Location, StoreError> {
-        let queue = self.log.place(&self.arena, old.loc.pos()).0;
+        let queue = self.queue_of(old);
         let old_cas = self.cas_of(old);
         self.give_fresh_cas(front, queue, class, old_cas);
         let loc = self
@@ -359,13 +359,6 @@ impl Shard {
         }
         self.counters.item_bytes += bytes as u64;
         Some(Location::at(pos))
-    }
-
-    /// The queue that a new item with this key would enter.
-    pub(super) fn queue_for(&self, hash: u64) -> Queue {
-        self.policy
-            .place(self.ghosts.find(&self.arena, self.index.bucket_of(hash), hash))
-            .0
     }
 
     /// Changes an item's state flags, expiry and cas unique without changing its value. Returns the resulting

@@ -20,7 +20,7 @@ const CHOSEN_MIN: u64 = 1 << 62;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// The frame is not a segment: it is free, or holds an index page.
+    /// The frame is not a segment: it is free, or holds an index page or pieces of large values.
     Unused,
     /// New cells are being appended to the segment.
     Active,
@@ -42,6 +42,8 @@ pub(super) struct Segment {
     pub(super) live: u32,
     /// The latest expiry of any item in the segment, or `u32::MAX` if an item never expires.
     pub(super) last_expiry: u32,
+    /// When the segment entered its queue: see [`Log::next_turn`].
+    pub(super) turn: u64,
     pub(super) links: Links,
     pub(super) state: State,
     pub(super) queue: Queue,
@@ -65,6 +67,7 @@ impl Segment {
         used: 0,
         live: 0,
         last_expiry: 0,
+        turn: 0,
         links: Links::ALONE,
         state: State::Unused,
         queue: Queue::Small,
@@ -79,6 +82,8 @@ pub(super) struct Log {
     fifos: [Fifo; 2],
     pub(super) active: [[u32; CLASSES]; 2],
     pub(super) next_seq: u64,
+    /// The last result of [`Self::next_turn`].
+    pub(super) turn: u64,
     /// Segments with a lower sequence number are flushed.
     pub(super) flushed_below: u64,
     /// The offset added to every cas unique that this shard generates.
@@ -98,6 +103,7 @@ impl Log {
             fifos: [Fifo::EMPTY; 2],
             active: [[NONE; CLASSES]; 2],
             next_seq: 1,
+            turn: 0,
             flushed_below: 0,
             cas_base,
             told: 0,
@@ -135,13 +141,28 @@ impl Log {
         self.fifos[queue as usize].iter(&self.rows)
     }
 
+    /// Whether `pos` lies in a segment.
+    #[inline]
+    pub(super) fn has(&self, arena: &Arena, pos: usize) -> bool {
+        let row = self.rows.get(arena.frame_of(pos) as usize);
+        row.is_some_and(|row| row.state != State::Unused)
+    }
+
+    /// Numbers the segments and large values in the order in which they enter an eviction queue. Each kind has
+    /// its own list, and the numbers tell which of the two oldest is older.
+    pub(super) fn next_turn(&mut self) -> u64 {
+        self.turn += 1;
+        self.turn
+    }
+
     /// Appends a sealed segment to the end of an eviction queue.
     pub(super) fn line_up(&mut self, queue: Queue, frame: u32) {
+        self.rows[frame as usize].turn = self.next_turn();
         self.fifos[queue as usize].push(&mut self.rows, frame);
     }
 
     /// Returns the free bytes in the active segment of this eviction queue and TTL class.
-    pub(super) fn room(&self, arena: &Arena, queue: Queue, class: usize) -> usize {
+    fn room(&self, arena: &Arena, queue: Queue, class: usize) -> usize {
         match self.active[queue as usize][class] {
             NONE => 0,
             frame => arena.frame_bytes() - self.rows[frame as usize].used as usize,
@@ -203,7 +224,7 @@ impl Log {
             return;
         }
         self.rows[frame as usize].state = State::Sealed;
-        self.fifos[queue as usize].push(&mut self.rows, frame);
+        self.line_up(queue, frame);
         if self.rows[frame as usize].live == 0 {
             self.free(arena, frame);
         }
@@ -235,7 +256,7 @@ impl Log {
         let row = &mut self.rows[frame as usize];
         row.state = State::Sealed;
         let queue = row.queue;
-        self.fifos[queue as usize].push(&mut self.rows, frame);
+        self.line_up(queue, frame);
     }
 
     /// Frees a segment that has no live cells.

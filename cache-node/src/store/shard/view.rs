@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::{FoundItem, LentValue, Shard};
+use super::{FoundItem, LentValue, STEP_BYTES, Shard};
 use crate::budget::Budget;
 use crate::store::api::Seconds;
 use crate::sync::Mutex;
@@ -204,19 +204,14 @@ impl<'a> ItemValue<'a> {
     fn for_each_chunk(&self, mut visit: impl FnMut(&[u8])) {
         match self {
             Self::Whole(value) => visit(value),
-            Self::Pieces { shard, row, .. } => {
-                (0..)
-                    .map_while(|number| shard.piece(*row, number))
-                    .for_each(visit);
-            }
-            // Lock for each piece separately, so that other threads can run in between.
+            Self::Pieces { shard, row, .. } => shard.chunks(*row, 0).for_each(visit),
+            // Lock for each step separately, so that other threads can run in between.
             Self::Pinned { shard, row, .. } => {
-                for number in 0.. {
-                    let shard = shard.lock();
-                    match shard.piece(*row, number) {
-                        Some(piece) => visit(piece),
-                        None => return,
-                    }
+                let mut offset = 0;
+                while let Some(chunk) = shard.lock().chunks(*row, offset).next() {
+                    let step = &chunk[..chunk.len().min(STEP_BYTES)];
+                    visit(step);
+                    offset += step.len();
                 }
             }
         }

@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{START, get, later, now, observe, set, set_until, settle};
-use crate::store::{Head, ImageError, Malformed};
+use crate::store::{Head, ImageError, Malformed, Tables};
 use crate::store::{Read, Store, StoreConfig};
 
 /// A saved store held in memory: its head, and the tables and frames of each shard.
@@ -59,7 +59,7 @@ pub(super) fn image(store: &Store) -> Image {
 pub(super) fn restore(image: &Image, config: &StoreConfig, at: UnixSeconds) -> Result<Store, Refused> {
     Store::from_image(&image.head, config, at, |number, reader| {
         let (tables, frames) = &image.shards[number];
-        let mut shard = reader.read_tables::<Refused>(tables, None)?;
+        let mut shard = reader.read_tables::<Refused>(tables, Tables::WithHeap, None)?;
         let mut input = Cursor::new(frames);
         shard
             .enter(|_at, piece| input.read_exact(piece))
@@ -269,7 +269,7 @@ fn tables_that_make_no_sense_are_refused_without_a_panic() {
         }
         let restored = std::panic::catch_unwind(|| {
             Store::from_image(&broken.head, &config, START, |number, reader| {
-                reader.read_tables::<Refused>(&broken.shards[number].0, None)
+                reader.read_tables::<Refused>(&broken.shards[number].0, Tables::WithHeap, None)
             })
             .is_err()
         });

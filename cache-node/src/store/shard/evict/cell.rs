@@ -1,12 +1,9 @@
-//! Drops, moves or evicts one cell (a stored item, or a piece of a large value) of a log segment that is
-//! being emptied.
+//! Drops, moves or evicts one cell of a log segment that is being emptied.
 
 use eviction::{Candidate, Exit, Queue, Verdict};
 
 use super::super::arena::Location;
-use super::super::index::Index;
-use super::super::item::{self, Handle, Header, Record};
-use super::super::ttl_class;
+use super::super::item::{self, Header, Record};
 use super::super::{FoundItem, Shard, key_of};
 use super::ReclaimReason;
 use crate::store::api::Seconds;
@@ -18,7 +15,7 @@ impl Shard {
         match Record::read(self.arena.tail(pos)) {
             Record::Gap { .. } => {}
             Record::Item(header) => self.reclaim_item(loc, header, hash, aim, now),
-            Record::Piece(header) => self.reclaim_piece(loc, header, hash, aim, now),
+            Record::Piece(header) => self.reclaim_log_piece(pos, header, hash, now),
         }
     }
 
@@ -28,15 +25,13 @@ impl Shard {
             return;
         };
         let found = FoundItem::new(near, header);
-        let flushed = self.log.is_flushed(&self.arena, loc.pos());
-        if flushed || header.expired(now) {
-            self.count_gone(&found, flushed);
-            self.unlink(hash, &found);
+        if self.drop_if_gone(&found, hash, now) {
             return;
         }
         let queue = self.queue_of(&found);
+        // The cell of a large item follows its value, which has a place of its own in the queue.
         let verdict = if aim == ReclaimReason::Evict && !header.has(item::LARGE) {
-            self.verdict(&found, queue, hash)
+            self.verdict(&found, queue, hash, self.log.next_seq)
         } else {
             Verdict::Keep {
                 queue,
@@ -52,24 +47,33 @@ impl Shard {
         }
     }
 
-    /// Returns the queue of an item. A large item is in the main queue once its cell or its first piece is.
-    fn queue_of(&self, found: &FoundItem) -> Queue {
-        let queue_at = |loc: &Location| self.log.place(&self.arena, loc.pos()).0;
-        let first = self
-            .large_value(found)
-            .and_then(|handle| self.large.row(handle.row).pieces.first());
-        match first.map(queue_at) {
-            Some(Queue::Main) => Queue::Main,
-            Some(Queue::Small) | None => queue_at(&found.loc),
+    /// Removes an item if it is expired or flushed. Returns whether it was.
+    #[inline]
+    pub(super) fn drop_if_gone(&mut self, found: &FoundItem, hash: u64, now: u32) -> bool {
+        let flushed = self.log.is_flushed(&self.arena, found.loc.pos());
+        let is_gone = flushed || found.header.expired(now);
+        if is_gone {
+            self.count_gone(found, flushed);
+            self.unlink(hash, found);
+        }
+        is_gone
+    }
+
+    /// Returns the queue of an item. That of a large item is the queue of its value.
+    #[inline]
+    pub(in crate::store::shard) fn queue_of(&self, found: &FoundItem) -> Queue {
+        match self.large_value(found) {
+            Some(handle) => self.large.row(handle.row).queue,
+            None => self.log.place(&self.arena, found.loc.pos()).0,
         }
     }
 
-    /// Asks the eviction policy whether to keep an item. The item, or the first piece of its value, is the
-    /// oldest entry of `queue`.
-    fn verdict(&self, found: &FoundItem, queue: Queue, hash: u64) -> Verdict {
+    /// Asks the eviction policy whether to keep the oldest item of `queue`. `turn` differs each time that the
+    /// item is the oldest.
+    #[inline]
+    pub(super) fn verdict(&self, found: &FoundItem, queue: Queue, hash: u64, turn: u64) -> Verdict {
         let bytes = self.size_of(found) as u64;
         let mean = self.counters.item_bytes / (self.index.items() as u64).max(1);
-        let turn = self.log.next_seq;
         let mixed = (hash ^ turn.wrapping_mul(0xD6E8_FEB8_6659_FD93)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         self.policy.verdict(Candidate {
             queue,
@@ -114,61 +118,5 @@ impl Shard {
         self.counters.evicted_unfetched += u64::from(!header.has(item::FETCHED));
         self.counters.evicted_with_expiry += u64::from(header.expires() != 0);
         self.counters.last_evicted_idle_seconds = u64::from(now.saturating_sub(header.last_access(now)));
-    }
-
-    /// Moves or evicts a piece of a large value according to its item. A piece without an item is being
-    /// written or read, and is kept.
-    ///
-    /// The policy decides at the first piece. The other pieces and the item's cell follow it. The cell cannot
-    /// decide, because it may lie in a segment of another TTL class that fills much more slowly.
-    fn reclaim_piece(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
-        let handle = Handle::read(self.arena.tail(loc.pos()), header);
-        let owner = self.owner_of(handle.row, hash);
-        let mut to = self.log.place(&self.arena, loc.pos()).0;
-        if let Some(owner) = owner {
-            let flushed = self.log.is_flushed(&self.arena, owner.loc.pos());
-            if flushed || owner.header.expired(now) {
-                self.count_gone(&owner, flushed);
-                self.unlink(hash, &owner);
-                return;
-            }
-            let queue = self.queue_of(&owner);
-            if aim == ReclaimReason::Evict && handle.number == 0 && queue == to {
-                let Verdict::Keep { queue, reads } = self.verdict(&owner, to, hash) else {
-                    self.evict_item(&owner, hash, now);
-                    return;
-                };
-                Index::set_freq(&mut self.arena, owner.slot, reads);
-                to = queue;
-            } else if aim == ReclaimReason::Evict {
-                to = queue;
-            }
-        }
-        let bytes = header.cell_bytes();
-        let class = ttl_class::CLASSES - 1;
-        let Some(pos) = self.log.append(&mut self.arena, to, class, 0, bytes) else {
-            // There is no free memory to move this piece to, so evict its item if allowed. A value that is
-            // being written or read stays, and its segment cannot be freed.
-            if let Some(owner) = owner
-                && self.evict
-            {
-                self.evict_item(&owner, hash, now);
-            }
-            return;
-        };
-        self.arena.copy(loc.pos(), pos, bytes);
-        self.large.row_mut(handle.row).pieces[handle.number as usize] = Location::at(pos);
-        self.log.kill(&mut self.arena, loc.pos(), header);
-    }
-
-    /// Returns the item that a large value belongs to, or `None` if the value is still being written or its
-    /// item was removed.
-    fn owner_of(&self, row: u32, hash: u64) -> Option<FoundItem> {
-        let loc = self.large.row(row).head;
-        if loc.is_none() {
-            return None;
-        }
-        let near = self.index.entry_of(&self.arena, hash, loc)?;
-        Some(FoundItem::new(near, Header::read(self.arena.tail(loc.pos()))))
     }
 }

@@ -1,60 +1,99 @@
-//! Chooses the next segment to empty: a fully expired one, else one with much garbage, else the oldest of a
-//! queue.
+//! Chooses what frees memory next: a fully expired segment, else holes or garbage, else the oldest segment or large
+//! value of a queue.
 
 use eviction::Queue;
 
 use super::super::Shard;
 use super::super::segment::State;
-use super::{Cursor, ReclaimReason};
+use super::{Cursor, Need, ReclaimReason};
 
 /// A segment is worth compacting if less than this percentage of its written bytes is still live.
 const GARBAGE_PERCENT: u64 = 85;
 /// How many segments one step of a search for expired or compactable segments checks.
 const ROWS: usize = 512;
 
-impl Shard {
-    /// Chooses the next segment that memory reclaim empties, or returns `None` if there is nothing to do.
-    pub(super) fn choose(&mut self, now: u32) -> Option<Cursor> {
-        self.look_for_expired(now);
-        if let Some(frame) = self.reclaim.over.pop() {
-            return Some(Cursor {
-                frame,
-                offset: 0,
-                aim: ReclaimReason::Clear,
-            });
-        }
-        if self.arena.available() >= self.reclaim.reserve {
-            return None;
-        }
-        let urgent = self.evict && self.arena.available() == 0;
-        let garbage = if urgent { None } else { self.most_garbage() };
-        let (frame, aim) = match garbage {
-            Some(frame) => (frame, ReclaimReason::Compact),
-            None if self.evict => (self.oldest()?, ReclaimReason::Evict),
-            None => return None,
-        };
-        self.log.take_out(frame);
-        Some(Cursor {
+/// The heap gives up a frame when its holes add up to this many. With fewer, frames would go back and forth.
+const HOLE_FRAMES: usize = 2;
+
+/// One step of memory reclaim.
+#[derive(Clone, Copy)]
+pub(super) enum Job {
+    /// Empty the next cells of a segment.
+    Segment(Cursor),
+    /// Decide on the large value in this row.
+    Value(u32),
+    /// Move a piece out of a frame of the heap.
+    Vacate,
+}
+
+impl Job {
+    fn segment(frame: u32, aim: ReclaimReason) -> Self {
+        Self::Segment(Cursor {
             frame,
             offset: 0,
             aim,
         })
     }
+}
 
-    /// The oldest segment of the queue that the policy evicts from.
-    fn oldest(&self) -> Option<u32> {
+impl Shard {
+    /// Chooses the next step of memory reclaim, or returns `None` if there is nothing to do.
+    pub(super) fn choose(&mut self, now: u32, need: Need) -> Option<Job> {
+        self.look_for_expired(now);
+        if let Some(frame) = self.reclaim.over.pop() {
+            return Some(Job::segment(frame, ReclaimReason::Clear));
+        }
+        if self.is_met(need) {
+            return None;
+        }
+        let has_holes = self.heap.usable_bytes() >= HOLE_FRAMES * self.arena.frame_bytes();
+        if need == Need::Frames && (has_holes || self.heap.has_leaving_frame()) {
+            return Some(Job::Vacate);
+        }
+        let oldest = self.evict.then(|| self.oldest()).flatten();
+        let is_urgent = self.evict && self.arena.available() == 0;
+        // A search for garbage takes longer than the eviction of one value, so there is one for each frame of them.
+        let since_search = self.reclaim.passed_bytes.wrapping_sub(self.reclaim.no_garbage_at);
+        let is_searched = matches!(oldest, Some(Job::Value(_))) && since_search < self.arena.frame_bytes();
+        let mut garbage = None;
+        if !is_urgent && !is_searched {
+            garbage = self.most_garbage();
+            if garbage.is_none() {
+                self.reclaim.no_garbage_at = self.reclaim.passed_bytes;
+            }
+        }
+        let job = garbage
+            .map(|frame| Job::segment(frame, ReclaimReason::Compact))
+            .or(oldest)?;
+        if let Job::Segment(cursor) = job {
+            self.log.take_out(cursor.frame);
+        }
+        Some(job)
+    }
+
+    /// The oldest segment or large value of the queue that the policy evicts from.
+    fn oldest(&self) -> Option<Job> {
         let other = |queue| match queue {
             Queue::Small => Queue::Main,
             Queue::Main => Queue::Small,
         };
-        // Skip a queue once if its oldest segment is blocked by values being written.
-        let first = match self.reclaim.stuck {
-            Some(queue) => other(queue),
-            None => self
-                .policy
-                .victim(self.log.segments_in(Queue::Small), self.log.segments()),
-        };
-        self.log.oldest(first).or_else(|| self.log.oldest(other(first)))
+        // Skip a queue once if its oldest segment could not be emptied.
+        let first = self.reclaim.stuck.map(other).unwrap_or_else(|| {
+            let [small, main] = [Queue::Small, Queue::Main].map(|queue| {
+                let segments = self.log.segments_in(queue) as usize * self.arena.frame_bytes();
+                u32::try_from((segments + self.large.bytes_in(queue)) >> 10).unwrap_or(u32::MAX)
+            });
+            self.policy.victim(small, small.saturating_add(main))
+        });
+        self.oldest_in(first).or_else(|| self.oldest_in(other(first)))
+    }
+
+    fn oldest_in(&self, queue: Queue) -> Option<Job> {
+        let segment = self.log.oldest(queue);
+        let is_older =
+            |row: &u32| segment.is_none_or(|frame| self.large.row(*row).turn <= self.log.segment(frame).turn);
+        let value = self.large.oldest(queue).filter(is_older).map(Job::Value);
+        value.or(segment.map(|frame| Job::segment(frame, ReclaimReason::Evict)))
     }
 
     /// Among the next few segments, returns the sealed one with the smallest share of live bytes, if it is
@@ -69,7 +108,7 @@ impl Shard {
         let end = (start + ROWS).min(rows.len());
         self.reclaim.garbage_row = end;
         // Do not compact the segment that is next in line for eviction: its items would move on without being
-        // checked by the eviction policy. An evicted large value often leaves garbage in that segment.
+        // checked by the eviction policy.
         let oldest =
             [Queue::Small, Queue::Main].map(|queue| self.log.oldest(queue).map(|frame| frame as usize));
         let is_next = |frame, live| self.evict && live > 0 && oldest.contains(&Some(frame));

@@ -1,16 +1,19 @@
 //! Incremental memory reclaim. It first frees expired and flushed segments, then compacts garbage, then
-//! evicts by S3-FIFO. A segment is emptied from its start, and each lock holder does a bounded amount of that
-//! work.
+//! evicts by S3-FIFO. A segment is emptied from its start, and large values leave one by one. Each lock holder does
+//! a bounded amount of that work.
 
 mod batch;
 mod cell;
 mod choose;
+mod large;
 mod relocate;
 
 use batch::{BATCH, Batch};
+use choose::Job;
 use eviction::Queue;
 
 use super::Shard;
+use super::pieces::PIECE_BYTES_MAX;
 
 /// Minimum number of stored records that each write examines to free memory when it is short. Larger writes
 /// examine proportionally more.
@@ -38,6 +41,8 @@ pub(super) struct Reclaim {
     expiry_at: u32,
     /// The next segment table row to check when searching for a segment to compact.
     garbage_row: usize,
+    /// The value of `passed_bytes` when that search last found none.
+    no_garbage_at: usize,
     /// The eviction queue whose oldest segment could not be emptied in the last attempt.
     stuck: Option<Queue>,
     /// Total bytes examined by reclaim.
@@ -46,6 +51,15 @@ pub(super) struct Reclaim {
     reserve: u32,
     /// The target limit on frames in use. After it is lowered, the arena's own limit follows gradually.
     limit: u32,
+}
+
+/// What reclaim is to provide.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// The reserve of free frames.
+    Frames,
+    /// This many bytes for pieces of large values, in holes or in frames beyond the reserve.
+    Room(usize),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +88,7 @@ impl Reclaim {
             expiry_row: usize::MAX,
             expiry_at: 0,
             garbage_row: 0,
+            no_garbage_at: 0,
             stuck: None,
             passed_bytes: 0,
             reserve: reserve_of(frames),
@@ -108,10 +123,10 @@ impl Shard {
 
     #[cold]
     fn make_room(&mut self, now: u32) -> bool {
-        let most = EMERGENCY_PASSES * self.log.segments() as usize * self.arena.frame_bytes();
+        let most = EMERGENCY_PASSES * self.arena.in_use() as usize * self.arena.frame_bytes();
         let start = self.reclaim.passed_bytes;
         while self.arena.available() == 0 && self.reclaim.passed_bytes - start < most {
-            if !self.reclaim(now, 4 * BATCH, usize::MAX) {
+            if !self.reclaim(now, Need::Frames, 4 * BATCH, usize::MAX) {
                 break;
             }
         }
@@ -133,7 +148,37 @@ impl Shard {
         if free < self.reclaim.reserve {
             let urgency = if free < 2 { 4 } else { 1 };
             let cells = urgency * (CELLS_PER_WRITE + written_bytes / 64);
-            self.reclaim(now, cells, urgency * (BYTES_PER_WRITE + 4 * written_bytes));
+            let bytes = urgency * (BYTES_PER_WRITE + 4 * written_bytes);
+            self.reclaim(now, Need::Frames, cells, bytes);
+        }
+    }
+
+    /// Reclaims room for a piece of `bytes`, with work in proportion to that. It frees somewhat more, so that
+    /// holes can merge and pieces stay long.
+    pub(super) fn reclaim_for_piece(&mut self, now: u32, bytes: usize) {
+        let need = Need::Room(bytes + self.arena.frame_bytes().min(PIECE_BYTES_MAX));
+        if !self.is_met(need) {
+            self.reclaim(
+                now,
+                need,
+                CELLS_PER_WRITE + bytes / 64,
+                BYTES_PER_WRITE + 4 * bytes,
+            );
+        }
+        self.reclaim_for_write(now, bytes);
+    }
+
+    /// The free frames beyond the reserve.
+    pub(super) fn spare_frames(&self) -> usize {
+        self.arena.available().saturating_sub(self.reclaim.reserve) as usize
+    }
+
+    fn is_met(&self, need: Need) -> bool {
+        match need {
+            Need::Frames => self.arena.available() >= self.reclaim.reserve,
+            Need::Room(bytes) => {
+                self.heap.usable_bytes() + self.spare_frames() * self.arena.frame_bytes() >= bytes
+            }
         }
     }
 
@@ -147,7 +192,7 @@ impl Shard {
     /// Moves the arena's frame limit toward the target, less the memory of the table of large values. It is
     /// raised at once, but lowered only as frames become free.
     pub(super) fn approach_limit(&mut self) {
-        let table = self.large.table_bytes() / self.arena.frame_bytes();
+        let table = (self.large.table_bytes() + self.heap.table_bytes()) / self.arena.frame_bytes();
         let Reclaim { limit, reserve, .. } = self.reclaim;
         let limit = limit - u32::try_from(table).unwrap_or(u32::MAX).min(limit / 32);
         let needed = self.arena.in_use() + reserve.min(2);
@@ -163,7 +208,7 @@ impl Shard {
         self.approach_limit();
         let shrunk = self.shrink_index(cells / 8);
         if self.arena.available() < self.reclaim.reserve || self.is_clearing() {
-            self.reclaim(now, cells, BYTES_PER_WRITE + cells * 256);
+            self.reclaim(now, Need::Frames, cells, BYTES_PER_WRITE + cells * 256);
         }
         let above_limit = self.evict && self.arena.limit() > self.reclaim.limit;
         let releases = self.arena.release(FRAMES_RELEASED);
@@ -187,41 +232,54 @@ impl Shard {
         (0..buckets).all(|_| self.index.shrink(&mut self.arena, &mut self.ghosts))
     }
 
-    /// Empties segments until `cells` cells or `bytes` bytes have been examined. Returns `false` if there was
-    /// nothing to empty.
-    fn reclaim(&mut self, now: u32, mut cells: usize, mut bytes: usize) -> bool {
+    /// Works until `need` is met, or `cells` cells or `bytes` bytes have been examined. Returns `false` if there
+    /// was nothing more to do.
+    fn reclaim(&mut self, now: u32, need: Need, mut cells: usize, mut bytes: usize) -> bool {
         while cells > 0 && bytes > 0 {
-            while self.has_too_many_orphans() && self.arena.available() < self.reclaim.reserve {
+            while self.has_too_many_orphans() && !self.is_met(need) {
                 self.free_some_orphans();
             }
-            let Some(cursor) = self.reclaim.cursor.or_else(|| self.choose(now)) else {
-                return false;
+            let job = self.reclaim.cursor.map(Job::Segment);
+            let (looked_at, passed) = match job.or_else(|| self.choose(now, need)) {
+                None => return false,
+                Some(Job::Segment(cursor)) => self.reclaim_cells(cursor, cells, now),
+                Some(Job::Vacate) => (1, self.vacate_piece().unwrap_or(BYTES_PER_WRITE)),
+                Some(Job::Value(row)) => {
+                    let len = self.large.row(row).len();
+                    self.reclaim.stuck = None;
+                    (1, if self.reclaim_value(row, now) { len } else { 0 })
+                }
             };
-            let batch = Batch::gather(self, cursor, cells.min(BATCH));
-            for &(pos, hash) in &batch.cells[..batch.len] {
-                self.reclaim_cell(pos, hash, cursor.aim, now);
-            }
-            cells -= batch.looked_at.min(cells);
             self.shrink_index(BATCH / 4);
-            let passed = batch.end - cursor.offset;
+            cells -= looked_at.min(cells);
             bytes = bytes.saturating_sub(passed);
             self.reclaim.passed_bytes = self.reclaim.passed_bytes.wrapping_add(passed);
-            let segment = *self.log.segment(cursor.frame);
-            self.reclaim.cursor = if segment.live == 0 {
-                self.log.free(&mut self.arena, cursor.frame);
-                self.reclaim.stuck = None;
-                None
-            } else if batch.end >= segment.used as usize {
-                self.log.put_back(cursor.frame);
-                self.reclaim.stuck = Some(segment.queue);
-                None
-            } else {
-                Some(Cursor {
-                    offset: batch.end,
-                    ..cursor
-                })
-            };
         }
         true
+    }
+
+    /// Empties up to `cells` more cells of a segment. Returns how many cells and bytes it has examined.
+    #[inline]
+    fn reclaim_cells(&mut self, cursor: Cursor, cells: usize, now: u32) -> (usize, usize) {
+        let batch = Batch::gather(self, cursor, cells.min(BATCH));
+        for &(pos, hash) in &batch.cells[..batch.len] {
+            self.reclaim_cell(pos, hash, cursor.aim, now);
+        }
+        let segment = *self.log.segment(cursor.frame);
+        self.reclaim.cursor = if segment.live == 0 {
+            self.log.free(&mut self.arena, cursor.frame);
+            self.reclaim.stuck = None;
+            None
+        } else if batch.end >= segment.used as usize {
+            self.log.put_back(cursor.frame);
+            self.reclaim.stuck = Some(segment.queue);
+            None
+        } else {
+            Some(Cursor {
+                offset: batch.end,
+                ..cursor
+            })
+        };
+        (batch.looked_at, batch.end - cursor.offset)
     }
 }

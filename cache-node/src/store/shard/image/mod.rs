@@ -9,7 +9,7 @@ use mapped::MappedFile;
 
 use super::Shard;
 use super::arena::Arena;
-use super::item::{Record, WORD_BYTES};
+use super::item::{HANDLE_BYTES, Header, Record, WORD_BYTES};
 use super::segment::State;
 use crate::store::StoreConfig;
 use crate::store::geometry::Geometry;
@@ -49,6 +49,14 @@ impl ShardImage {
 /// A restored shard that is not yet part of a store.
 pub(crate) struct RestoredShard(Shard);
 
+/// Which tables a saved shard has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tables {
+    /// The pieces of large values are in the log. [`RestoredShard::line_up_large_values`] completes such a shard.
+    WithoutHeap,
+    WithHeap,
+}
+
 /// The store-wide settings needed to restore saved shards.
 pub(crate) struct ShardReader<'a> {
     pub(in crate::store) config: &'a StoreConfig,
@@ -65,6 +73,7 @@ impl ShardReader<'_> {
     pub(crate) fn read_tables<E: From<Malformed> + From<ImageError>>(
         &self,
         tables: &[u8],
+        kind: Tables,
         file: Option<MappedFile>,
     ) -> Result<RestoredShard, E> {
         let frames = self.geometry.frames_per_shard(self.config.memory_limit_bytes);
@@ -74,7 +83,7 @@ impl ShardReader<'_> {
             ..
         } = *self.geometry;
         let arena = Arena::new(frame_bytes, extent_bytes, frames, file);
-        let shard = tables::read(tables, arena, self)?;
+        let shard = tables::read(tables, kind, arena, self)?;
         if shard.arena.in_use() > frames {
             return Err(ImageError::TooLarge.into());
         }
@@ -108,6 +117,33 @@ impl RestoredShard {
         mut visit: impl FnMut(u64, &mut [u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         frames::enter(&mut self.0.arena, &mut visit)
+    }
+
+    /// Completes the rows of large values whose pieces are in the log. The pieces stay there. Each value gets the
+    /// place of its first piece in the eviction queues.
+    pub(crate) fn line_up_large_values(&mut self) {
+        let Shard {
+            arena, log, large, ..
+        } = &mut self.0;
+        let newest = log.next_turn();
+        for value in &mut large.rows {
+            let mut end = 0;
+            for piece in &mut value.pieces {
+                let len = Header::read(arena.tail(piece.at.pos())).value_len() - HANDLE_BYTES;
+                end += u32::try_from(len).unwrap_or(0);
+                piece.end = end;
+            }
+            if let Some(first) = value.pieces.first() {
+                let segment = log.segment(arena.frame_of(first.at.pos()));
+                value.queue = segment.queue;
+                value.turn = if segment.state == State::Sealed {
+                    segment.turn
+                } else {
+                    newest
+                };
+            }
+        }
+        large.line_up_by_turn();
     }
 
     /// Converts all expiries from the old format (plain seconds) to the packed format.

@@ -10,6 +10,9 @@
 //!          active frames 8 x u32 (small, main; by class), sealed frames of small list, of main list (oldest first)
 //! large    rows u64, each: pieces list; unless empty: length u64, hash u64, head u32
 //! shard    bytes of items u64, time of a pending flush u32 (u32::MAX: none)
+//! heap     since format 4: frames u32, holes u64, each: position u64, bytes u32
+//!          the turn u64 of each sealed segment, in the order of the rows
+//!          for each large row with pieces: queue u8, turn u64, the end u32 of each piece
 //! ```
 
 use eviction::Queue;
@@ -17,12 +20,14 @@ use eviction::Queue;
 use super::super::Shard;
 use super::super::arena::{Arena, Location};
 use super::super::ghost::Ghosts;
+use super::super::heap::{Span, UNIT_BYTES};
 use super::super::index::Index;
 use super::super::large::{LargeTable, LargeValue};
+use super::super::pieces::Piece;
 use super::super::queue::NONE;
 use super::super::segment::{Log, Segment, State};
 use super::super::ttl_class::CLASSES;
-use super::ShardReader;
+use super::{ShardReader, Tables};
 use crate::store::words::{Malformed, Reader, Writer};
 
 const FLUSH_NONE: u32 = u32::MAX;
@@ -47,9 +52,9 @@ pub(super) fn write(shard: &Shard) -> Vec<u8> {
 
     out.len(shard.large.rows.len());
     for row in &shard.large.rows {
-        out.list(row.pieces.iter().map(|piece| piece.0));
+        out.list(row.pieces.iter().map(|piece| piece.at.0));
         if !row.pieces.is_empty() {
-            out.len(row.len);
+            out.len(row.len());
             out.u64(row.hash);
             out.u32(row.head.0);
         }
@@ -57,7 +62,25 @@ pub(super) fn write(shard: &Shard) -> Vec<u8> {
 
     out.u64(shard.counters.item_bytes);
     out.u32(shard.flush_at.unwrap_or(FLUSH_NONE));
+    heap_tables(shard, &mut out);
     out.0
+}
+
+fn heap_tables(shard: &Shard, out: &mut Writer) {
+    out.u32(shard.heap.frames);
+    out.len(shard.heap.holes().len());
+    for hole in shard.heap.holes() {
+        out.len(hole.pos);
+        out.u32(u32::try_from(hole.bytes).unwrap_or(u32::MAX));
+    }
+    for segment in shard.log.rows.iter().filter(|row| row.state == State::Sealed) {
+        out.u64(segment.turn);
+    }
+    for row in shard.large.rows.iter().filter(|row| !row.pieces.is_empty()) {
+        out.u8(row.queue as u8);
+        out.u64(row.turn);
+        row.pieces.iter().for_each(|piece| out.u32(piece.end));
+    }
 }
 
 fn log_tables(log: &Log, arena: &Arena, out: &mut Writer) {
@@ -92,7 +115,12 @@ fn log_tables(log: &Log, arena: &Arena, out: &mut Writer) {
 }
 
 /// Parses and validates saved tables into a shard whose frame contents are not loaded yet.
-pub(super) fn read(tables: &[u8], mut arena: Arena, reader: &ShardReader<'_>) -> Result<Shard, Malformed> {
+pub(super) fn read(
+    tables: &[u8],
+    kind: Tables,
+    mut arena: Arena,
+    reader: &ShardReader<'_>,
+) -> Result<Shard, Malformed> {
     let mut words = Reader::new(tables, "the table of frames");
     arena.made = words.u32()?;
     arena.free = words.list()?;
@@ -120,7 +148,11 @@ pub(super) fn read(tables: &[u8], mut arena: Arena, reader: &ShardReader<'_>) ->
     words.part("the table of large values");
     let mut large = LargeTable::new();
     for number in 0..words.len(8)? {
-        let pieces: Vec<Location> = words.list()?.into_iter().map(Location).collect();
+        let piece = |at| Piece {
+            at: Location(at),
+            end: 0,
+        };
+        let pieces: Vec<Piece> = words.list()?.into_iter().map(piece).collect();
         let row = if pieces.is_empty() {
             large
                 .unused
@@ -129,13 +161,14 @@ pub(super) fn read(tables: &[u8], mut arena: Arena, reader: &ShardReader<'_>) ->
         } else {
             LargeValue {
                 pieces,
-                len: words.usize()?,
+                len: u32::try_from(words.u64()?).map_err(|_too_long| words.malformed())?,
                 hash: words.u64()?,
                 head: Location(words.u32()?),
                 ..LargeValue::UNUSED
             }
         };
-        large.bytes += row.len;
+        large.bytes += row.len();
+        large.pieces += row.pieces.len();
         large.rows.push(row);
     }
 
@@ -151,8 +184,56 @@ pub(super) fn read(tables: &[u8], mut arena: Arena, reader: &ShardReader<'_>) ->
     );
     shard.counters.item_bytes = words.u64()?;
     shard.flush_at = Some(words.u32()?).filter(|&at| at != FLUSH_NONE);
+    if kind == Tables::WithHeap {
+        read_heap(words.part("the table of the heap"), &mut shard)?;
+    }
     words.end()?;
     Ok(shard)
+}
+
+fn read_heap(words: &mut Reader<'_>, shard: &mut Shard) -> Result<(), Malformed> {
+    let Shard {
+        arena,
+        heap,
+        log,
+        large,
+        ..
+    } = shard;
+    heap.frames = words.u32()?;
+    words.demand(heap.frames <= arena.in_use())?;
+    let mut free_from = 0;
+    for _ in 0..words.len(12)? {
+        let (pos, bytes) = (words.usize()?, words.u32()? as usize);
+        words.demand((free_from..arena.start_of(arena.made)).contains(&pos))?;
+        words.demand(bytes > 0 && (pos | bytes).is_multiple_of(UNIT_BYTES))?;
+        words.demand(arena.frame_of(pos) == arena.frame_of(pos + bytes - 1))?;
+        heap.insert(arena, Span { pos, bytes });
+        free_from = pos + bytes;
+    }
+    for segment in log.rows.iter_mut().filter(|row| row.state == State::Sealed) {
+        segment.turn = words.u64()?;
+        log.turn = log.turn.max(segment.turn);
+    }
+    for row in large.rows.iter_mut().filter(|row| !row.pieces.is_empty()) {
+        (row.queue, row.turn) = (read_queue(words)?, words.u64()?);
+        log.turn = log.turn.max(row.turn);
+        let mut end = 0;
+        for piece in &mut row.pieces {
+            piece.end = words.u32()?;
+            words.demand(std::mem::replace(&mut end, piece.end) < piece.end)?;
+        }
+        words.demand(end == row.len)?;
+    }
+    large.line_up_by_turn();
+    Ok(())
+}
+
+fn read_queue(words: &mut Reader<'_>) -> Result<Queue, Malformed> {
+    match words.u8()? {
+        0 => Ok(Queue::Small),
+        1 => Ok(Queue::Main),
+        _ => Err(words.malformed()),
+    }
 }
 
 fn read_log(words: &mut Reader<'_>, arena: &Arena) -> Result<Log, Malformed> {
@@ -171,11 +252,7 @@ fn read_log(words: &mut Reader<'_>, arena: &Arena) -> Result<Log, Malformed> {
             2 => State::Sealed,
             _ => return Err(words.malformed()),
         };
-        let queue = match words.u8()? {
-            0 => Queue::Small,
-            1 => Queue::Main,
-            _ => return Err(words.malformed()),
-        };
+        let queue = read_queue(words)?;
         let row = Segment {
             state,
             queue,
