@@ -419,15 +419,17 @@ impl Node {
         let clients = self.workers.iter().map(|worker| &worker.clients);
         let closed = self
             .connection_memory
-            .tick(clients, self.store.seconds(self.now()));
+            .tick(clients, self.store.waits(), self.store.seconds(self.now()));
         self.memory_kicks.fetch_add(closed as u64, Ordering::Relaxed);
-        // The store's copies of lent values can exceed the limit while all their borrowers wait.
+        // Readers that were allowed to exceed the limit may have stalled since.
         self.enforce_connection_memory();
     }
 
     fn enforce_connection_memory(&self) {
         let clients = self.workers.iter().map(|worker| &worker.clients);
-        let closed = self.connection_memory.make_room(clients);
+        let closed = self
+            .connection_memory
+            .make_room(clients, self.store.seconds(self.now()));
         self.memory_kicks.fetch_add(closed as u64, Ordering::Relaxed);
     }
 

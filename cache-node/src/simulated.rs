@@ -132,12 +132,14 @@ impl Process {
             fetches: None,
             // No item is large enough to be borrowed.
             replies: &ReplyLimit::default(),
+            upload: None,
+            awaits_memory: false.into(),
         };
         let served = connection.0.serve(&mut cx, input, 1, out);
         bytes::Buf::advance(input, served.consumed);
         match served.next {
             Next::Read { .. } => Served::NeedsInput,
-            Next::Again | Next::Fetch => Served::More,
+            Next::Again | Next::Fetch | Next::AwaitMemory => Served::More,
             Next::Close | Next::HangUp | Next::Shutdown => Served::Closed,
             Next::ReplyStream(order) => {
                 if let Some(mut stream) = connection.0.begin_stream(order, node, out) {

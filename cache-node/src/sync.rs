@@ -29,6 +29,10 @@ mod stepped {
             self.0.lock().expect("nobody panics under a lock")
         }
 
+        pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
+            self.0.try_lock().ok()
+        }
+
         pub(crate) fn get_mut(&mut self) -> &mut T {
             self.0.get_mut().expect("nobody panics under a lock")
         }

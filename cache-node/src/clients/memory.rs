@@ -4,11 +4,11 @@
 //!
 //! 1. Long requests and reads from flash wait for their share of it (`room.rs`).
 //! 2. When memory gets short, connections buffer less (`replies.rs`).
-//! 3. Clients that have stalled are closed if others wait for their memory.
-//! 4. At the limit, the largest users are closed.
+//! 3. Clients that have stalled are closed if others wait for their memory, here or in the store.
+//! 4. At the limit, the largest users are closed. Clients that read their replies are spared.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use super::long_buffers::LongBuffers;
 use super::replies::LongReply;
 use super::room::Room;
+use super::socket_shares::SocketShares;
 use super::{Client, Clients, CloseReason, OwnInput, State};
 use crate::budget::Budget;
-use crate::store::Seconds;
+use crate::store::{Seconds, Waits};
 
 /// The buffers that a connection keeps while it waits.
 #[derive(Debug, Default)]
@@ -72,15 +73,10 @@ pub(super) struct Holding {
 }
 
 impl Holding {
-    /// The bytes that closing the client would free.
-    fn freeable_bytes(&self) -> usize {
-        self.bytes + self.copied_bytes()
-    }
-
-    /// The size of the value that the client reads, if the store has had to copy it.
-    fn copied_bytes(&self) -> usize {
+    /// Whether the client reads a value that the store keeps only for its readers.
+    fn has_orphan(&self) -> bool {
         let long = self.kept.as_ref().and_then(|kept| kept.long.as_deref());
-        long.map_or(0, LongReply::copied_bytes)
+        long.is_some_and(LongReply::has_orphan)
     }
 }
 
@@ -88,11 +84,14 @@ impl Holding {
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
     /// When it is overdrawn, clients must be closed to free memory.
-    pub(crate) budget: Arc<Budget>,
+    budget: Budget,
     /// Memory is short when fewer bytes than this are left.
     short_below_bytes: isize,
     pub(crate) room: Room,
     pub(crate) long_buffers: Arc<LongBuffers>,
+    pub(crate) sockets: SocketShares,
+    /// By how much steady readers may exceed the limit before the clients are examined again.
+    tolerated_bytes: AtomicUsize,
     /// Counts usage changes of all clients. This logical clock measures how long a client holds memory. Wall
     /// time would penalise clients that are only delayed by a busy machine.
     changes: AtomicU64,
@@ -107,17 +106,25 @@ const FREED_SHARE: usize = 8;
 const SHORT_SHARE: usize = 4;
 /// The eighths of the limit up to which the buffers of long requests are reused.
 const REUSED_EIGHTHS: usize = 3;
-/// A reader has stalled if its socket accepts nothing for this long. The clock's whole seconds add up to one more.
-const READER_STALL: Duration = Duration::from_secs(5);
+/// A client has stalled if its socket transfers nothing for this long. The clock's whole seconds add up to one more.
+const STALL: Duration = Duration::from_secs(5);
+/// The same for a client that makes no other wait, but whose value takes the place of other items.
+const LONG_STALL: Duration = Duration::from_secs(30);
+/// The most that a reader keeps while memory is short: a read of requests, and one batch of replies.
+const READER_BYTES: usize = 32 << 10;
+/// The limit divided by this number is the budget for the kernel's socket buffers (`config/container.rs`).
+const SOCKET_SHARE: usize = 2;
 
 impl ConnectionMemory {
     pub(crate) fn new(limit_bytes: u64) -> Self {
-        let budget = Arc::new(Budget::new(limit_bytes));
+        let budget = Budget::new(limit_bytes);
         let limit_bytes = budget.limit_bytes();
         Self {
             short_below_bytes: (limit_bytes - limit_bytes / SHORT_SHARE).cast_signed(),
-            room: Room::new(Arc::clone(&budget)),
+            room: Room::new(limit_bytes),
             long_buffers: Arc::new(LongBuffers::new(limit_bytes / 8 * REUSED_EIGHTHS)),
+            sockets: SocketShares::new(limit_bytes / SOCKET_SHARE),
+            tolerated_bytes: AtomicUsize::new(0),
             budget,
             changes: AtomicU64::new(0),
             making_room: Mutex::default(),
@@ -152,7 +159,7 @@ impl ConnectionMemory {
         let more = bytes.cast_signed() - holding.bytes.cast_signed();
         holding.bytes = bytes;
         holding.kept = kept;
-        self.budget.draw(more) < 0
+        self.budget.draw(more) < -self.tolerated_bytes.load(Ordering::Relaxed).cast_signed()
     }
 
     /// Returns the buffers that a connection stored while it waited, or `None` if they were dropped to free
@@ -163,14 +170,34 @@ impl ConnectionMemory {
 
     /// Lets waiting connections go on, and closes the stalled clients whose memory they need. Returns how many were
     /// closed. Call it ten times a second.
-    pub(crate) fn tick<'c>(&self, clients: impl Iterator<Item = &'c Clients>, now: Seconds) -> usize {
+    pub(crate) fn tick<'c>(
+        &self,
+        clients: impl Iterator<Item = &'c Clients>,
+        store: &Waits,
+        now: Seconds,
+    ) -> usize {
         self.long_buffers.tick();
-        let Some(shortage) = self.room.tick() else {
-            return 0;
+        self.tolerated_bytes.store(0, Ordering::Relaxed);
+        store.tick();
+        let shortage = self.room.tick();
+        let writers_wait = store.for_readers.lasts(now);
+        let stall = |is_awaited: bool, is_crowded: bool| match (is_awaited, is_crowded) {
+            (true, _) => Some(STALL),
+            (false, true) => Some(LONG_STALL),
+            (false, false) => None,
         };
+        let of_readers = stall(writers_wait, store.many_orphans.lasts(now));
+        let of_uploads = stall(writers_wait || shortage.is_some(), store.for_uploads.lasts(now));
+        if of_readers.is_none() && of_uploads.is_none() {
+            return 0;
+        }
+        let stalled = shortage.map(|shortage| shortage.stalled).unwrap_or_default();
         let is_in_the_way = |client: &Client| {
-            let has_stalled = shortage.stalled.contains(&client.number())
-                || client.is_silent_for(READER_STALL, now) && client.holding.lock().copied_bytes() > 0;
+            let is_silent =
+                |stall: Option<Duration>| stall.is_some_and(|time| client.is_silent_for(time, now));
+            let has_stalled = stalled.contains(&client.number())
+                || is_silent(of_uploads) && client.state() == State::Uploading
+                || is_silent(of_readers) && client.holding.lock().has_orphan();
             has_stalled && client.close_reason() == CloseReason::Normal
         };
         self.close(clients, is_in_the_way)
@@ -196,8 +223,15 @@ impl ConnectionMemory {
 
     /// If the budget is exceeded, closes the clients that have held the most memory for the longest and frees
     /// their buffers. Returns how many were closed. `clients` covers all workers.
+    ///
+    /// Steady readers hold more than `READER_BYTES` only within the first quarter of the budget or by a reservation.
+    /// So closing the others is enough, unless many readers each hold a little. They may exceed the limit.
     #[cold]
-    pub(crate) fn make_room<'c>(&self, clients: impl Iterator<Item = &'c Clients> + Clone) -> usize {
+    pub(crate) fn make_room<'c>(
+        &self,
+        clients: impl Iterator<Item = &'c Clients> + Clone,
+        now: Seconds,
+    ) -> usize {
         let _others_wait = self.making_room.lock();
         let allowed = self.limit_bytes() - self.limit_bytes() / FREED_SHARE;
         let mut excess = self.held_bytes().saturating_sub(allowed);
@@ -214,13 +248,14 @@ impl ConnectionMemory {
                 } else {
                     holding.since
                 };
-                let held = holding.freeable_bytes();
-                if client.close_reason() == CloseReason::Normal {
-                    let greed = (held as u64).saturating_mul(changes.saturating_sub(since));
-                    holders.push((greed, held, client.number()));
-                } else {
-                    // This client is already closing.
+                let held = holding.bytes;
+                let is_reading = client.state() == State::Writing && !client.is_silent_for(STALL, now);
+                if client.close_reason() != CloseReason::Normal || is_reading && held <= READER_BYTES {
+                    // This client is already closing, or stays.
                     excess = excess.saturating_sub(held);
+                } else if held > 0 {
+                    let greed = (held as u64).saturating_mul(changes.saturating_sub(since));
+                    holders.push(((!is_reading, greed), held, client.number()));
                 }
             });
         }
@@ -231,9 +266,12 @@ impl ConnectionMemory {
             is_enough
         });
         holders.truncate(enough.unwrap_or(holders.len()));
-        self.close(clients, |client| {
+        let closed = self.close(clients, |client| {
             holders.iter().any(|(_, _, number)| *number == client.number())
-        })
+        });
+        let tolerated = self.held_bytes().saturating_sub(allowed);
+        self.tolerated_bytes.store(tolerated, Ordering::Relaxed);
+        closed
     }
 
     /// Frees the buffers that a waiting client has stored. Buffers in use are freed when the connection closes.
@@ -276,7 +314,7 @@ mod tests {
         let mut closed = 0;
         for &(number, bytes) in held {
             if memory.hold(&all[usize::try_from(number).unwrap()], kept(bytes)) {
-                closed += memory.make_room([&clients].into_iter());
+                closed += memory.make_room([&clients].into_iter(), Seconds(0));
                 assert!(
                     memory.held_bytes() <= memory.limit_bytes(),
                     "there is room at once"

@@ -6,6 +6,7 @@ mod long_buffers;
 mod memory;
 mod replies;
 mod room;
+mod socket_shares;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,8 +20,9 @@ use parking_lot::Mutex;
 pub(crate) use self::input::{Input, OwnInput};
 use self::memory::Holding;
 pub(crate) use self::memory::{ConnectionMemory, ParkedBuffers};
-pub(crate) use self::replies::{PartSize, REPLIES_HIGH_BYTES, REPLIES_LOW_BYTES, ReplyLimit};
+pub(crate) use self::replies::{LongReply, PartSize, REPLIES_HIGH_BYTES, REPLIES_LOW_BYTES, ReplyLimit};
 pub(crate) use self::room::Ticket;
+pub(crate) use self::socket_shares::{Demand, SOCKET_BYTES_MIN, SocketShare};
 use crate::store::Seconds;
 
 /// The shortest idle timeout for a client whose replies wait. The kernel buffers some megabytes, so the node
@@ -92,8 +94,10 @@ pub(crate) enum State {
     Greeting = 3,
     /// Streaming `watch` events. The client is not expected to send requests.
     Watching = 4,
-    /// Waiting for memory to receive a long request, or to read items from flash.
+    /// Waiting for memory: to receive a long request, to read items from flash, or to store an item.
     Queued = 5,
+    /// Waiting for more of a value that goes straight into the store.
+    Uploading = 6,
 }
 
 /// Why a client connection was closed. The names follow memcached.
@@ -158,7 +162,7 @@ impl Client {
         let timeout = match self.state() {
             State::Watching | State::Queued => return false,
             State::Writing => timeout.max(STALLED_READER),
-            State::Idle | State::Reading | State::Greeting => timeout,
+            State::Idle | State::Reading | State::Uploading | State::Greeting => timeout,
         };
         self.is_silent_for(timeout, now)
     }
@@ -189,7 +193,8 @@ impl Client {
             2 => State::Writing,
             3 => State::Greeting,
             4 => State::Watching,
-            _ => State::Queued,
+            5 => State::Queued,
+            _ => State::Uploading,
         }
     }
 
@@ -285,7 +290,7 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Idle => "conn_read",
-            Self::Reading => "conn_nread",
+            Self::Reading | Self::Uploading => "conn_nread",
             Self::Writing => "conn_mwrite",
             Self::Greeting => "conn_new_cmd",
             Self::Watching => "conn_watch",

@@ -7,8 +7,6 @@
 //! ```
 //!
 //! Moving connections share a small part of the memory. A slow one gives its turn to the next, but keeps its memory.
-//! Copies of lent values take from the same memory as reservations, so writers wait for the readers of what they
-//! have replaced or evicted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +15,6 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::budget::Budget;
-
 /// A connection is slow if it transfers less than `PROGRESS_BYTES` during this many calls of [`Room::tick`].
 const SLOW_TICKS: u8 = 10;
 /// After this many, it has stalled.
@@ -26,7 +22,7 @@ const STALL_TICKS: u8 = 50;
 const PROGRESS_BYTES: usize = 64 << 10;
 /// The budget divided by this number is for moving connections.
 const MOVING_SHARE: usize = 3;
-/// The eighths of the budget that all reservations and the copies of lent values may take.
+/// The eighths of the budget that all reservations may take.
 const RESERVED_EIGHTHS: usize = 5;
 
 /// The memory that connections can reserve, and the queue of those that wait for it.
@@ -35,7 +31,7 @@ pub(crate) struct Room(Mutex<Queue>);
 
 #[derive(Debug)]
 struct Queue {
-    budget: Arc<Budget>,
+    limit_bytes: usize,
     /// The sum of `turn_bytes` of the admitted claims.
     moving_bytes: usize,
     /// The sum of their `bytes`.
@@ -85,9 +81,9 @@ pub(crate) struct Ticket<'r> {
 }
 
 impl Room {
-    pub(crate) fn new(budget: Arc<Budget>) -> Self {
+    pub(crate) fn new(limit_bytes: usize) -> Self {
         Self(Mutex::new(Queue {
-            budget,
+            limit_bytes,
             moving_bytes: 0,
             reserved_bytes: 0,
             admitted: BTreeMap::new(),
@@ -105,7 +101,7 @@ impl Room {
         let claim = Claim {
             client,
             // Every claim fits into an empty room, and no claim takes all turns.
-            bytes: bytes.min(queue.budget.limit_bytes() / 2),
+            bytes: bytes.min(queue.limit_bytes / 2),
             turn_bytes: bytes.min(queue.moving_bytes_max() / 2),
             transferred: Arc::clone(&transferred),
             slow_ticks: 0,
@@ -121,7 +117,7 @@ impl Room {
         }
     }
 
-    /// Passes on the turns of slow connections and the memory of freed copies. Call it ten times a second.
+    /// Passes on the turns of slow connections. Call it ten times a second.
     pub(super) fn tick(&self) -> Option<Shortage> {
         let mut queue = self.0.lock();
         let (mut freed_bytes, mut stalled) = (0, Vec::new());
@@ -151,12 +147,11 @@ impl Room {
 
 impl Queue {
     fn moving_bytes_max(&self) -> usize {
-        self.budget.limit_bytes() / MOVING_SHARE
+        self.limit_bytes / MOVING_SHARE
     }
 
     fn has_memory_for(&self, claim: &Claim) -> bool {
-        let taken_bytes = self.reserved_bytes + self.budget.copied_bytes();
-        taken_bytes + claim.bytes <= self.budget.limit_bytes() / 8 * RESERVED_EIGHTHS
+        self.reserved_bytes + claim.bytes <= self.limit_bytes / 8 * RESERVED_EIGHTHS
     }
 
     fn admit(&mut self, first: First) {
@@ -200,6 +195,11 @@ impl Ticket<'_> {
         self.is_admitted
     }
 
+    /// Records that the connection waits for the node, so that it does not count as slow.
+    pub(crate) fn note_waiting(&self) {
+        self.note_transfer(PROGRESS_BYTES);
+    }
+
     /// Records that the connection has received or sent `bytes`.
     pub(crate) fn note_transfer(&self, bytes: usize) {
         self.transferred.fetch_add(bytes, Ordering::Relaxed);
@@ -227,9 +227,8 @@ mod tests {
     use super::*;
 
     /// A room with 100 bytes for moving connections, and 185 for all.
-    fn room() -> (Room, Arc<Budget>) {
-        let budget = Arc::new(Budget::new(300));
-        (Room::new(Arc::clone(&budget)), budget)
+    fn room() -> Room {
+        Room::new(300)
     }
 
     fn admitted(tickets: &mut [Ticket<'_>]) -> Vec<bool> {
@@ -239,7 +238,7 @@ mod tests {
 
     #[test]
     fn room_goes_to_connections_in_the_order_of_their_arrival() {
-        let (room, _budget) = room();
+        let room = room();
         let mut tickets = Vec::from([5000, 25, 50, 10, 50].map(|bytes| room.reserve(0, bytes)));
         assert_eq!(admitted(&mut tickets), [true, true, false, false, false]);
         // When a waiting ticket is dropped, the next one in the queue gets its turn.
@@ -253,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_slow_connection_gives_its_turn_to_the_newest_one_and_keeps_its_memory() {
-        let (room, _budget) = room();
+        let room = room();
         let mut tickets = [0, 1, 2, 3].map(|client| room.reserve(client, 50));
         for tick in 1..=STALL_TICKS {
             tickets[0].note_transfer(PROGRESS_BYTES / 2);
@@ -269,24 +268,12 @@ mod tests {
 
     #[test]
     fn a_short_claim_amid_long_ones_gets_the_room_of_the_first_stalled_connection() {
-        let (room, _budget) = room();
+        let room = room();
         let mut tickets = Vec::from([90, 90, 90, 20, 90, 90].map(|bytes| room.reserve(0, bytes)));
         for _ in 0..STALL_TICKS {
             room.tick();
         }
         tickets.remove(0);
         assert_eq!(admitted(&mut tickets), [true, false, true, false, false]);
-    }
-
-    #[test]
-    fn connections_wait_for_the_memory_of_copied_values() {
-        let (room, budget) = room();
-        budget.draw_for_copy(150);
-        let mut tickets = [room.reserve(0, 50)];
-        assert!(room.tick().is_some());
-        assert_eq!(admitted(&mut tickets), [false]);
-        budget.return_copy(20);
-        assert!(room.tick().is_none());
-        assert_eq!(admitted(&mut tickets), [true]);
     }
 }

@@ -123,7 +123,7 @@ pub(crate) fn lease(
         // Granting a lease modifies the item, so look it up again for update.
         look => lease_with_update(cx, request, lookup, look.as_ref(), visit),
     };
-    if outcome.status != Status::OnFlash {
+    if outcome.status != Status::Deferred {
         cx.sample(lookup, Touch::Get);
     }
     match outcome.status {

@@ -8,6 +8,8 @@ mod get;
 mod put;
 mod tiers;
 
+use std::cell::Cell;
+
 use bytes::BytesMut;
 use protocol::{Expiry, Exptime, UnixSeconds};
 use rand::Rng;
@@ -25,7 +27,7 @@ use crate::fetches::Fetches;
 use crate::node::Node;
 use crate::prefixes::group;
 use crate::reuse::{Held, Touch};
-use crate::store::{Item, Lookup, Read, Seconds, Store, StoreError};
+use crate::store::{Item, Lookup, Read, Seconds, Store, StoreError, Upload};
 
 /// The execution context for one batch of requests from one connection.
 pub(crate) struct Context<'n> {
@@ -44,6 +46,10 @@ pub(crate) struct Context<'n> {
     pub(crate) fetches: Option<&'n Fetches>,
     /// Ends the batch when its replies are long enough.
     pub(crate) replies: &'n ReplyLimit,
+    /// The value of the request, if it has gone straight into the store. The batch then has only this request.
+    pub(crate) upload: Option<&'n Upload<'n>>,
+    /// Whether the last command must wait until readers have freed memory of the store.
+    pub(crate) awaits_memory: Cell<bool>,
 }
 
 /// The result of a single-key command. Replies, counters and watch events are derived from it.
@@ -83,8 +89,9 @@ pub(crate) enum Status {
     TooLarge,
     /// The store has no memory left for the item.
     OutOfMemory,
-    /// The item is on flash. Nothing has happened: the request must wait, and be executed again.
-    OnFlash,
+    /// The item is on flash, or readers hold the memory for it. Nothing has happened: the request must wait, and be
+    /// executed again.
+    Deferred,
 }
 
 impl Found {
@@ -122,15 +129,19 @@ impl Context<'_> {
     /// Appends an item's value to the replies. A large value stays in the store until it is sent.
     #[inline(always)]
     pub(crate) fn append_value(&self, item: &Item<'_>, out: &mut BytesMut) {
-        self.replies
-            .append(&item.value, &self.node.connection_memory.budget, out);
+        self.replies.append(&item.value, out);
     }
 
-    /// Whether the last command needs an item that is on flash, and must be executed again once the item has
-    /// been read.
+    /// The length of the value that a storage request has sent as `data`.
+    pub(crate) fn value_len(&self, data: &[u8]) -> usize {
+        self.upload.map_or(data.len(), Upload::len)
+    }
+
+    /// Whether the last command must be executed again: once its item has been read from flash, or once there is
+    /// memory.
     #[inline]
     pub(crate) fn must_wait(&self) -> bool {
-        self.fetches.is_some_and(Fetches::is_waiting)
+        self.awaits_memory.get() || self.fetches.is_some_and(Fetches::is_waiting)
     }
 
     /// Records the request for the hit rate forecast, if its key is sampled.
@@ -188,11 +199,18 @@ impl Context<'_> {
                 self.counters.store_too_large.add(1);
                 Status::TooLarge
             }
+            Failure::Store(StoreError::OutOfMemory)
+                if self.store().waits().for_readers.lasts(self.at)
+                    && !self.upload.is_some_and(Upload::is_given_up) =>
+            {
+                self.awaits_memory.set(true);
+                Status::Deferred
+            }
             Failure::Store(StoreError::OutOfMemory) => {
                 self.counters.store_no_memory.add(1);
                 Status::OutOfMemory
             }
-            Failure::OnFlash => Status::OnFlash,
+            Failure::OnFlash => Status::Deferred,
         };
         Outcome {
             status,

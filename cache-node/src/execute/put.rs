@@ -5,7 +5,7 @@ use protocol::meta::SetMode;
 
 use super::{Context, Failure, Found, Outcome, Status, assigned, forget};
 use crate::reuse::Touch;
-use crate::store::{Change, End, Item, NewItem, NewValue, Read, Seconds, StoreError};
+use crate::store::{Change, End, Item, Lookup, NewItem, NewValue, Read, Seconds, StoreError, Updated};
 
 /// A storage request. Classic commands leave the meta-only fields at their defaults.
 #[derive(Debug, Clone, Copy, Default)]
@@ -66,6 +66,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         (change, (status, item.as_ref().map(Found::of)))
     };
     let done = match request.mode {
+        _whole if cx.upload.is_some() => put_upload(cx, request, lookup, read, expires),
         // Fast path: a plain set has no condition to check.
         SetMode::Set if request.compare.is_none() => {
             let done = cx.store().update(lookup, cx.at, read, request.data, |item| {
@@ -104,11 +105,12 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
             }
         }
         Err(error) => {
+            let outcome = cx.failed(error);
             // A failed set deletes the old value, so that clients do not read stale data.
-            if request.is_unconditional() {
+            if request.is_unconditional() && outcome.status != Status::Deferred {
                 forget(cx, request.key);
             }
-            return cx.failed(error);
+            return outcome;
         }
     };
     cx.sample(lookup, Touch::Put);
@@ -122,6 +124,29 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         counter.add(1);
     }
     outcome
+}
+
+/// Stores the value of `cx.upload`.
+#[cold]
+fn put_upload(
+    cx: &Context<'_>,
+    request: &Put<'_>,
+    lookup: Lookup<'_>,
+    read: Read,
+    expires: Option<Seconds>,
+) -> Result<Updated<(Status, Option<Found>)>, Failure> {
+    let upload = cx.upload.ok_or(Failure::Store(StoreError::OutOfMemory))?;
+    let decide = |item: Option<Item<'_>>| {
+        let (change, status) = decide(request, expires, item.as_ref());
+        (change, (status, item.as_ref().map(Found::of)))
+    };
+    if request.is_unconditional() {
+        // An old item on flash need not be read.
+        return upload.update(lookup, cx.at, read, decide).map_err(Failure::Store);
+    }
+    cx.update_with(lookup, decide, |decide| {
+        upload.update(lookup, cx.at, read, decide)
+    })
 }
 
 /// Builds the new item from the request's value, flags and expiry.

@@ -173,10 +173,6 @@ enum Sharing {
     Workers,
 }
 
-/// Limit on unsent reply bytes that the kernel buffers per connection.
-#[cfg(target_os = "linux")]
-const UNSENT_BYTES: u32 = 128 << 10;
-
 fn listener(address: SocketAddr, backlog: u32, sharing: Sharing) -> std::io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
@@ -194,7 +190,7 @@ fn listener(address: SocketAddr, backlog: u32, sharing: Sharing) -> std::io::Res
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
+    socket.set_tcp_notsent_lowat(super::socket::UNSENT_BYTES)?;
     socket.set_nonblocking(true)?;
     socket.bind(&SockAddr::from(address))?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;

@@ -36,6 +36,10 @@ impl BinarySession {
         Self(Session::new(limits, must_log_in.then(Exchange::default)))
     }
 
+    pub(super) const fn is_logged_in(&self) -> bool {
+        self.0.is_logged_in()
+    }
+
     /// Executes every complete binary request in the input and appends the replies to `out`.
     pub(super) fn serve(
         &mut self,
@@ -69,7 +73,7 @@ impl BinarySession {
                 if cx.must_wait() {
                     cx.replies.truncate(out, before);
                     self.0.rewind();
-                    return Some(Next::Fetch);
+                    return Some(Next::waiting(cx));
                 }
                 run.at += consumed;
                 run.requests += 1;
@@ -137,7 +141,7 @@ impl BinarySession {
             Command::Store(store) => {
                 let put = put_of(&store, cas, !tag.is_quiet());
                 let outcome = execute::put(cx, &put);
-                report(cx, put.key, || Action::from(&put), &outcome);
+                report(cx, put.key, || Action::of_put(cx, &put), &outcome);
                 changed(
                     out,
                     tag,
@@ -286,9 +290,9 @@ fn reply_to(status: Status, not_stored: Reply) -> Reply {
         Status::NotStored => not_stored,
         Status::NonNumeric => Reply::NonNumeric,
         Status::TooLarge => Reply::TooLarge,
-        // The client never sees the reply for `OnFlash`: it is discarded, and the request runs again after
+        // The client never sees the reply for `Deferred`: it is discarded, and the request runs again after
         // the flash read.
-        Status::OutOfMemory | Status::OnFlash => Reply::OutOfMemory,
+        Status::OutOfMemory | Status::Deferred => Reply::OutOfMemory,
     }
 }
 

@@ -2,6 +2,7 @@
 //! action. It keeps only parser state, so an idle client costs almost nothing.
 
 mod binary;
+mod detach;
 mod observe;
 pub(crate) mod stream;
 mod text;
@@ -14,6 +15,7 @@ use crate::config::Protocol;
 use crate::execute::Context;
 use crate::node::Node;
 
+pub(crate) use detach::Detached;
 use stream::{ReplyStream, StreamRequest};
 
 #[cfg(test)]
@@ -53,6 +55,8 @@ pub(crate) enum Next {
     Again,
     /// Read items from flash, then serve again.
     Fetch,
+    /// Wait until readers have freed memory of the store, then serve again.
+    AwaitMemory,
     /// Send the queued replies, then close the connection.
     Close,
     /// Send the queued replies, then close because the input could not be parsed.
@@ -61,6 +65,17 @@ pub(crate) enum Next {
     Shutdown,
     /// Send the queued replies, then start a streaming reply.
     ReplyStream(StreamRequest),
+}
+
+impl Next {
+    /// What a connection waits for if [`Context::must_wait`].
+    fn waiting(cx: &Context<'_>) -> Self {
+        if cx.awaits_memory.get() {
+            Self::AwaitMemory
+        } else {
+            Self::Fetch
+        }
+    }
 }
 
 /// The progress of one call of [`Session::serve`]: its position in the input and its request count.
@@ -130,6 +145,23 @@ impl Session {
             ClientProtocol::New | ClientProtocol::Binary(_) => None,
         };
         ReplyStream::begin(order, selected, node, out)
+    }
+
+    /// Separates the request at the start of `input` from its value, if it stores a whole one. [`Self::serve`] must
+    /// just have asked for `missing` more bytes of it.
+    pub(crate) fn detach(&self, input: &[u8], missing: usize) -> Option<Detached> {
+        match &self.0 {
+            ClientProtocol::Text(talk) if talk.is_logged_in() => detach::text(input, missing),
+            ClientProtocol::Binary(talk) if talk.is_logged_in() => detach::binary(input, missing),
+            ClientProtocol::New | ClientProtocol::Text(_) | ClientProtocol::Binary(_) => None,
+        }
+    }
+
+    /// Forgets the unfinished request, because other input takes its place. The binary decoder keeps nothing of it.
+    pub(crate) fn rewind(&mut self) {
+        if let ClientProtocol::Text(talk) = &mut self.0 {
+            talk.rewind();
+        }
     }
 
     /// Executes every complete request at the start of `input`, up to `requests_max`, and appends the replies.

@@ -23,8 +23,8 @@ pub(super) enum Action {
     Change,
 }
 
-impl From<&Put<'_>> for Action {
-    fn from(put: &Put<'_>) -> Self {
+impl Action {
+    pub(super) fn of_put(cx: &Context<'_>, put: &Put<'_>) -> Self {
         let command = match put.mode {
             SetMode::Set | SetMode::Replace if put.compare.is_some() => "cas",
             SetMode::Set => "set",
@@ -36,7 +36,7 @@ impl From<&Put<'_>> for Action {
         Self::Store {
             command,
             exptime: put.exptime,
-            len: put.data.len(),
+            len: cx.value_len(put.data),
         }
     }
 }
@@ -44,7 +44,7 @@ impl From<&Put<'_>> for Action {
 /// Reports a request's outcome, if watchers or `stats detail` are active.
 #[inline]
 pub(super) fn report(cx: &Context<'_>, key: &[u8], action: impl FnOnce() -> Action, outcome: &Outcome) {
-    if cx.node.is_observed() && outcome.status != Status::OnFlash {
+    if cx.node.is_observed() && outcome.status != Status::Deferred {
         report_observed(cx, key, action(), outcome);
     }
 }
@@ -75,7 +75,7 @@ fn report_observed(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outco
                     Status::NotFound => "not_found",
                     Status::TooLarge => "too_large",
                     Status::OutOfMemory => "no_memory",
-                    Status::NotStored | Status::NonNumeric | Status::OnFlash => "not_stored",
+                    Status::NotStored | Status::NonNumeric | Status::Deferred => "not_stored",
                 },
                 command,
                 ttl: u32::try_from(exptime.0.max(0)).unwrap_or(u32::MAX),

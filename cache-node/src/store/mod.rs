@@ -9,6 +9,8 @@ mod image;
 mod loan;
 mod shard;
 mod staging;
+mod upload;
+mod waits;
 mod words;
 
 #[cfg(test)]
@@ -28,11 +30,13 @@ pub use api::{
 };
 use geometry::Geometry;
 pub(crate) use image::{Head, in_parallel};
-pub(crate) use loan::{Loan, ValueLost};
+pub(crate) use loan::{Excerpts, Loan};
 pub use shard::{EvictionListener, Item, Value, Visit};
 use shard::{FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
 pub(crate) use shard::{RestoredShard, ShardReader, Tables, was_read};
 use staging::{Concatenation, Pin, Staging};
+pub(crate) use upload::Upload;
+pub(crate) use waits::Waits;
 pub use words::Malformed;
 pub(crate) use words::{ImageError, Reader, Writer};
 
@@ -72,6 +76,7 @@ pub struct Store {
     tick_shard: AtomicUsize,
     /// The flash tier, which takes evicted items.
     tier: Option<Tier>,
+    waits: Arc<Waits>,
 }
 
 /// The prefetched index position of one key in a batch.
@@ -141,8 +146,12 @@ impl Store {
         geometry: Geometry,
         seeds: [u64; 4],
         epoch: UnixSeconds,
-        shards: Box<[Padded]>,
+        mut shards: Box<[Padded]>,
     ) -> Self {
+        let waits = Arc::default();
+        for shard in &mut shards {
+            shard.0.get_mut().report_waits_to(&waits);
+        }
         Self {
             shards,
             config: config.clone(),
@@ -153,7 +162,12 @@ impl Store {
             limit_bytes: AtomicU64::new(config.memory_limit_bytes),
             tick_shard: AtomicUsize::new(0),
             tier: None,
+            waits,
         }
+    }
+
+    pub(crate) fn waits(&self) -> &Waits {
+        &self.waits
     }
 
     /// Registers a listener for evictions.

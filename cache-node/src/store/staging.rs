@@ -45,7 +45,7 @@ impl<'s> Staging<'s> {
         value: &[u8],
         now: Seconds,
     ) -> Result<Self, StoreError> {
-        let row = lock.lock().begin_large(key, value.len())?;
+        let row = lock.lock().begin_large(key, value.len(), now.0)?;
         let mut staging = Self::of_row(lock, row);
         staging.push(value, now)?;
         Ok(staging)
@@ -159,7 +159,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
                 PreviousItem::Cell(bytes)
             }
         };
-        let begun = shard.begin_large(key, len);
+        let begun = shard.begin_large(key, len, now.0);
         // Unlock first, because dropping a pin takes the lock.
         drop(shard);
         let mut joined = Self {

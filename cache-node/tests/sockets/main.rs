@@ -5,6 +5,7 @@
 mod support;
 
 mod fencing;
+mod large_values;
 mod limits;
 mod login;
 mod races;

@@ -1,5 +1,7 @@
 //! Regions of memory: new memory, or parts of a mapped file. The contents of a mapped file stay when the process ends.
-//! This is the only crate of the workspace with `unsafe` code. It has two such calls.
+//! This is the only crate of the workspace with `unsafe` code. It has three such calls.
+
+mod gather;
 
 use std::fs::File;
 use std::io;
@@ -10,6 +12,11 @@ use std::sync::Arc;
 
 use memmap2::{MmapMut, MmapOptions, UncheckedAdvice};
 use rustix::fs::{FallocateFlags, fallocate};
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::gather::Gather;
+}
 
 /// A page-aligned region of mapped memory. Unwritten bytes are zero, and untouched pages are not resident.
 #[derive(Debug)]

@@ -3,14 +3,17 @@
 //!
 //! Buffers belong to the thread and are borrowed for one batch, so an idle client holds none. Only partial
 //! requests and unsent replies are kept. While replies are unsent, the node reads nothing more from that
-//! client. A large value stays in the store until it is sent, and a long request waits for room.
+//! client. A large value goes straight into the store and stays there until it is sent. Any other long request
+//! waits for room.
+
+mod lent;
+mod upload;
 
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{self, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -21,8 +24,8 @@ use tokio::net::TcpStream;
 
 use super::socket::Socket;
 use crate::clients::{
-    Client, CloseReason, ConnectionMemory, Input, OwnInput, ParkedBuffers, PartSize, REPLIES_HIGH_BYTES,
-    REPLIES_LOW_BYTES, ReplyLimit, State, Ticket,
+    Client, CloseReason, ConnectionMemory, Demand, Input, OwnInput, ParkedBuffers, PartSize,
+    REPLIES_HIGH_BYTES, REPLIES_LOW_BYTES, ReplyLimit, SOCKET_BYTES_MIN, SocketShare, State, Ticket,
 };
 use crate::clock::Stopwatch;
 use crate::counters::Counters;
@@ -32,6 +35,7 @@ use crate::latency::{Kind, Latency, batches_until_sample};
 use crate::node::Node;
 use crate::session::stream::{ReplyStream, StreamProgress, StreamRequest};
 use crate::session::{Next, ServeOutcome, Session};
+use crate::store::Upload;
 
 /// Why a connection ended.
 #[derive(Debug)]
@@ -72,6 +76,9 @@ where
         fetches: node.flash.as_ref().map(|_flash| Box::default()),
         reservation: None,
         part: PartSize::FIRST,
+        upload: None,
+        short_reads: 0,
+        socket_share: SocketShare::None,
     }
 }
 
@@ -127,6 +134,11 @@ pub(crate) struct Connection<'n, S: Socket> {
     fetches: Option<Box<Fetches>>,
     reservation: Option<Box<Reservation<'n>>>,
     part: PartSize,
+    /// The value of the next request, if it goes straight into the store.
+    upload: Option<Box<Upload<'n>>>,
+    /// Above zero while the client stores large values: see [`upload::SHORT_READS`].
+    short_reads: u8,
+    socket_share: SocketShare,
 }
 
 /// The room for a long request, or for the replies with items from flash.
@@ -144,6 +156,7 @@ impl<S: Socket> Drop for Connection<'_, S> {
         if self.is_kept {
             self.node.hold_for(&self.client, None);
         }
+        self.node.connection_memory.sockets.leave(self.socket_share);
     }
 }
 
@@ -154,6 +167,10 @@ enum AfterFlush {
     Reading,
     /// Execute the requests that are already in the input buffer.
     Serving,
+    /// Read the rest of a value into the store, then execute its request.
+    Uploading,
+    /// Wait until readers have freed memory of the store, then execute the buffered requests.
+    AwaitingMemory,
     /// Wait for items to be read from flash, then execute the buffered requests.
     Fetching,
     /// Send the next piece of the streaming reply.
@@ -219,7 +236,8 @@ impl Connection<'_, TcpStream> {
                 std::mem::forget(always);
             } else {
                 this.is_bulky = true;
-                if !this.node.connection_memory.is_short()
+                if this.short_reads == 0
+                    && !this.node.connection_memory.is_short()
                     && let Poll::Ready(more) = this.stream.poll_receive(task, scratch.input.room())?
                 {
                     scratch.input.filled(more);
@@ -360,7 +378,19 @@ impl<S: Socket> Connection<'_, S> {
                     self.counters.conn_yields.add(1);
                     return self.yield_turn(task);
                 }
+                AfterFlush::Serving if self.node.connection_memory.is_short() => {
+                    ready!(self.await_socket_room(task, scratch))?;
+                }
                 AfterFlush::Serving => {}
+                AfterFlush::Uploading => {
+                    if !ready!(self.read_upload(task, scratch))? {
+                        return Poll::Ready(Ok(ConnectionEnd::Closed));
+                    }
+                }
+                AfterFlush::AwaitingMemory => {
+                    self.doing = AfterFlush::Serving;
+                    return self.await_memory(task);
+                }
                 AfterFlush::Fetching => {
                     ready!(self.fetch(task));
                 }
@@ -393,16 +423,75 @@ impl<S: Socket> Connection<'_, S> {
         Poll::Pending
     }
 
+    /// Waits until readers may have freed memory of the store.
+    #[cold]
+    fn await_memory<T>(&mut self, task: &task::Context<'_>) -> Poll<T> {
+        self.node.store.waits().add_writer(task.waker());
+        if let Some(reservation) = &self.reservation {
+            reservation.ticket.note_waiting();
+        }
+        self.note_progress(0);
+        self.turn_requests = 0;
+        self.client.set_state(State::Queued);
+        Poll::Pending
+    }
+
+    /// Waits until the socket can take the next replies, so that none of them stay in the node.
+    #[cold]
+    fn await_socket_room(&mut self, task: &mut task::Context<'_>, scratch: &Buffers) -> Poll<io::Result<()>> {
+        if scratch.kept.rest.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        let room = self.stream.poll_room(task);
+        if room.is_pending() {
+            self.turn_requests = 0;
+            self.client.set_state(State::Writing);
+        }
+        room
+    }
+
+    /// Gives the socket its share of the kernel's memory, before a request or reply of `bytes`.
+    #[inline]
+    fn fit_socket(&mut self, bytes: usize) {
+        if bytes > SOCKET_BYTES_MIN {
+            self.renew_socket_share();
+        }
+    }
+
+    #[cold]
+    fn renew_socket_share(&mut self) {
+        let store = &self.node.store;
+        let demand = match store.waits().for_uploads.lasts(store.seconds(self.node.now())) {
+            true => Demand::WritersWait,
+            false => Demand::Usual,
+        };
+        if let Some(bytes) = self
+            .node
+            .connection_memory
+            .sockets
+            .renew(&mut self.socket_share, demand)
+        {
+            self.stream.limit_buffers(bytes);
+        }
+    }
+
     /// Executes the requests in the input, and decides on the next step.
     #[inline(always)]
     fn execute(&mut self, scratch: &mut Buffers) {
         let served = self.serve(scratch);
         self.turn_requests += served.requests;
+        if served.consumed > upload::LARGE_REQUEST_BYTES && served.requests == 1 {
+            self.short_reads = upload::SHORT_READS;
+        }
         if let Some(reservation) = &mut self.reservation {
             reservation.is_used |= served.consumed > 0 || !scratch.output.is_empty();
         }
         let mut additional = 0;
         self.doing = match served.next {
+            Next::Read { additional: more } if more > upload::MISSING_BYTES_MIN => {
+                additional = more;
+                self.begin_upload(scratch, more)
+            }
             Next::Read { additional: more } => {
                 additional = more;
                 AfterFlush::Reading
@@ -416,6 +505,7 @@ impl<S: Socket> Connection<'_, S> {
                 AfterFlush::Serving
             }
             Next::Fetch => AfterFlush::Fetching,
+            Next::AwaitMemory => AfterFlush::AwaitingMemory,
             Next::Close => AfterFlush::Closing(CloseCause::Asked),
             Next::HangUp => AfterFlush::Closing(CloseCause::Lost),
             Next::Shutdown => AfterFlush::Closing(CloseCause::Shutdown),
@@ -431,15 +521,6 @@ impl<S: Socket> Connection<'_, S> {
             } else if scratch.kept.rest.is_empty() && self.node.is_draining() {
                 self.doing = AfterFlush::Draining;
             }
-        }
-    }
-
-    /// Takes over the replies if they have a value that is still in the store.
-    #[cold]
-    fn keep_long_reply(&mut self, scratch: &mut Buffers) {
-        scratch.kept.long = scratch.replies.take_borrowed(&mut scratch.output);
-        if self.doing == AfterFlush::Serving {
-            self.turn_requests = self.node.config.requests_per_turn;
         }
     }
 
@@ -471,9 +552,11 @@ impl<S: Socket> Connection<'_, S> {
     /// Otherwise all input goes to the thread's buffer.
     fn read(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
         let (rest, input) = (&mut scratch.kept.rest, &mut scratch.input);
-        if rest.len() >= REST_COPY_BYTES {
+        let is_short = self.node.connection_memory.is_short();
+        if rest.len() > REST_COPY_BYTES || is_short && rest.len() == REST_COPY_BYTES {
             return self.read_long(task, scratch);
         }
+        let reads_little = is_short || self.short_reads > 0 && rest.is_empty();
         if !rest.is_empty() {
             input.append(rest.pending());
         }
@@ -483,7 +566,7 @@ impl<S: Socket> Connection<'_, S> {
             input.make_room(READ_BYTES);
         }
         let mut room = input.room();
-        if self.node.connection_memory.is_short() && room.len() > SMALL_STEP_BYTES {
+        if reads_little && room.len() > SMALL_STEP_BYTES {
             room = &mut room[..SMALL_STEP_BYTES];
         }
         let Poll::Ready(read) = self.stream.poll_receive(task, room) else {
@@ -501,6 +584,8 @@ impl<S: Socket> Connection<'_, S> {
         self.is_bulky = input.len() >= ROUND_READ_BYTES;
         self.counters.bytes_read.add(read as u64);
         if !scratch.kept.rest.is_empty() {
+            // The read before has ended within a request, and not within a large value.
+            self.short_reads = self.short_reads.saturating_sub(self.upload.is_none().into());
             scratch.kept.rest = OwnInput::default();
         }
         Poll::Ready(Ok(read))
@@ -510,6 +595,7 @@ impl<S: Socket> Connection<'_, S> {
     #[cold]
     fn read_long(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
         let (rest, missing) = (&mut scratch.kept.rest, scratch.kept.missing_bytes);
+        self.short_reads = self.short_reads.saturating_sub(1);
         let (memory, least) = (&self.node.connection_memory, missing + SMALL_STEP_BYTES);
         let wanted = least.max(READ_BYTES);
         ready!(self.reserve(task, rest.len() + wanted));
@@ -596,7 +682,10 @@ impl<S: Socket> Connection<'_, S> {
             rng,
             fetches: self.fetches.as_deref(),
             replies,
+            upload: self.upload.as_deref(),
+            awaits_memory: Cell::new(false),
         };
+        let requests_max = if cx.upload.is_some() { 1 } else { requests_max };
         let is_shared = rest.is_empty();
         let pending = if is_shared {
             input.pending()
@@ -605,6 +694,7 @@ impl<S: Socket> Connection<'_, S> {
         };
         let served = self.session.serve(&mut cx, pending, requests_max, output);
         if served.requests > 0 {
+            self.upload = None;
             self.client.requested_at(at);
         } else {
             self.client.progressed_at(at);
@@ -626,6 +716,7 @@ impl<S: Socket> Connection<'_, S> {
         if output.is_empty() {
             return Ok(());
         }
+        self.fit_socket(output.len());
         let written = match self.stream.poll_send(task, output) {
             Poll::Ready(written) => written?,
             // The socket is full, so nothing was written. It is harmless that `send_unsent` polls it again.
@@ -653,39 +744,15 @@ impl<S: Socket> Connection<'_, S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Sends replies whose value is in the store. The connection keeps no part of the value while it waits.
-    #[cold]
-    fn send_long(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<()>> {
-        let (output, mut bytes_max) = (&mut scratch.output, usize::MAX);
-        let limit_bytes = self.node.connection_memory.limit_bytes();
-        while let Some(long) = scratch.kept.long.as_deref_mut().filter(|long| !long.is_sent()) {
-            let bytes = self
-                .part
-                .bytes(limit_bytes, self.node.config.threads)
-                .min(bytes_max);
-            if long.copy_part(&self.node.store, bytes, output).is_err() {
-                self.client.set_close_reason(CloseReason::Memory);
-                self.node.memory_kicks.fetch_add(1, Ordering::Relaxed);
-                return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
-            }
-            let (written, offered) = (self.send_some(task, output), output.len());
-            output.clear();
-            let written = ready!(written)?;
-            long.note_sent(written);
-            self.part.note_write(written, offered);
-            bytes_max = if written < offered {
-                SMALL_STEP_BYTES
-            } else {
-                usize::MAX
-            };
-        }
-        scratch.kept.long = None;
-        Poll::Ready(Ok(()))
-    }
-
     /// Writes at least one of `bytes` and returns how many, or waits for the client to read.
     fn send_some(&mut self, task: &mut task::Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Poll::Ready(written) = self.stream.poll_send(task, bytes)? else {
+        let written = self.stream.poll_send(task, bytes);
+        self.note_write(written)
+    }
+
+    /// Records the result of a write that must make progress.
+    fn note_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        let Poll::Ready(written) = written? else {
             self.turn_requests = 0;
             self.client.set_state(State::Writing);
             return Poll::Pending;

@@ -189,7 +189,7 @@ async fn a_client_that_does_not_read_is_not_read_from() {
 }
 
 #[tokio::test]
-async fn a_client_over_the_memory_budget_blocks_no_other_client_before_it_closes() {
+async fn stalled_readers_over_the_memory_budget_block_no_other_client_before_they_close() {
     let mut honest = connect(1 << 16, |config| config.connection_memory_bytes = 18_000);
     let set = [b"set big 0 0 4000\r\n", &[b'v'; 4000][..], b"\r\n"].concat();
     honest.pipe.write_all(&set).await.unwrap();
@@ -205,8 +205,15 @@ async fn a_client_over_the_memory_budget_blocks_no_other_client_before_it_closes
         served.settle().await;
         honest.pipe.write_all(b"mn\r\n").await.unwrap();
         honest.expect(b"MN\r\n").await;
-        assert!(honest.node.connection_memory.held_bytes() <= 18_000);
     }
+    assert!(
+        greedy
+            .iter()
+            .all(|served| served.client.close_reason() == CloseReason::Normal)
+    );
+    honest.node.advance_clock(6);
+    honest.node.tick_connection_memory();
+    assert!(honest.node.connection_memory.held_bytes() <= 18_000);
     let reasons = greedy.iter().map(|served| served.client.close_reason());
     assert_eq!(
         reasons.collect::<Vec<_>>(),
@@ -318,7 +325,7 @@ fn get_reply(key: &str, value: &[u8]) -> Vec<u8> {
 /// writer and the readers.
 async fn replace_until_the_writer_waits() -> (ServeOutcome, Vec<ServeOutcome>) {
     let mut writer = connect(1 << 20, |config| {
-        config.memory_limit_bytes = 4 << 20;
+        config.memory_limit_bytes = 8 << 20;
         config.connection_memory_bytes = 3 << 20;
     });
     let mut readers = Vec::new();
@@ -343,7 +350,6 @@ async fn a_writer_waits_for_the_readers_of_the_values_that_it_has_replaced() {
     for (version, reader) in readers.into_iter().enumerate() {
         assert!(reader.rest().await == get_reply("k", &numbered(400_000, version)));
     }
-    writer.node.tick_connection_memory();
     writer.expect(b"STORED\r\n").await;
     let store = &writer.node.store;
     let now = store.seconds(writer.node.now());
@@ -359,6 +365,7 @@ async fn stalled_readers_are_closed_if_a_writer_waits_for_their_memory() {
     writer.node.advance_clock(6);
     for _tick in 0..2 {
         writer.node.tick_connection_memory();
+        writer.settle().await;
     }
     writer.expect(b"STORED\r\n").await;
     let reasons: Vec<_> = readers
@@ -366,6 +373,7 @@ async fn stalled_readers_are_closed_if_a_writer_waits_for_their_memory() {
         .map(|reader| reader.client.close_reason())
         .collect();
     assert_eq!(reasons.first(), Some(&CloseReason::Memory));
+    // The value of the last reader is still that of the item.
     assert_eq!(reasons.last(), Some(&CloseReason::Normal));
 }
 
@@ -388,23 +396,136 @@ async fn readers_get_their_values_although_all_items_are_deleted() {
 }
 
 #[tokio::test]
-async fn short_writes_never_wait_and_no_reader_gets_wrong_bytes_for_it() {
+async fn short_writes_go_on_while_long_ones_wait_for_readers() {
     let (writer, readers) = replace_until_the_writer_waits().await;
     let mut other = connect_to(&writer.node, 1 << 16, 8);
-    for number in 0..4000 {
+    for number in 0..1000 {
         other.set(&format!("other{number}"), &[0; 2000]).await;
+        writer.node.tick_connection_memory();
     }
-    writer.node.tick_connection_memory();
-    assert!(writer.node.connection_memory.held_bytes() <= 3 << 20);
     for (version, reader) in readers.into_iter().enumerate() {
-        let whole = get_reply("k", &numbered(400_000, version));
-        assert!(whole.starts_with(&reader.rest().await), "version {version}");
+        assert!(reader.rest().await == get_reply("k", &numbered(400_000, version)));
     }
+}
+
+/// Fills nearly all of a store with values that clients are reading. Returns an idle connection and the readers.
+async fn lend_all_memory() -> (ServeOutcome, Vec<ServeOutcome>) {
+    let mut writer = connect(1 << 20, |config| config.memory_limit_bytes = 4 << 20);
+    let mut readers = Vec::new();
+    for (version, number) in (10..47).enumerate() {
+        writer
+            .set(&format!("k{version}"), &numbered(100_000, version))
+            .await;
+        let request = format!("get k{version}\r\n");
+        readers.push(writer.ask_without_reading(number, request.as_bytes()).await);
+    }
+    (writer, readers)
+}
+
+#[tokio::test]
+async fn a_write_of_any_kind_waits_if_readers_hold_all_memory_and_runs_once() {
+    let set = |len| move |number: usize| set_request(&format!("new{number}"), &vec![0; len]);
+    let count = |number: usize| format!("ma {number:0200} N0 J7 v\r\n").into_bytes();
+    let lease = |number: usize| format!("mg {number:0200} N0\r\n").into_bytes();
+    type Request<'a> = &'a dyn Fn(usize) -> Vec<u8>;
+    let kinds: [(Request<'_>, &[u8]); 5] = [
+        (&set(3000), b"STORED\r\n"),
+        (&set(10_000), b"STORED\r\n"),
+        (&set(200_000), b"STORED\r\n"),
+        (&count, b"VA 1\r\n7\r\n"),
+        (&lease, b"HD W\r\n"),
+    ];
+    for (request, reply) in kinds {
+        let (mut writer, readers) = lend_all_memory().await;
+        writer.pipe.write_all(b"flush_all\r\n").await.unwrap();
+        writer.expect(b"OK\r\n").await;
+        let mut replies = vec![0; reply.len()];
+        for number in 0.. {
+            assert!(number < 20_000, "the writer never waits");
+            writer.pipe.write_all(&request(number)).await.unwrap();
+            tokio::select! {
+                biased;
+                read = writer.pipe.read_exact(&mut replies) => assert_eq!(&replies[..read.unwrap()], reply),
+                () = until_queued(&writer.client) => break,
+            }
+        }
+        for (version, reader) in readers.into_iter().enumerate() {
+            assert!(reader.rest().await == get_reply(&format!("k{version}"), &numbered(100_000, version)));
+        }
+        writer.expect(reply).await;
+        assert_eq!(writer.node.totals().store_no_memory, 0);
+    }
+}
+
+async fn until_queued(client: &Client) {
+    while client.state() != State::Queued {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn readers_that_only_keep_other_items_out_are_closed_after_a_long_stall() {
+    let (mut writer, mut readers) = lend_all_memory().await;
+    for version in 0..15 {
+        writer
+            .pipe
+            .write_all(format!("delete k{version}\r\n").as_bytes())
+            .await
+            .unwrap();
+        writer.expect(b"DELETED\r\n").await;
+    }
+    let node = &writer.node;
+    for (seconds, closed) in [(20, 0), (20, 14)] {
+        node.advance_clock(seconds);
+        readers[0].pipe.read_exact(&mut [0; 5000]).await.unwrap();
+        writer.settle().await;
+        node.store.tick(node.store.seconds(node.now()), 256);
+        node.tick_connection_memory();
+        let reasons = readers.iter().map(|reader| reader.client.close_reason());
+        assert_eq!(
+            reasons.filter(|reason| *reason == CloseReason::Memory).count(),
+            closed
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_unfinished_upload_is_invisible_and_leaves_nothing() {
+    let mut first = connect(1 << 16, |_| {});
+    first.set("k", b"old").await;
+    let request = set_request("k", &numbered(500_000, 0));
+    let writer = first.ask_over(1 << 20, 10, &request[..400_000]).await;
+    assert_eq!(writer.client.state(), State::Uploading);
+    assert!(first.node.connection_memory.held_bytes() < 100);
+    first.pipe.write_all(b"get k\r\n").await.unwrap();
+    first.expect(&get_reply("k", b"old")).await;
+    assert_eq!(writer.rest().await, b"");
+    assert_eq!(first.node.store.counters().large_bytes, 0);
+}
+
+#[tokio::test]
+async fn an_upload_that_finds_no_memory_is_read_to_its_end_and_refused() {
+    let mut first = connect(1 << 16, |config| {
+        (config.memory_limit_bytes, config.evict) = (4 << 20, false)
+    });
+    for number in 0..7 {
+        first.set(&format!("k{number}"), &numbered(500_000, number)).await;
+    }
+    let request = [set_request("k0", &numbered(900_000, 0)), b"get k0\r\n".to_vec()].concat();
+    first.pipe.write_all(&request).await.unwrap();
+    first
+        .expect(b"SERVER_ERROR out of memory storing object\r\nEND\r\n")
+        .await;
+    assert_eq!(first.node.store.counters().large_bytes, 3_000_000);
 }
 
 /// Opens 20 connections that have each sent most of a long request. Returns them and the end of the request.
 async fn slow_writers() -> (Vec<ServeOutcome>, Vec<u8>) {
-    let first = connect(1 << 16, |config| config.connection_memory_bytes = 3 << 20);
+    let first = connect(1 << 16, |config| {
+        // The values are too large for the share of uploads, so they need buffers.
+        config.memory_limit_bytes = 3 << 19;
+        config.connection_memory_bytes = 3 << 20;
+    });
     let mut request = set_request("k", &numbered(500_000, 0));
     let end = request.split_off(400_000);
     let mut writers = Vec::new();
@@ -448,6 +569,27 @@ async fn stalled_writers_are_closed_if_others_wait_for_their_memory() {
 }
 
 #[tokio::test]
+async fn stalled_uploads_are_closed_if_others_wait_for_memory() {
+    let first = connect(1 << 16, |config| {
+        config.memory_limit_bytes = 4 << 20;
+        config.connection_memory_bytes = 2 << 20;
+    });
+    let (request, mut writers) = (set_request("k", &numbered(400_000, 0)), Vec::new());
+    for number in 10..20 {
+        writers.push(first.ask_over(1 << 20, number, &request[..100_000]).await);
+    }
+    first.node.advance_clock(6);
+    for _tick in 0..25 {
+        first.node.tick_connection_memory();
+        first.settle().await;
+    }
+    let closed = writers
+        .iter()
+        .map(|writer| writer.client.close_reason() == CloseReason::Memory);
+    assert!(closed.eq((0..10).map(|number| number < 2)));
+}
+
+#[tokio::test]
 async fn a_client_is_idle_except_during_a_partial_request() {
     let mut served = connect(1 << 20, |_| {});
     assert_eq!(served.client.state(), State::Idle);
@@ -472,7 +614,7 @@ async fn a_declared_value_length_allocates_nothing_until_the_data_arrives() {
         .await
         .unwrap();
     served.settle().await;
-    assert_eq!(served.client.state(), State::Reading);
+    assert!(served.node.store.counters().segment_bytes <= 1 << 20);
     // If the node allocated the declared length up front, a hundred such requests would exhaust its memory.
     drop(served.pipe);
     assert!(matches!(served.task.await.unwrap(), ConnectionEnd::Closed));

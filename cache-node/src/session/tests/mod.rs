@@ -96,13 +96,15 @@ impl Talk {
             rng: &mut self.rng,
             fetches: self.fetches.as_ref(),
             replies: &replies,
+            upload: None,
+            awaits_memory: false.into(),
         };
         let mut out = BytesMut::new();
         let served = self.session.serve(&mut cx, input, requests_max, &mut out);
         if let Some(mut long) = replies.take_borrowed(&mut out) {
-            while !long.is_sent() {
+            while long.unsent_bytes() > 0 {
                 let before = out.len();
-                long.copy_part(&self.node.store, usize::MAX, &mut out).unwrap();
+                long.copy_part(&self.node.store, usize::MAX, &mut out);
                 long.note_sent(out.len() - before);
             }
         }

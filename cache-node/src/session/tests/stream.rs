@@ -217,7 +217,7 @@ fn garbage_never_panics_and_always_makes_progress() {
             assert!(served.consumed <= input.len());
             input.drain(..served.consumed);
             match served.next {
-                Next::Again | Next::Fetch => {}
+                Next::Again | Next::Fetch | Next::AwaitMemory => {}
                 Next::Read { additional } => {
                     assert!(additional > 0, "seed {seed:#x} round {round}");
                     break;

@@ -155,7 +155,7 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
         invalidate: request.invalidate,
     };
     let outcome = execute::put(cx, &put);
-    report(cx, put.key, || Action::from(&put), &outcome);
+    report(cx, put.key, || Action::of_put(cx, &put), &outcome);
     answer(
         out,
         &outcome,
@@ -175,7 +175,7 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
                 let before = outcome
                     .found
                     .filter(|_| extends && outcome.status == Status::Done);
-                let len = before.map_or(0, |found| found.len) + request.data.len();
+                let len = before.map_or(0, |found| found.len) + cx.value_len(request.data);
                 encode::flag_number(out, b's', len as u64);
             }
             _ => {}

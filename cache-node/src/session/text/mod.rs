@@ -48,6 +48,15 @@ impl TextSession {
         }
     }
 
+    pub(super) const fn is_logged_in(&self) -> bool {
+        !self.must_log_in
+    }
+
+    /// Resets the decoder, so that the input can be passed again.
+    pub(super) const fn rewind(&mut self) {
+        self.decoder = RequestDecoder::new(self.decoder.limits());
+    }
+
     pub(super) fn take_selected(&mut self) -> Option<Selected> {
         self.selection.as_mut()?.to_list.take()
     }
@@ -205,7 +214,7 @@ impl TextSession {
         if let Retrieved::Part { consumed, keys } = part {
             // The batch stopped early. Reset the decoder, because the remaining requests will be decoded
             // again.
-            self.decoder = RequestDecoder::new(self.decoder.limits());
+            self.rewind();
             self.keys_answered = keys;
             run.at = consumed;
             return Some(again(cx));
@@ -216,11 +225,6 @@ impl TextSession {
                 request: Request::Get(Get { touch: None, .. }),
                 ..
             } => None,
-            // The batch can borrow only one value, so this request waits for the next batch.
-            Step::Request {
-                request: Request::MetaGet(_),
-                ..
-            } if cx.replies.may_have_borrowed() => None,
             step => self.step(cx, &step, run, out),
         }
     }
@@ -252,8 +256,8 @@ impl TextSession {
                 if cx.must_wait() {
                     cx.replies.truncate(out, before);
                     fetch_ahead(cx, self.decoder.limits(), &run.input[run.at..]);
-                    self.decoder = RequestDecoder::new(self.decoder.limits());
-                    return Some(Next::Fetch);
+                    self.rewind();
+                    return Some(Next::waiting(cx));
                 }
                 run.at += consumed;
                 if ended.is_some() {
@@ -336,7 +340,11 @@ fn fetch_ahead(cx: &Context<'_>, limits: RequestLimits, mut input: &[u8]) {
 /// Returns the connection's next action after an unfinished get: wait for flash reads if there are any, or
 /// else serve again.
 fn again(cx: &Context<'_>) -> Next {
-    if cx.must_wait() { Next::Fetch } else { Next::Again }
+    if cx.must_wait() {
+        Next::waiting(cx)
+    } else {
+        Next::Again
+    }
 }
 
 /// Maximum number of bytes logged per request line. It fits a command with the longest key.
@@ -363,7 +371,7 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
         Request::Store(store) => {
             let put = put_of(store);
             let outcome = execute::put(cx, &put);
-            report(cx, put.key, || Action::from(&put), &outcome);
+            report(cx, put.key, || Action::of_put(cx, &put), &outcome);
             (outcome, reply::STORED)
         }
         Request::Delete(delete) => {

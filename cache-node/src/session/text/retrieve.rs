@@ -298,7 +298,7 @@ pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut
             // If the new expiry could not be stored, reply with a miss instead of an item with the wrong TTL.
             cx.replies.truncate(out, before);
         }
-        if outcome.status == Status::OnFlash {
+        if outcome.status == Status::Deferred {
             return Some(number);
         }
         report(cx, key, || Action::Get, &outcome);

@@ -3,7 +3,9 @@
 //! the same positions in both cases.
 
 use std::io;
+use std::ops::Range;
 
+use arrayvec::ArrayVec;
 use mapped::{MappedFile, Region};
 use prefetch_index::prefetch_index;
 
@@ -255,6 +257,31 @@ impl Arena {
     #[inline]
     pub(super) fn bytes_mut(&mut self, pos: usize, len: usize) -> &mut [u8] {
         &mut self.tail_mut(pos)[..len]
+    }
+
+    /// The bytes of several ranges, in the same order. They must not overlap, and each must lie within a frame.
+    pub(super) fn disjoint_mut<const N: usize>(
+        &mut self,
+        ranges: &ArrayVec<Range<usize>, N>,
+    ) -> ArrayVec<&mut [u8], N> {
+        let mut by_pos: ArrayVec<_, N> = ranges.iter().zip(0..).collect();
+        by_pos.sort_unstable_by_key(|(range, _number)| range.start);
+        let mut parts: ArrayVec<&mut [u8], N> = ranges.iter().map(|_range| Default::default()).collect();
+        let mut extents = self.extents.iter_mut().enumerate();
+        // What is left of an extent after the last range, and its position.
+        let (mut rest, mut pos): (&mut [u8], _) = (&mut [], 0);
+        for (range, number) in by_pos {
+            if range.start >= pos + rest.len() {
+                let wanted = range.start >> self.extent_shift;
+                let (_wanted, extent) = extents
+                    .find(|(number, _extent)| *number == wanted)
+                    .expect("the extent exists");
+                (rest, pos) = (extent, wanted << self.extent_shift);
+            }
+            (parts[number], rest) = rest[range.start - pos..].split_at_mut(range.len());
+            pos = range.end;
+        }
+        parts
     }
 
     /// Returns the 64-byte cache line that starts at `pos`.

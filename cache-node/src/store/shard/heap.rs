@@ -10,7 +10,7 @@ use super::arena::Arena;
 /// Pieces and holes begin and end at multiples of this.
 pub(super) const UNIT_BYTES: usize = 32;
 /// A smaller hole only takes the last piece of a value. Otherwise pieces would get ever shorter.
-const USABLE_BYTES_MIN: usize = 2 << 10;
+const USABLE_BYTES_MIN: usize = 4 << 10;
 /// The memory of one hole in the two trees, whose nodes are about two thirds full.
 const HOLE_TABLE_BYTES: usize = 32;
 

@@ -26,8 +26,10 @@ const LARGE_BYTES_MAX: usize = 2 << 30;
 /// `-I` may be half of `-m`, in which case there is only one shard.
 const VALUE_EIGHTHS: usize = 5;
 /// Limit on the memory of large values that cannot be evicted, in eighths of a shard. These are values being
-/// written, or deleted but still being read.
+/// written. Orphans have limits of their own (`loans.rs`).
 const PINNED_EIGHTHS: usize = 6;
+/// Uploads begin only while these values take less, because a slow client can make one last long.
+const UPLOAD_EIGHTHS: usize = 2;
 
 /// The table of a shard's large values, which are stored in pieces.
 pub(super) struct LargeTable {
@@ -214,18 +216,33 @@ impl Shard {
     ///
     /// # Errors
     /// If the value is too large for an item or for the shard, or too much memory is pinned.
-    pub(in crate::store) fn begin_large(&mut self, key: Lookup<'_>, len: usize) -> Result<u32, StoreError> {
+    pub(in crate::store) fn begin_large(
+        &mut self,
+        key: Lookup<'_>,
+        len: usize,
+        now: u32,
+    ) -> Result<u32, StoreError> {
         if self.is_too_large(key, len) {
             self.counters.too_large += 1;
             return Err(StoreError::TooLarge);
         }
-        // Orphans leave when the pieces need their memory.
         if self.large.pinned_bytes - self.orphan_bytes() + len > self.eighths(PINNED_EIGHTHS) {
-            self.counters.out_of_memory += 1;
-            return Err(StoreError::OutOfMemory);
+            return Err(self.refuse_write(now));
         }
         self.approach_limit();
         self.large.add(key.hash, len).ok_or(StoreError::OutOfMemory)
+    }
+
+    /// Starts a large value that is still to arrive, unless it is too large or uploads have taken their share.
+    pub(in crate::store) fn begin_upload(&mut self, key: Lookup<'_>, len: usize, now: u32) -> Option<u32> {
+        if self.is_too_large(key, len) || len > self.eighths(UPLOAD_EIGHTHS) {
+            return None;
+        }
+        if self.large.pinned_bytes - self.orphan_bytes() + len > self.eighths(UPLOAD_EIGHTHS) {
+            self.loans.waits.for_uploads.note(now);
+            return None;
+        }
+        self.begin_large(key, len, now).ok()
     }
 
     /// Writes a whole large value at once.
@@ -233,7 +250,7 @@ impl Shard {
     /// # Errors
     /// If starting the value or writing a piece fails. The partial value is then freed.
     pub(super) fn write_large(&mut self, key: Lookup<'_>, value: &[u8], now: u32) -> Result<u32, StoreError> {
-        let row = self.begin_large(key, value.len())?;
+        let row = self.begin_large(key, value.len(), now)?;
         let mut written = 0;
         while written < value.len() {
             match self.write_some(row, written, &value[written..], now) {
@@ -261,9 +278,14 @@ impl Shard {
         self.large.line_up(row, queue, self.log.next_turn());
     }
 
+    /// Whether the value in `row` was written in advance, and is not attached to an item.
+    pub(in crate::store) fn is_staged(&self, row: u32) -> bool {
+        self.large.row(row).staged
+    }
+
     /// Frees a large value that was written in advance but never attached to an item.
     pub(in crate::store) fn abandon_if_staged(&mut self, row: u32) {
-        if self.large.row(row).staged {
+        if self.is_staged(row) {
             self.free_value(row);
         }
     }

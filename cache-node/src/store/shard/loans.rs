@@ -1,27 +1,29 @@
 //! Lends large values to connections, which send them from the store and need no copy of their own.
 //!
-//! A loan can outlive its item. The value is then an orphan, and must not take the memory of other items for long:
+//! A loan can outlive its item. The value is then an orphan. It stays until its last borrower has sent it or is
+//! closed, and other items are evicted in its place. The share of orphans in a shard has these effects:
 //!
 //! ```text
-//! item ── removed ──▶ orphan ── too many, and the shard is full ──▶ one copy for all borrowers, in their budget
-//!                                                                 └▶ lost, if that budget is used up
+//! above 2/8   readers that have stalled for long are closed, if the shard is full
+//! above 6/8   writes of large values wait, and readers that have stalled are closed
+//! above 7/8   nothing is evicted, so all writes wait once the shard is full
 //! ```
-//!
-//! Long requests wait while there are many copies (`clients/room.rs`), so large writes do not use the budget up.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use ahash::AHashMap;
-use mapped::Region;
-// A real mutex, because only the holder of the shard's lock takes it.
-use parking_lot::Mutex;
+// Real locks, because only the holder of the shard's lock takes them.
+use parking_lot::{Mutex, RwLock};
 
 use super::Shard;
-use crate::budget::Budget;
+use crate::store::api::StoreError;
+use crate::store::waits::Waits;
 
-/// Limit on the orphans that stay in a full shard, in eighths of its memory.
-const ORPHAN_EIGHTHS: usize = 2;
+/// The shares of orphans in the table above, in eighths of a shard's memory.
+const MANY_ORPHANS_EIGHTHS: usize = 2;
+pub(super) const LARGE_WRITES_WAIT_EIGHTHS: usize = 6;
+pub(super) const ALL_WRITES_WAIT_EIGHTHS: usize = 7;
 
 /// A large value that connections are sending. It stays readable while a connection has this.
 #[derive(Debug)]
@@ -29,25 +31,23 @@ pub(in crate::store) struct LentValue {
     pub(in crate::store) hash: u64,
     pub(in crate::store) row: u32,
     pub(in crate::store) len: usize,
-    /// Set under the shard's lock when the value leaves the shard: its copy, or `None` if it is lost. A copy
-    /// is not on the heap, which would keep its memory after the budget has got it back.
-    pub(in crate::store) moved: OnceLock<Option<Region>>,
-    budget: Arc<Budget>,
+    /// Shared by the threads whose system calls read the pieces. No piece moves meanwhile.
+    pub(in crate::store) in_place: RwLock<()>,
+    is_orphan: AtomicBool,
+    waits: Arc<Waits>,
 }
 
 impl LentValue {
-    /// The memory that the value takes outside the store.
-    pub(in crate::store) fn copied_bytes(&self) -> usize {
-        self.moved
-            .get()
-            .and_then(Option::as_ref)
-            .map_or(0, |_copy| self.len)
+    pub(in crate::store) fn is_orphan(&self) -> bool {
+        self.is_orphan.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for LentValue {
     fn drop(&mut self) {
-        self.budget.return_copy(self.copied_bytes());
+        if self.is_orphan() {
+            self.waits.note_orphan_sent();
+        }
     }
 }
 
@@ -56,14 +56,19 @@ impl Drop for LentValue {
 pub(super) struct Loans {
     /// The loans by their row in the table of large values. Background work removes those that have ended.
     by_row: Mutex<AHashMap<u32, Weak<LentValue>>>,
-    /// The pinned rows of lent values that have no item, oldest first.
-    orphans: VecDeque<u32>,
+    /// The pinned rows of values that have no item, and their loans.
+    orphans: Vec<(u32, Weak<LentValue>)>,
     orphan_bytes: usize,
+    pub(super) waits: Arc<Waits>,
 }
 
 impl Shard {
+    pub(in crate::store) fn report_waits_to(&mut self, waits: &Arc<Waits>) {
+        self.loans.waits = Arc::clone(waits);
+    }
+
     /// Lends the value in `row`. If it has no item, call [`Self::keep_if_lent`] before the shard is unlocked.
-    pub(super) fn lend(&self, row: u32, budget: &Arc<Budget>) -> Arc<LentValue> {
+    pub(super) fn lend(&self, row: u32) -> Arc<LentValue> {
         let mut by_row = self.loans.by_row.lock();
         let entry = by_row.entry(row).or_default();
         entry.upgrade().unwrap_or_else(|| {
@@ -72,8 +77,9 @@ impl Shard {
                 hash: value.hash,
                 row,
                 len: value.len(),
-                moved: OnceLock::new(),
-                budget: Arc::clone(budget),
+                in_place: RwLock::new(()),
+                is_orphan: AtomicBool::new(false),
+                waits: Arc::clone(&self.loans.waits),
             });
             *entry = Arc::downgrade(&lent);
             lent
@@ -82,82 +88,69 @@ impl Shard {
 
     /// Keeps a value for its borrowers if it has lost its item. The caller must have pinned the value.
     pub(super) fn keep_if_lent(&mut self, row: u32) {
-        let (value, loans) = (self.large.row(row), &mut self.loans);
-        if !value.head.is_none() || !loans.by_row.get_mut().contains_key(&row) || loans.orphans.contains(&row)
+        if self.large.row(row).head.is_none()
+            && let Some(lent) = self.loans.by_row.get_mut().get(&row).and_then(Weak::upgrade)
+            && !lent.is_orphan.swap(true, Ordering::Relaxed)
         {
-            return;
+            // An earlier loan of this value must not be counted as well.
+            self.free_returned_orphans();
+            self.loans.orphans.push((row, Arc::downgrade(&lent)));
+            self.loans.orphan_bytes += lent.len;
+            self.pin(row);
         }
-        loans.orphans.push_back(row);
-        loans.orphan_bytes += value.len();
-        self.pin(row);
-        self.free_returned_orphans();
+    }
+
+    /// Waits for the system calls that read the value in `row`. They never block, and no new one begins while the
+    /// shard is locked.
+    pub(super) fn await_senders(&mut self, row: u32) {
+        if let Some(lent) = self.loans.by_row.get_mut().get(&row).and_then(Weak::upgrade) {
+            drop(lent.in_place.write());
+        }
     }
 
     pub(super) fn orphan_bytes(&self) -> usize {
         self.loans.orphan_bytes
     }
 
-    /// Whether orphans must leave before items do, if the shard needs memory.
+    /// Whether orphans take more than `eighths` of the shard.
     #[inline]
-    pub(super) fn has_too_many_orphans(&self) -> bool {
-        self.loans.orphan_bytes > 0 && self.loans.orphan_bytes > self.eighths(ORPHAN_EIGHTHS)
+    pub(super) fn has_orphans_above(&self, eighths: usize) -> bool {
+        self.loans.orphan_bytes > 0 && self.loans.orphan_bytes > self.eighths(eighths)
     }
 
-    /// Frees the orphans whose loans have ended. If there are none, moves the oldest one out of the shard.
+    /// Records a write that got no memory. Readers are its cause if there are orphans, and it can then wait.
     #[cold]
-    pub(super) fn free_some_orphans(&mut self) {
-        let before = self.loans.orphan_bytes;
-        self.free_returned_orphans();
-        if self.loans.orphan_bytes == before
-            && let Some(row) = self.loans.orphans.pop_front()
-        {
-            if let Some(lent) = self.loans.by_row.get_mut().get(&row).and_then(Weak::upgrade) {
-                lent.moved.get_or_init(|| self.copy_of(&lent));
-            }
-            self.free_orphan(row);
+    pub(super) fn refuse_write(&mut self, now: u32) -> StoreError {
+        if self.evict && self.loans.orphan_bytes > 0 {
+            self.loans.waits.for_readers.note(now);
+        } else {
+            self.counters.out_of_memory += 1;
         }
+        StoreError::OutOfMemory
     }
 
-    /// Copies a value unless its borrowers' budget is overdrawn.
-    fn copy_of(&self, lent: &LentValue) -> Option<Region> {
-        if lent.budget.left_bytes() < 0 {
-            return None;
-        }
-        let mut copy = Region::with_small_pages(lent.len).ok()?;
-        lent.budget.draw_for_copy(lent.len);
-        let mut at = 0;
-        for piece in self.chunks(lent.row, 0) {
-            copy[at..at + piece.len()].copy_from_slice(piece);
-            at += piece.len();
-        }
-        Some(copy)
-    }
-
-    /// Forgets the loans that have ended.
-    pub(super) fn forget_returned_loans(&mut self) {
+    /// Forgets the loans that have ended, and reports if orphans take much of the shard.
+    pub(super) fn tend_loans(&mut self, now: u32) {
         self.free_returned_orphans();
         self.loans
             .by_row
             .get_mut()
             .retain(|_row, lent| lent.strong_count() > 0);
+        if self.has_orphans_above(MANY_ORPHANS_EIGHTHS) && self.is_full() {
+            self.loans.waits.many_orphans.note(now);
+        }
     }
 
-    fn free_returned_orphans(&mut self) {
+    #[inline]
+    pub(super) fn free_returned_orphans(&mut self) {
+        if self.loans.orphan_bytes == 0 {
+            return;
+        }
         let mut orphans = std::mem::take(&mut self.loans.orphans);
-        orphans.retain(|row| {
-            let lent = self.loans.by_row.get_mut().get(row);
-            let is_lent = lent.is_some_and(|lent| lent.strong_count() > 0);
-            if !is_lent {
-                self.free_orphan(*row);
-            }
-            is_lent
-        });
+        for (row, _lent) in orphans.extract_if(.., |(_row, lent)| lent.strong_count() == 0) {
+            self.loans.orphan_bytes -= self.large.row(row).len();
+            self.unpin(row);
+        }
         self.loans.orphans = orphans;
-    }
-
-    fn free_orphan(&mut self, row: u32) {
-        self.loans.by_row.get_mut().remove(&row);
-        self.loans.orphan_bytes -= self.large.row(row).len();
-        self.unpin(row);
     }
 }

@@ -43,6 +43,7 @@ pub(crate) use self::image::{RestoredShard, ShardImage, ShardReader, Tables};
 pub(super) use self::index::IndexHit;
 pub(super) use self::item::Handle;
 pub(super) use self::loans::LentValue;
+pub(super) use self::pieces::PARTS_MAX;
 pub(super) use self::put::Staged;
 pub(super) use self::tier::Tier;
 pub(crate) use self::tier::was_read;
@@ -339,8 +340,7 @@ impl Shard {
         let cas = match (change, found) {
             (Change::Put(new), found) => {
                 if !reserve {
-                    self.counters.out_of_memory += 1;
-                    return Err(StoreError::OutOfMemory);
+                    return Err(self.refuse_write(now));
                 }
                 if !self.orders.is_empty() {
                     self.note_written(key);

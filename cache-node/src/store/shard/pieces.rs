@@ -11,14 +11,19 @@
 
 use std::ops::Range;
 
+use arrayvec::ArrayVec;
+
 use super::Shard;
 use super::arena::Location;
 use super::heap::{Span, UNIT_BYTES};
 use super::item::{self, HANDLE_BYTES, HEADER_BYTES, Header};
+use super::loans::LARGE_WRITES_WAIT_EIGHTHS;
 use crate::store::api::StoreError;
 
 /// The size of the longest piece. It limits how much is moved at once.
-pub(super) const PIECE_BYTES_MAX: usize = 128 << 10;
+const PIECE_BYTES_MAX: usize = 128 << 10;
+/// The most pieces that are filled in one step.
+pub(in crate::store) const PARTS_MAX: usize = 32;
 /// The bytes before the data of a piece: in the heap, and in the log.
 const FRONT_BYTES: usize = size_of::<u32>();
 const LOG_FRONT_BYTES: usize = HEADER_BYTES + HANDLE_BYTES;
@@ -71,12 +76,18 @@ impl Shard {
             && start < len
         {
             let wanted = piece_bytes(self.large.row(row).len() - start).min(PIECE_BYTES_MAX);
+            if self.has_orphans_above(LARGE_WRITES_WAIT_EIGHTHS) {
+                self.free_returned_orphans();
+            }
+            if self.has_orphans_above(LARGE_WRITES_WAIT_EIGHTHS) {
+                return Err(self.refuse_write(now));
+            }
             self.reclaim_for_piece(now, wanted);
             let span = self.take_span(row, wanted, NewFrame::IfSpare).or_else(|| {
                 self.ensure_reserve(now);
                 self.take_span(row, wanted, NewFrame::IfNeeded)
             });
-            let span = span.ok_or(StoreError::OutOfMemory)?;
+            let span = span.ok_or_else(|| self.refuse_write(now))?;
             let end = (start + span.bytes - FRONT_BYTES).min(self.large.row(row).len());
             self.large.push_piece(row, Piece::new(span.pos, end));
         }
@@ -87,7 +98,7 @@ impl Shard {
     fn take_span(&mut self, row: u32, wanted: usize, new_frame: NewFrame) -> Option<Span> {
         let prefers_frame = new_frame == NewFrame::IfSpare
             && self.spare_frames() > 0
-            && self.heap.usable_bytes() < self.arena.frame_bytes();
+            && self.heap.usable_bytes() < self.pool_bytes();
         let Self { heap, arena, .. } = self;
         let span = heap
             .take_whole(arena, wanted)
@@ -127,6 +138,22 @@ impl Shard {
     pub(in crate::store) fn chunks(&self, row: u32, offset: usize) -> impl Iterator<Item = &[u8]> {
         self.ranges(row, offset)
             .map(|range| &self.arena.tail(range.start)[..range.len()])
+    }
+
+    /// The memory of a `part` of the value in `row`, piece by piece. It ends early after [`PARTS_MAX`] pieces.
+    pub(in crate::store) fn parts_mut(
+        &mut self,
+        row: u32,
+        part: Range<usize>,
+    ) -> impl Iterator<Item = &mut [u8]> {
+        let mut left = part.len();
+        let ranges = self.ranges(row, part.start).take(PARTS_MAX).map_while(|range| {
+            let len = range.len().min(left);
+            left -= len;
+            (len > 0).then_some(range.start..range.start + len)
+        });
+        let ranges: ArrayVec<_, PARTS_MAX> = ranges.collect();
+        self.arena.disjoint_mut(&ranges).into_iter()
     }
 
     /// Writes the first of `bytes` into the value in `row` at `offset`, and returns how many.
@@ -173,6 +200,7 @@ impl Shard {
             offset += len;
             parts.push(Piece::new(span.pos, offset));
         }
+        self.await_senders(row);
         self.large.replace_piece(row, number, parts);
         self.free_pieces(&[old], start);
         Some(end - start)

@@ -35,6 +35,8 @@ pub(in crate::store) enum Staged<'c> {
         len: usize,
         row: u32,
     },
+    /// The large value that was written in advance takes the place of the request's value, which is empty.
+    Upload { row: u32 },
 }
 
 impl Staged<'_> {
@@ -42,7 +44,7 @@ impl Staged<'_> {
     fn of_value(self, value: &[u8]) -> Option<u32> {
         match self {
             Self::Value { value: same, row } if std::ptr::eq(same, value) => Some(row),
-            Self::Value { .. } | Self::Sum { .. } => None,
+            Self::Value { .. } | Self::Sum { .. } | Self::Upload { .. } => None,
         }
     }
 
@@ -59,7 +61,7 @@ impl Staged<'_> {
                 let number = u32::try_from(len).ok()?;
                 Some(Handle { row, number })
             }
-            Self::Value { .. } | Self::Sum { .. } => None,
+            Self::Value { .. } | Self::Sum { .. } | Self::Upload { .. } => None,
         }
     }
 }
@@ -77,17 +79,23 @@ impl Shard {
         now: u32,
     ) -> Result<u64, StoreError> {
         let result = match new.body {
-            NewValue::Replace(value) => self.put_value(key, found, new, value, staged, told, now),
+            NewValue::Replace(value) => match staged {
+                Some(Staged::Upload { row }) => {
+                    let number = self.large.row(row).len;
+                    self.put_staged(key, found, new, Handle { row, number }, told, now)
+                }
+                _copied => self.put_value(key, found, new, value, staged, told, now),
+            },
             NewValue::Append(_) | NewValue::Prepend(_) => {
                 match staged.and_then(|staged| staged.of_sum(new.body)) {
-                    Some(handle) => self.put_sum(key, found, new, handle, told, now),
+                    Some(handle) => self.put_staged(key, found, new, handle, told, now),
                     None => self.put_joined(key, found, new, told, now),
                 }
             }
         };
         match result {
             Ok(_) => self.counters.items_stored += 1,
-            Err(StoreError::OutOfMemory) => self.counters.out_of_memory += 1,
+            Err(StoreError::OutOfMemory) => return Err(self.refuse_write(now)),
             Err(StoreError::TooLarge) => self.counters.too_large += 1,
         }
         result
@@ -140,9 +148,9 @@ impl Shard {
         Ok(joined)
     }
 
-    /// Stores an append or prepend that was concatenated in advance.
+    /// Stores an upload, or an append or prepend that was concatenated in advance.
     #[cold]
-    fn put_sum(
+    fn put_staged(
         &mut self,
         key: Lookup<'_>,
         found: Option<FoundItem>,
@@ -413,7 +421,7 @@ impl Shard {
         }
         let queue = self.log.place(&self.arena, found.loc.pos()).0;
         self.relocate(found, queue, None, Some(cas), now)
-            .ok_or(StoreError::OutOfMemory)?;
+            .ok_or_else(|| self.refuse_write(now))?;
         Ok(cas)
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::{FoundItem, LentValue, STEP_BYTES, Shard};
-use crate::budget::Budget;
 use crate::store::api::Seconds;
 use crate::sync::Mutex;
 
@@ -187,13 +186,13 @@ impl<'a> ItemValue<'a> {
     }
 
     /// Lends a value that is stored in pieces.
-    pub(in crate::store) fn lend(&self, budget: &Arc<Budget>) -> Option<Arc<LentValue>> {
+    pub(in crate::store) fn lend(&self) -> Option<Arc<LentValue>> {
         match *self {
             Self::Whole(_) => None,
-            Self::Pieces { shard, row, .. } => Some(shard.lend(row, budget)),
+            Self::Pieces { shard, row, .. } => Some(shard.lend(row)),
             Self::Pinned { shard, row, .. } => {
                 let mut shard = shard.lock();
-                let lent = shard.lend(row, budget);
+                let lent = shard.lend(row);
                 // The item may have been removed since it was found.
                 shard.keep_if_lent(row);
                 Some(lent)

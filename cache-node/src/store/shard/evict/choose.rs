@@ -4,16 +4,15 @@
 use eviction::Queue;
 
 use super::super::Shard;
-use super::super::segment::State;
+use super::super::loans::ALL_WRITES_WAIT_EIGHTHS;
+use super::super::segment::{Segment, State};
 use super::{Cursor, Need, ReclaimReason};
 
 /// A segment is worth compacting if less than this percentage of its written bytes is still live.
 const GARBAGE_PERCENT: u64 = 85;
+const GARBAGE_PERCENT_MIN: u64 = 40;
 /// How many segments one step of a search for expired or compactable segments checks.
 const ROWS: usize = 512;
-
-/// The heap gives up a frame when its holes add up to this many. With fewer, frames would go back and forth.
-const HOLE_FRAMES: usize = 2;
 
 /// One step of memory reclaim.
 #[derive(Clone, Copy)]
@@ -46,11 +45,11 @@ impl Shard {
         if self.is_met(need) {
             return None;
         }
-        let has_holes = self.heap.usable_bytes() >= HOLE_FRAMES * self.arena.frame_bytes();
+        let has_holes = self.heap.usable_bytes() >= self.pool_bytes() + self.arena.frame_bytes();
         if need == Need::Frames && (has_holes || self.heap.has_leaving_frame()) {
             return Some(Job::Vacate);
         }
-        let oldest = self.evict.then(|| self.oldest()).flatten();
+        let oldest = self.may_evict().then(|| self.oldest()).flatten();
         let is_urgent = self.evict && self.arena.available() == 0;
         // A search for garbage takes longer than the eviction of one value, so there is one for each frame of them.
         let since_search = self.reclaim.passed_bytes.wrapping_sub(self.reclaim.no_garbage_at);
@@ -69,6 +68,10 @@ impl Shard {
             self.log.take_out(cursor.frame);
         }
         Some(job)
+    }
+
+    pub(super) fn may_evict(&self) -> bool {
+        self.evict && !self.has_orphans_above(ALL_WRITES_WAIT_EIGHTHS)
     }
 
     /// The oldest segment or large value of the queue that the policy evicts from.
@@ -112,17 +115,26 @@ impl Shard {
         let oldest =
             [Queue::Small, Queue::Main].map(|queue| self.log.oldest(queue).map(|frame| frame as usize));
         let is_next = |frame, live| self.evict && live > 0 && oldest.contains(&Some(frame));
-        let (frame, share) = (start..)
+        let percent = self.garbage_percent();
+        let bytes = |segment: &Segment| (u64::from(segment.live), u64::from(segment.used.max(1)));
+        let (frame, _share) = (start..)
             .zip(&rows[start..end])
-            .filter(|(frame, segment)| segment.state == State::Sealed && !is_next(*frame, segment.live))
-            .map(|(frame, segment)| {
-                (
-                    frame,
-                    u64::from(segment.live) * 100 / u64::from(segment.used.max(1)),
-                )
+            .map(|(frame, segment)| (frame, segment, bytes(segment)))
+            .filter(|(_frame, _segment, (live, used))| live * 100 < used * percent)
+            .filter(|(frame, segment, _bytes)| {
+                segment.state == State::Sealed && !is_next(*frame, segment.live)
             })
+            .map(|(frame, _segment, (live, used))| (frame, live * 100 / used))
             .min_by_key(|&(_, share)| share)?;
-        (share < GARBAGE_PERCENT).then(|| u32::try_from(frame).ok())?
+        u32::try_from(frame).ok()
+    }
+
+    /// Compaction gains little where the log has only the cells of large items, so it is rarer beside a large heap.
+    fn garbage_percent(&self) -> u64 {
+        let heap_per_log = u64::from(self.heap.frames / self.log.segments().max(1));
+        GARBAGE_PERCENT
+            .saturating_sub(heap_per_log)
+            .max(GARBAGE_PERCENT_MIN)
     }
 
     /// Continues the scan for segments whose items are all expired or flushed. A new scan of the segment

@@ -13,7 +13,6 @@ use choose::Job;
 use eviction::Queue;
 
 use super::Shard;
-use super::pieces::PIECE_BYTES_MAX;
 
 /// Minimum number of stored records that each write examines to free memory when it is short. Larger writes
 /// examine proportionally more.
@@ -25,6 +24,8 @@ const BYTES_PER_WRITE: usize = 16 << 10;
 /// number.
 const RESERVE_SHARE: u32 = 128;
 const RESERVE: (u32, u32) = (3, 8);
+/// One in this many frames' worth of holes stays free. A value of 60 KB then has about four pieces.
+const POOL_SHARE: u32 = 256;
 /// Frames that one step of background work returns to the system.
 const FRAMES_RELEASED: usize = 2;
 /// How many passes over the whole log emergency reclaim may make before a write fails as out of memory.
@@ -130,9 +131,6 @@ impl Shard {
                 break;
             }
         }
-        while self.arena.available() == 0 && self.orphan_bytes() > 0 {
-            self.free_some_orphans();
-        }
         self.arena.available() > 0
     }
 
@@ -153,10 +151,9 @@ impl Shard {
         }
     }
 
-    /// Reclaims room for a piece of `bytes`, with work in proportion to that. It frees somewhat more, so that
-    /// holes can merge and pieces stay long.
+    /// Reclaims room for a piece of `bytes`, with work in proportion to that.
     pub(super) fn reclaim_for_piece(&mut self, now: u32, bytes: usize) {
-        let need = Need::Room(bytes + self.arena.frame_bytes().min(PIECE_BYTES_MAX));
+        let need = Need::Room(bytes + self.pool_bytes());
         if !self.is_met(need) {
             self.reclaim(
                 now,
@@ -166,6 +163,16 @@ impl Shard {
             );
         }
         self.reclaim_for_write(now, bytes);
+    }
+
+    /// The room that stays free for large values, so that holes can merge and pieces stay long.
+    pub(super) fn pool_bytes(&self) -> usize {
+        (self.arena.limit() / POOL_SHARE).max(1) as usize * self.arena.frame_bytes()
+    }
+
+    /// Whether less than an eighth of the shard is free.
+    pub(super) fn is_full(&self) -> bool {
+        !self.is_met(Need::Room(self.eighths(1)))
     }
 
     /// The free frames beyond the reserve.
@@ -204,13 +211,13 @@ impl Shard {
     pub(in crate::store) fn tick(&mut self, now: u32, cells: usize) -> bool {
         self.flush_if_due(now);
         self.look_for_expired(now);
-        self.forget_returned_loans();
+        self.tend_loans(now);
         self.approach_limit();
         let shrunk = self.shrink_index(cells / 8);
         if self.arena.available() < self.reclaim.reserve || self.is_clearing() {
             self.reclaim(now, Need::Frames, cells, BYTES_PER_WRITE + cells * 256);
         }
-        let above_limit = self.evict && self.arena.limit() > self.reclaim.limit;
+        let above_limit = self.may_evict() && self.arena.limit() > self.reclaim.limit;
         let releases = self.arena.release(FRAMES_RELEASED);
         releases || shrunk || above_limit || self.is_clearing() || self.reclaim.expiry_row != usize::MAX
     }
@@ -235,10 +242,8 @@ impl Shard {
     /// Works until `need` is met, or `cells` cells or `bytes` bytes have been examined. Returns `false` if there
     /// was nothing more to do.
     fn reclaim(&mut self, now: u32, need: Need, mut cells: usize, mut bytes: usize) -> bool {
+        self.free_returned_orphans();
         while cells > 0 && bytes > 0 {
-            while self.has_too_many_orphans() && !self.is_met(need) {
-                self.free_some_orphans();
-            }
             let job = self.reclaim.cursor.map(Job::Segment);
             let (looked_at, passed) = match job.or_else(|| self.choose(now, need)) {
                 None => return false,
