@@ -52,7 +52,7 @@ Examples:
   loadtest list                          list the built-in scenarios
   loadtest run builtin:resize            add and remove a fifth server
   loadtest run builtin:resize --dry-run  the same, simulated in seconds
-  loadtest run builtin:resize --vary cluster.hash=modulo,rendezvous
+  loadtest run builtin:lose-node --vary cluster.copies=1,2
                                          one run each, compared
   loadtest run --router 127.0.0.1:11311 --allow-writes
                                          put traffic on your own cluster

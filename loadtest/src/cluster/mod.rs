@@ -25,7 +25,7 @@ use service::admin::{Token, TokenError};
 pub use self::change::Memory;
 pub(crate) use self::node::PATIENCE;
 pub use self::node::connect;
-pub(crate) use self::options::Behaviour;
+pub(crate) use self::options::{Behaviour, EARLY_JITTER};
 use self::process::{Process, ProcessError};
 use self::proxy::Proxy;
 pub use self::routing::GUTTER_EXPTIME;

@@ -17,6 +17,9 @@ const OF_ROUTERS: &str = "--migration-timeout --warm-for --protect-database --ge
     --threads --state --spool --spool-sync --busy-poll --batch-delay --connections-per-server --version-string \
     --drain-timeout";
 
+/// With this option in `args`, a scenario's jitter only shortens times to live, as that of `cache-node` does.
+pub(crate) const EARLY_JITTER: &str = "--ttl-jitter-mode=early";
+
 /// A server's options, without its address and its folder. `jitter` is that of the scenario's times to live.
 pub(super) fn of_server(spec: &ClusterSpec, jitter: Option<f64>) -> Vec<String> {
     let node = &spec.node;
@@ -28,7 +31,8 @@ pub(super) fn of_server(spec: &ClusterSpec, jitter: Option<f64>) -> Vec<String> 
         // A scenario's `jitter` makes TTLs both shorter and longer, but by default a node only shortens them.
         args.push("--ttl-jitter-mode=symmetric".to_owned());
     }
-    args.extend(node.args.iter().cloned());
+    let is_of_client = |arg: &&String| node.program.is_some() && *arg == EARLY_JITTER;
+    args.extend(node.args.iter().filter(|arg| !is_of_client(arg)).cloned());
     args
 }
 

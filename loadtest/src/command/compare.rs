@@ -43,7 +43,7 @@ pub fn main(args: &CompareArgs) -> Exit {
     match groups {
         Ok(mut groups) => {
             shorten(&mut groups);
-            conclude(&groups, &args.fail_on, args.out.as_deref())
+            conclude(&groups, &[], &args.fail_on, args.out.as_deref())
         }
         Err(error) => refuse(&error, Exit::BadInput),
     }
@@ -75,9 +75,13 @@ fn shorten(groups: &mut [Group]) {
     }
 }
 
-/// Prints the comparison table, writes the HTML page and applies the `--fail-on` checks.
-pub(super) fn conclude(groups: &[Group], fail_on: &[String], out: Option<&Path>) -> Exit {
-    let comparison = Comparison::of(groups);
+/// Prints the comparison table, writes the HTML page and applies the `--fail-on` checks. `longer` has the same
+/// groups simulated over whole periods of expiry, or is empty.
+pub(super) fn conclude(groups: &[Group], longer: &[Group], fail_on: &[String], out: Option<&Path>) -> Exit {
+    let mut comparison = Comparison::of(groups);
+    if !longer.is_empty() {
+        comparison.correct_by(groups, longer);
+    }
     let mut text = comparison.text(groups);
     let worse: Result<Vec<_>, String> = fail_on
         .iter()

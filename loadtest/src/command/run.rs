@@ -173,13 +173,13 @@ fn run(args: &RunArgs) -> Result<Exit, Exit> {
     }
     let mut finished: Vec<Group> = Vec::new();
     let mut worst = Exit::Pass;
-    for (name, scenarios) in groups {
+    for (name, scenarios) in &groups {
         let mut runs = Vec::new();
         for scenario in scenarios {
             if !single {
                 eprintln!("{} {name} seed {}", scenario.name, scenario.seed);
             }
-            let outcome = carry_out(args, &scenario)?;
+            let outcome = carry_out(args, scenario)?;
             let exit = Verdict::of(&outcome).exit();
             worst = worst.max(exit);
             if exit == Exit::Interrupted {
@@ -190,13 +190,29 @@ fn run(args: &RunArgs) -> Result<Exit, Exit> {
         let name = if name.is_empty() {
             scenarios_name(&runs)
         } else {
-            name
+            name.clone()
         };
         finished.push(Group { name, runs });
     }
     if !single {
         let page = (!args.dry_run).then(|| args.out.join("comparison.html"));
-        match super::compare::conclude(&finished, &args.former.fail_on, page.as_deref()) {
+        let firsts: Vec<&Scenario> = groups.iter().map(|(_, scenarios)| &scenarios[0]).collect();
+        let longer = (groups.len() > 1)
+            .then(|| conduct::over_whole_periods(&firsts))
+            .flatten();
+        let longer = finished
+            .iter()
+            .zip(longer.unwrap_or_default())
+            .map(|(group, run)| Group {
+                name: group.name.clone(),
+                runs: vec![run],
+            });
+        match super::compare::conclude(
+            &finished,
+            &Vec::from_iter(longer),
+            &args.former.fail_on,
+            page.as_deref(),
+        ) {
             Exit::Pass => {}
             failed => return Ok(failed),
         }
@@ -216,6 +232,7 @@ fn run(args: &RunArgs) -> Result<Exit, Exit> {
         let page = args.out.join("comparison.html");
         worst = worst.max(super::compare::conclude(
             &groups,
+            &[],
             &args.former.fail_on,
             Some(&page),
         ));

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cache_node::embedded::JitterMode;
 use protocol::Exptime;
 use rand::RngExt as _;
 
@@ -36,7 +35,7 @@ enum RouterUpdate {
 }
 
 impl<W: World> Run<'_, W> {
-    /// Fires one event, or several removals or replacements that form one change.
+    /// Fires one event, or several removals, replacements or stops that form one change.
     pub(super) async fn fire(&mut self, actions: &[&Action]) {
         let action = actions[0];
         let (baseline, gets) = {
@@ -55,6 +54,8 @@ impl<W: World> Run<'_, W> {
             },
             epoch: None,
             felt_after_seconds: 0.0,
+            overlaps: self.is_in_event(),
+            away: Vec::new(),
         };
         // List events in the order in which they started, although an event that another one triggers finishes
         // first.
@@ -69,6 +70,18 @@ impl<W: World> Run<'_, W> {
             .map_or_else(String::new, |error| format!(": {error}"));
         self.world.log(&format!("event {}{failed}", fired.summary.label));
         self.fired.insert(place, fired);
+    }
+
+    /// Whether an event that begins now overlaps the last one. That one has had too few gets for figures of its
+    /// own, or it belongs to this phase and its servers are still away.
+    fn is_in_event(&self) -> bool {
+        let Some(first) = self.fired.iter().rposition(|fired| fired.epoch.is_some()) else {
+            return false;
+        };
+        let summary = &self.fired[first].summary;
+        let mut away = self.fired[first..].iter().flat_map(|fired| &fired.away);
+        let goes_on = summary.phase == self.phase && away.any(|number| !self.fleet.nodes[*number].reachable);
+        summary.baseline.is_some() && (goes_on || self.world.core().recorder.is_in_first_window())
     }
 
     async fn carry_out(&mut self, actions: &[&Action], fired: &mut Fired) -> Result<(), RunError> {
@@ -102,14 +115,13 @@ impl<W: World> Run<'_, W> {
                 self.stop_nodes(next, &numbers, *down, *warm, fired).await
             }
             Action::StopNode {
-                node,
                 down,
                 warm,
                 each: false,
                 ..
             } => {
-                let number = self.resolve(node, fired)?;
-                self.stop_nodes(next, &[number], *down, *warm, fired).await
+                let numbers = self.resolve_all(actions, fired)?;
+                self.stop_nodes(next, &numbers, *down, *warm, fired).await
             }
             Action::StopNode { down, warm, gap, .. } => {
                 self.stop_each_node(&next, down.unwrap_or_default(), *warm, *gap)
@@ -296,6 +308,8 @@ impl<W: World> Run<'_, W> {
         let number = number.ok_or_else(|| RunError::NotThere("a stopped node".to_owned()))?;
         fired.summary.label = format!("start node {}", self.fleet.nodes[number].name);
         Box::pin(self.step(Step::Return(number, Memory::Cold))).await?;
+        // The event itself marks the return.
+        self.returns.pop();
         self.begin_epoch(fired);
         Ok(())
     }
@@ -311,16 +325,7 @@ impl<W: World> Run<'_, W> {
         };
         let keys = self.world.core().stored_keys();
         // Nodes add TTL jitter on `set` but not on `touch`, so add it here.
-        let mut jitter = self.behaviour.server.ttl_jitter;
-        if let Some(share) = client_jitter(self.scenario) {
-            #[expect(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                reason = "from 0 to 1000"
-            )]
-            let permille = (share * 1000.0).round() as u32;
-            (jitter.permille, jitter.mode) = (permille, JitterMode::Symmetric);
-        }
+        let jitter = client_jitter(self.scenario).unwrap_or(self.behaviour.server.ttl_jitter);
         let base = Exptime(base.0.as_secs().cast_signed());
         let mut together: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for key in keys {
@@ -351,7 +356,8 @@ impl<W: World> Run<'_, W> {
         let mut numbers = Vec::new();
         for node in actions.iter().filter_map(|action| action.node()) {
             let number = self.resolve_without(&numbers, node, fired)?;
-            if !self.fleet.nodes[number].member || numbers.contains(&number) {
+            let must_be_member = !matches!(actions[0], Action::StopNode { .. });
+            if (must_be_member && !self.fleet.nodes[number].member) || numbers.contains(&number) {
                 return Err(RunError::NotThere(self.fleet.nodes[number].name.clone()));
             }
             numbers.push(number);
@@ -428,6 +434,11 @@ impl<W: World> Run<'_, W> {
         }
         let copies = !next.behind.is_empty() || (tell == RouterUpdate::Pool && self.behaviour.copies_items());
         let away: Vec<bool> = next.nodes.iter().map(|node| !node.reachable).collect();
+        let was_there = |number: &usize| self.fleet.nodes.get(*number).is_some_and(|node| node.reachable);
+        fired.away = (0..away.len())
+            .filter(|number| away[*number])
+            .filter(was_there)
+            .collect();
         let replicas = next.replicas();
         self.fleet = next;
         fired.summary.remapped = self.world.with(|core, _| {
@@ -444,10 +455,22 @@ impl<W: World> Run<'_, W> {
     fn begin_epoch(&mut self, fired: &mut Fired) {
         let (epoch, at, gets) = self.world.with(|core, now| {
             let gets = core.recorder.totals().gets;
-            (core.recorder.event(now), now, gets)
+            ((!fired.overlaps).then(|| core.recorder.event(now)), now, gets)
         });
-        fired.epoch = Some(epoch);
-        (fired.summary.at_seconds, fired.summary.at_get) = (at as f64 / 1e9, gets);
+        fired.epoch = epoch;
+        let summary = &mut fired.summary;
+        (summary.at_seconds, summary.at_get) = (at as f64 / 1e9, gets);
+        let first = self.fired.iter_mut().rfind(|first| first.epoch.is_some());
+        if let Some(first) = first.filter(|_| fired.overlaps) {
+            summary.baseline = None;
+            let felt = summary.at_seconds - first.summary.at_seconds + fired.felt_after_seconds;
+            first.felt_after_seconds = first.felt_after_seconds.max(felt);
+            // Two changes may move the same keys, so their shares do not add up.
+            if summary.remapped.is_some_and(|moved| moved > 0.0) {
+                let has_moved = first.summary.remapped.is_none_or(|moved| moved > 0.0);
+                first.summary.remapped = summary.remapped.filter(|_| !has_moved);
+            }
+        }
     }
 
     /// Returns the key with this popularity rank, counted from 1. For a trace, keys are ranked by their gets
@@ -542,8 +565,17 @@ impl<W: World> Run<'_, W> {
             core.map_mut().unreachable[number] = false;
             core.assign(owners);
         });
-        self.world
-            .log(&format!("{} is back", self.fleet.nodes[number].name));
+        let label = format!("{} is back", self.fleet.nodes[number].name);
+        self.world.log(&label);
+        let at_get = self.world.core().recorder.totals().gets;
+        self.returns.push(EventSummary {
+            action: "mark".to_owned(),
+            label,
+            phase: self.phase.clone(),
+            at_seconds: self.world.now() as f64 / 1e9,
+            at_get,
+            ..EventSummary::default()
+        });
         Ok(())
     }
 }

@@ -7,6 +7,7 @@
 
 mod build;
 mod events;
+mod periods;
 mod real;
 mod run;
 mod simulated;
@@ -194,6 +195,22 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })
+}
+
+/// Simulates scenarios whose items expire for several times to live, so that they can be compared over whole
+/// periods. `None` if their items do not expire, or if one of them cannot be simulated for so long.
+pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<Outcome>> {
+    let period = scenarios.iter().filter_map(|one| periods::period(one)).max()?;
+    let long = scenarios.iter().map(|one| periods::lengthened(one, period));
+    let long: Vec<Scenario> = long.collect::<Option<_>>()?;
+    let simulate = |scenario: &Scenario| {
+        let prepared = prepare(scenario).ok()?;
+        let (mut outcome, _, stretches) = simulated(scenario, &prepared, Vec::new()).ok()?;
+        outcome.simulated = true;
+        what_if::price(scenario, &prepared, &stretches, &[], &mut outcome);
+        Some(outcome)
+    };
+    long.iter().map(simulate).collect()
 }
 
 /// Simulates the scenario with `--protect-database=error`: routers reject misses above their limit, and

@@ -47,6 +47,8 @@ pub(super) struct Run<'a, W> {
     pub(super) world: W,
     pub(super) fleet: Fleet,
     pub(super) fired: Vec<Fired>,
+    /// A mark for each server that has come back. In the outcome, they follow the scenario's events.
+    pub(super) returns: Vec<EventSummary>,
     pub(super) later: Vec<Later>,
     pub(super) random: Random,
     pub(super) predicted: Option<Figures>,
@@ -76,6 +78,7 @@ impl<'a, W: World> Run<'a, W> {
             world,
             fleet: Fleet::new(&scenario.cluster),
             fired: Vec::new(),
+            returns: Vec::new(),
             later: Vec::new(),
             random: stream(scenario.seed, "events", 0),
             predicted: None,
@@ -338,7 +341,7 @@ impl<'a, W: World> Run<'a, W> {
         }
         outcome.unpaced = !core.is_open_loop();
         outcome.measured = Figures {
-            events: summaries(&self.fired, &core.recorder),
+            events: [summaries(&self.fired, &core.recorder), self.returns.clone()].concat(),
             metastable: is_metastable(
                 &outcome.series,
                 &phases,
@@ -356,11 +359,21 @@ impl<'a, W: World> Run<'a, W> {
 }
 
 fn is_one_change(one: &Event, other: &Event) -> bool {
-    let are_alike = matches!(
-        (&one.action, &other.action),
+    let stop = |event: &Event| match event.action {
+        Action::StopNode {
+            zone: None,
+            each: false,
+            down,
+            warm,
+            ..
+        } => Some((down, warm)),
+        _ => None,
+    };
+    let are_alike = match (&one.action, &other.action) {
         (Action::RemoveNode { .. }, Action::RemoveNode { .. })
-            | (Action::ReplaceNode { .. }, Action::ReplaceNode { .. })
-    );
+        | (Action::ReplaceNode { .. }, Action::ReplaceNode { .. }) => true,
+        _ => stop(one).is_some() && stop(one) == stop(other),
+    };
     are_alike && (one.phase, one.offset) == (other.phase, other.offset)
 }
 

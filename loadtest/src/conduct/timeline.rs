@@ -12,6 +12,10 @@ pub(super) struct Fired {
     pub epoch: Option<usize>,
     /// Seconds until the event has its full effect, for example until the TTLs that it set run out.
     pub felt_after_seconds: f64,
+    /// Whether the event overlaps an earlier one, and so starts no measurement period.
+    pub overlaps: bool,
+    /// The nodes that the event has stopped or cut off.
+    pub away: Vec<usize>,
 }
 
 /// A follow-up step of an event, scheduled for a later time.

@@ -1,18 +1,20 @@
 //! Simulates variants of a finished load test: without its cluster changes, to learn their cost, and with
 //! possible remedies such as more memory, to see which help.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use super::{Prepared, simulated};
-use crate::measure::effect::{Pair, Stretch};
-use crate::measure::outcome::{EventSummary, Figures, Outcome, Remedy, Totals, is_change, ratio};
+use super::{Prepared, periods, simulated};
+use crate::cluster::EARLY_JITTER;
+use crate::measure::effect::{Pair, Stretch, answered, sum};
+use crate::measure::outcome::{EventSummary, Figures, Outcome, Recovery, Remedy, Totals, is_change, ratio};
 use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
 
 /// More memory or longer TTLs are simulated as a remedy if evictions or expiry make more than this fraction
 /// of reads miss.
 const AVOIDABLE: f64 = 0.02;
-/// Remedies for cluster changes are simulated if the changes cause more than this fraction of the run's
-/// misses.
+/// Remedies for cluster changes are simulated if the changes cause more than this fraction of the misses of their
+/// time.
 const COSTLY: f64 = 0.01;
 /// The fraction of database reads that a remedy must save to be recommended: first, of a cluster change's
 /// cost or of the peak; second, of all reads.
@@ -34,6 +36,28 @@ pub(super) fn examine(
     if outcome.interrupted || has_failed || outcome.unpredictable.is_some() || scenario.search.is_some() {
         return;
     }
+    outcome
+        .caveats
+        .extend(periods::cut_short(scenario, &outcome.measured));
+    price(scenario, prepared, stretches, predicted, outcome);
+    if !outcome.measured.metastable {
+        let simulated = if predicted.is_empty() {
+            stretches
+        } else {
+            predicted
+        };
+        outcome.remedies = Some(remedies(scenario, prepared, simulated, outcome));
+    }
+}
+
+/// Adds the cost of each cluster change to a run's outcome.
+pub(super) fn price(
+    scenario: &Scenario,
+    prepared: &Prepared,
+    stretches: &[Stretch],
+    predicted: &[Stretch],
+    outcome: &mut Outcome,
+) {
     if is_counted(scenario, outcome) {
         judge_by_reasons(&mut outcome.measured, stretches);
         if let Some(figures) = &mut outcome.predicted {
@@ -44,9 +68,6 @@ pub(super) fn examine(
         if let Some(figures) = &mut outcome.predicted {
             judge(figures, predicted, &without);
         }
-    }
-    if !outcome.measured.metastable {
-        outcome.remedies = Some(remedies(scenario, prepared, outcome));
     }
 }
 
@@ -86,7 +107,7 @@ fn judge_by_reasons(run: &mut Figures, with: &[Stretch]) {
         .iter()
         .map(|stretch| charged(stretch).without_changes())
         .collect();
-    judge(run, with, &without);
+    judge(run, with, &answered(&without));
 }
 
 /// Simulates the same requests without the cluster changes. Returns `None` if there are no changes.
@@ -128,52 +149,87 @@ fn judge(run: &mut Figures, with: &[Stretch], without: &[Stretch]) {
     }
 }
 
-/// Simulates the remedies that the run suggests, and returns those that help.
-fn remedies(scenario: &Scenario, prepared: &Prepared, outcome: &Outcome) -> Vec<Remedy> {
-    let (run, as_is) = (
-        &outcome.measured,
-        outcome.predicted.as_ref().unwrap_or(&outcome.measured),
-    );
-    let (totals, cost) = (
-        run.measured_totals(),
-        run.events.iter().map(EventSummary::cost).sum::<f64>(),
-    );
-    let is_costly = cost >= 1.0 && cost > COSTLY * totals.misses as f64;
-    let reads = |totals: Totals| totals.backend_reads.max(totals.misses) as f64;
-    let peak = |figures: &Figures| {
-        figures
-            .measured_phases()
-            .filter_map(|phase| phase.backend_peak)
-            .fold(0.0, f64::max)
-    };
+/// Simulates the remedies that the run suggests, and returns those that help. `stretches` are the simulated
+/// gets of the run as it is.
+fn remedies(
+    scenario: &Scenario,
+    prepared: &Prepared,
+    stretches: &[Stretch],
+    outcome: &Outcome,
+) -> Vec<Remedy> {
+    let run = &outcome.measured;
+    let cost = run.events.iter().map(EventSummary::cost).sum::<f64>();
+    let is_costly = cost >= 1.0 && cost > COSTLY * run.misses_during_changes();
+    let as_is = outcome.predicted.as_ref().unwrap_or(run);
+    // What expiry costs is judged over whole periods, wherever the run itself ends.
+    let long = periods::period(scenario).and_then(|period| periods::lengthened(scenario, period));
+    let long = long.and_then(|long| Some((simulated(&long, prepared, Vec::new()).ok()?.0.measured, long)));
+    let (periodic, long) = long
+        .as_ref()
+        .map_or((as_is, scenario), |(figures, long)| (figures, long));
     let mut candidates = if is_costly {
         for_changes(scenario)
     } else {
         Vec::new()
     };
-    candidates.extend(for_misses(scenario, &totals));
-    let helping = candidates.into_iter().filter_map(|(advice, aim, other)| {
-        let (other, ..) = simulated(&other, prepared, Vec::new()).ok()?;
-        let (before, after) = match aim {
-            Aim::Peak => (peak(as_is), peak(&other.measured)),
-            Aim::Change | Aim::Misses => (
-                reads(as_is.measured_totals()),
-                reads(other.measured.measured_totals()),
-            ),
-        };
-        let needed = match aim {
-            Aim::Change => HELPS.0 * cost,
-            Aim::Peak => HELPS.0 * before,
-            Aim::Misses => HELPS.1 * before,
-        };
-        (before - after >= needed.max(1.0)).then(|| Remedy {
-            advice: advice.to_owned(),
-            is_of_peak: aim == Aim::Peak,
-            before,
-            after,
-        })
-    });
+    candidates.extend(for_evictions(scenario, &run.measured_totals()));
+    let of_run = candidates.into_iter().map(|candidate| (candidate, as_is));
+    let of_periods = for_expiry(long, &periodic.measured_totals()).map(|candidate| (candidate, periodic));
+    let helping = of_run
+        .chain(of_periods)
+        .filter_map(|((advice, aim, other), figures)| {
+            let (other, _, other_stretches) = simulated(&other, prepared, Vec::new()).ok()?;
+            let both = [figures, &other.measured];
+            // The reads of a lengthened run are scaled back to the length of this one.
+            let share = as_is.measured_totals().gets as f64 / figures.measured_totals().gets.max(1) as f64;
+            let [reads, peaks] = [both.map(|run| reads(run) * share), both.map(peak)];
+            let remedy = |[before, after]: [f64; 2], needed: f64, advice: String| {
+                (before - after >= needed.max(1.0)).then_some(Remedy {
+                    advice,
+                    is_of_peak: aim == Aim::Peak,
+                    before,
+                    after,
+                })
+            };
+            match aim {
+                // The items that a change loses might have expired later. The total then hides the burst.
+                Aim::Change => remedy(reads, HELPS.0 * cost, advice.to_owned()).or_else(|| {
+                    let (gets, cost) = burst(as_is)?;
+                    let reads =
+                        [stretches, &other_stretches].map(|run| sum(run, &gets, |one| one.backend_reads));
+                    remedy(
+                        reads,
+                        HELPS.0 * cost,
+                        format!("{advice} That helps right after the change."),
+                    )
+                }),
+                Aim::Peak => remedy(peaks, HELPS.0 * peaks[0], advice.to_owned()),
+                Aim::Misses => remedy(reads, HELPS.1 * reads[0], advice.to_owned()),
+            }
+        });
     helping.collect()
+}
+
+/// The gets in which the costliest change had its passing cost, and that cost.
+fn burst(run: &Figures) -> Option<(Range<u64>, f64)> {
+    let event = run.events.iter().max_by(|a, b| a.cost().total_cmp(&b.cost()))?;
+    match event.after.extra_reads_within {
+        Recovery::After { gets, .. } => {
+            Some((event.at_get..event.at_get + gets, event.after.effect?.passing))
+        }
+        Recovery::Never | Recovery::Unknown => None,
+    }
+}
+
+/// The database reads of the measured phases. Without a database, each miss counts.
+fn reads(run: &Figures) -> f64 {
+    let totals = run.measured_totals();
+    totals.backend_reads.max(totals.misses) as f64
+}
+
+fn peak(run: &Figures) -> f64 {
+    let peaks = run.measured_phases().filter_map(|phase| phase.backend_peak);
+    peaks.fold(0.0, f64::max)
 }
 
 /// Which database reads a remedy should reduce: those caused by a cluster change, the peak, or all of them.
@@ -253,64 +309,57 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
             other,
         ));
     }
-    if any(|action| matches!(action, Action::Expire { rank: None })) {
-        let other = with(scenario, |other| {
-            other
-                .workload
-                .ttl
-                .iter_mut()
-                .for_each(|ttl| ttl.jitter = Some(ttl.jitter.unwrap_or(0.0).max(JITTER)));
-        });
-        candidates.push((
-            "Let the times to live differ by up to 30 %, so that items do not expire together.",
-            Aim::Peak,
-            other,
-        ));
-    }
     candidates
 }
 
-/// The remedies for evictions and expiry, if these cause many misses.
-fn for_misses(scenario: &Scenario, totals: &Totals) -> Vec<Candidate> {
-    let is_frequent = |misses| ratio(misses, totals.gets).is_some_and(|share| share > AVOIDABLE);
-    let mut candidates = Vec::new();
-    if is_frequent(totals.misses_by_reason.evicted) {
+fn is_frequent(misses: u64, totals: &Totals) -> bool {
+    ratio(misses, totals.gets).is_some_and(|share| share > AVOIDABLE)
+}
+
+/// The remedy for evictions, if they cause many misses.
+fn for_evictions(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
+    is_frequent(totals.misses_by_reason.evicted, totals).then(|| {
         let other = with(scenario, |other| {
             other.cluster.node.memory.0 = other.cluster.node.memory.0.saturating_mul(2)
         });
-        candidates.push((
+        (
             "Give the servers twice the memory, because they evict items that are read again.",
             Aim::Misses,
             other,
-        ));
+        )
+    })
+}
+
+/// The remedy for items that expire together, or else for expiry that causes many misses.
+fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
+    let mut other = scenario.clone();
+    let ttl = other.workload.ttl.as_mut()?;
+    if periods::expires_all(scenario) {
+        ttl.jitter = Some(ttl.jitter.unwrap_or(0.0).max(JITTER));
+        other.cluster.node.args.push(EARLY_JITTER.to_owned());
+        let advice = "Shorten each time to live by a random 0 to 30 % (`cache-node --ttl-jitter 30%`), so that items \
+                      do not expire together.";
+        return Some((advice, Aim::Peak, other));
     }
-    let expires_all = scenario
-        .events
-        .iter()
-        .any(|event| matches!(event.action, Action::Expire { .. }));
-    if is_frequent(totals.misses_by_reason.expired) && scenario.workload.ttl.is_some() && !expires_all {
-        let other = with(scenario, |other| {
-            if let Some(ttl) = &mut other.workload.ttl {
-                ttl.base
-                    .iter_mut()
-                    .for_each(|base| base.0 = base.0.saturating_mul(2));
-                ttl.mix
-                    .iter_mut()
-                    .for_each(|one| one.ttl = one.ttl.saturating_mul(2));
-            }
-        });
-        candidates.push((
-            "Store items for twice as long, because they expire before they are read again.",
-            Aim::Misses,
-            other,
-        ));
+    let bases = ttl.base.iter_mut().map(|base| &mut base.0);
+    for time in bases.chain(ttl.mix.iter_mut().map(|one| &mut one.ttl)) {
+        *time = time.saturating_mul(2);
     }
-    candidates
+    let mut actions = scenario.events.iter().map(|event| &event.action);
+    let is_by_event = actions.any(|action| matches!(action, Action::Expire { .. }));
+    let advice = "Store items for twice as long, because they expire before they are read again.";
+    (is_frequent(totals.misses_by_reason.expired, totals) && !is_by_event).then_some((
+        advice,
+        Aim::Misses,
+        other,
+    ))
 }
 
 #[cfg(test)]
 mod tests {
     use crate::conduct::{prepare, simulate};
+    use crate::measure::effect::Stretch;
+    use crate::measure::metrics::{View, find};
     use crate::measure::outcome::Outcome;
     use crate::report::end_card;
     use crate::scenario::{Overrides, from_text};
@@ -465,5 +514,67 @@ mod tests {
             card.contains("The database got no extra requests.") && !card.contains("No hits"),
             "{card}"
         );
+    }
+
+    #[test]
+    fn events_that_overlap_get_one_common_price() {
+        let unchanged = roomy("", &[]).measured.run.totals.backend_reads as f64;
+        let stop = r#"at = "after+0s", do = "stop_node", node = "node1""#;
+        for (events, words) in [
+            (
+                &[stop, r#"at = "after+0s", do = "stop_node", node = "node2""#][..],
+                "node1 and node2 stopped",
+            ),
+            (
+                &[stop, r#"at = "after+3s", do = "stop_node", node = "node2""#],
+                "node1 and node2 stopped",
+            ),
+            (
+                &[r#"at = "after+0s", do = "stop_node", count = 2"#],
+                "node4 and node3 stopped",
+            ),
+            (
+                &[r#"at = "after+0s", do = "restart_node", count = 3"#],
+                "node4, node3 and node2 stopped",
+            ),
+            (
+                &[
+                    r#"at = "after+0s", do = "add_node""#,
+                    r#"at = "after+0s", do = "remove_node", node = "node1""#,
+                ],
+                "node5 joined and node1 left",
+            ),
+            (
+                &[
+                    r#"at = "steady+2.9s", do = "flush""#,
+                    r#"at = "after+0s", do = "add_node""#,
+                ],
+                "all servers were emptied and node5 joined",
+            ),
+        ] {
+            let outcome = roomy("", events);
+            let extra = outcome.measured.run.totals.backend_reads as f64 - unchanged;
+            let view = View::of(&outcome, "after", false).unwrap();
+            let (told, card) = (find("extra_reads").unwrap().value(&view), flowing(&outcome));
+            assert!((told.unwrap() - extra).abs() < 30.0, "{extra}: {card}");
+            assert!(card.contains(&format!("hits were lost when {words}.")), "{card}");
+        }
+    }
+
+    #[test]
+    fn reads_after_timeouts_are_extra_reads_of_a_warm_change() {
+        let mut run = roomy("", &[r#"at = "after+0s", do = "add_node""#]).measured;
+        run.events[0].at_get = 2_000;
+        let stretch = |(number, failed): (u64, u64)| Stretch {
+            first_get: number * 1_000,
+            gets: 1_000,
+            hits: (1_000 - failed) * 9 / 10,
+            failed,
+            backend_reads: failed + (1_000 - failed) / 10,
+            ..Stretch::default()
+        };
+        let with: Vec<Stretch> = (0..).zip([0, 0, 0, 500, 1_000, 0, 0, 0]).map(stretch).collect();
+        super::judge_by_reasons(&mut run, &with);
+        assert_eq!(run.events[0].after.extra_reads, Some(1_350.0));
     }
 }

@@ -4,10 +4,12 @@ use std::cell::Ref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cache_node::embedded::{Jitter, JitterMode};
+
 use super::build::{pace, window_gets};
 use super::{Prepared, Progress, RunError};
 use crate::cluster::proxy::Passage;
-use crate::cluster::{Behaviour, Memory};
+use crate::cluster::{Behaviour, EARLY_JITTER, Memory};
 use crate::drive::backing_store::BackingStore;
 use crate::drive::lookaside::{Lookaside, Map, Setup};
 use crate::drive::shell::nanos;
@@ -64,9 +66,21 @@ pub(super) trait World {
 }
 
 /// The scenario's jitter, if the client must add it because the run does not start cache-nodes.
-pub(super) fn client_jitter(scenario: &Scenario) -> Option<f64> {
-    let is_foreign = scenario.cluster.mode == Mode::Attach || scenario.cluster.node.program.is_some();
-    scenario.workload.ttl.as_ref()?.jitter.filter(|_| is_foreign)
+pub(super) fn client_jitter(scenario: &Scenario) -> Option<Jitter> {
+    let cluster = &scenario.cluster;
+    let is_foreign = cluster.mode == Mode::Attach || cluster.node.program.is_some();
+    let share = scenario.workload.ttl.as_ref()?.jitter.filter(|_| is_foreign)?;
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "from 0 to 1000"
+    )]
+    let permille = (share * 1000.0).round() as u32;
+    let mode = match cluster.node.args.iter().any(|arg| arg == EARLY_JITTER) {
+        true => JitterMode::Early,
+        false => JitterMode::Symmetric,
+    };
+    Some(Jitter { permille, mode })
 }
 
 /// Builds the look-aside client that generates a scenario's load.
@@ -82,7 +96,6 @@ pub(super) fn lookaside(
     map.replicas = fleet.replicas();
     fleet.nodes.iter().for_each(|_| map.add_node());
     let workload = &scenario.workload;
-    let jitter = client_jitter(scenario);
     let mut client = Lookaside::new(Setup {
         source: prepared.source(scenario),
         keys: Arc::clone(&prepared.keys),
@@ -91,7 +104,7 @@ pub(super) fn lookaside(
         fill: workload.fill,
         on_error: workload.on_error,
         ttl: workload.ttl.clone(),
-        jitter: jitter.unwrap_or(0.0),
+        jitter: 0.0,
         early: f64::from(behaviour.server.ttl_jitter.permille) / 1000.0,
         multiget: usize::try_from(workload.multiget).unwrap_or(1),
         lens_fixed: prepared.lens_fixed,
@@ -102,6 +115,7 @@ pub(super) fn lookaside(
         recorder: Recorder::new(window_gets(scenario)),
         random: stream(scenario.seed, "ttl", 0),
     });
+    client.set_jitter(client_jitter(scenario).unwrap_or(Jitter::NONE));
     client.expect_pace(prepared.ttl_factor(scenario));
     Ok(client)
 }

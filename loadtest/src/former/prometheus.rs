@@ -113,7 +113,12 @@ pub fn text(outcome: &Outcome) -> String {
         "Reads that wait at the backing store",
         queue,
     );
-    let warm = outcome.measured.events.last().and_then(|event| event.baseline);
+    let warm = outcome
+        .measured
+        .events
+        .iter()
+        .rev()
+        .find_map(|event| event.baseline);
     for (name, help, value) in [
         ("loadtest_hit_rate_warm", "Hit rate before the last change", warm),
         (

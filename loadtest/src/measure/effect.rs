@@ -24,6 +24,8 @@ const LASTING_KEPT: f64 = 0.7;
 const BURST: (f64, f64) = (0.2, 4.0);
 /// The extra database reads after a change count as over once this fraction of them has occurred.
 const MOST: f64 = 0.9;
+/// With fewer answers, a group of gets has no hit rate of its own.
+const ANSWERED_MIN: u64 = 100;
 
 /// Up to 1,000 consecutive gets of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -54,9 +56,36 @@ impl Stretch {
     }
 }
 
+/// The same gets if none had failed. A failed get hits as often as the answered gets of its time.
+pub(crate) fn answered(run: &[Stretch]) -> Vec<Stretch> {
+    let reads_database = run.iter().any(|stretch| stretch.backend_reads > 0);
+    let mut hit_rate = 1.0;
+    let answered = |stretch: &Stretch| {
+        if stretch.gets - stretch.failed >= ANSWERED_MIN {
+            hit_rate = stretch.hits as f64 / (stretch.gets - stretch.failed) as f64;
+        }
+        if stretch.failed == 0 {
+            return *stretch;
+        }
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a part of a count"
+        )]
+        let hits = stretch.hits + (stretch.failed as f64 * hit_rate).round() as u64;
+        Stretch {
+            hits,
+            failed: 0,
+            backend_reads: if reads_database { stretch.gets - hits } else { 0 },
+            ..*stretch
+        }
+    };
+    run.iter().map(answered).collect()
+}
+
 /// Sums the counter `of` over a range of get numbers. A group of gets that is partly in the range counts in
 /// proportion.
-fn sum(run: &[Stretch], gets: &Range<u64>, of: fn(&Stretch) -> u64) -> f64 {
+pub(crate) fn sum(run: &[Stretch], gets: &Range<u64>, of: fn(&Stretch) -> u64) -> f64 {
     let first = run.partition_point(|stretch| stretch.first_get + stretch.gets <= gets.start);
     let inside = run[first..]
         .iter()
@@ -81,16 +110,23 @@ pub struct Pair<'a> {
 impl<'a> Pair<'a> {
     #[must_use]
     pub fn new(with: &'a [Stretch], without: &'a [Stretch], first_change: u64) -> Self {
-        let mut pair = Self {
+        let mut pair = Self::between(with, without);
+        let before = first_change.saturating_sub(BEFORE_GETS)..first_change;
+        if sum(without, &before, |stretch| stretch.by_chance) > 0.0 {
+            // Failed gets say nothing about the simulation.
+            let answered = answered(with);
+            pair.bias =
+                Pair::between(&answered, without).clearly_lost(&before) / (before.end - before.start) as f64;
+        }
+        pair
+    }
+
+    fn between(with: &'a [Stretch], without: &'a [Stretch]) -> Self {
+        Self {
             with,
             without,
             bias: 0.0,
-        };
-        let before = first_change.saturating_sub(BEFORE_GETS)..first_change;
-        if sum(without, &before, |stretch| stretch.by_chance) > 0.0 {
-            pair.bias = pair.clearly_lost(&before) / (before.end - before.start) as f64;
         }
-        pair
     }
 
     fn lost(&self, gets: &Range<u64>) -> f64 {
@@ -189,7 +225,7 @@ impl<'a> Pair<'a> {
         let lost = self.clearly_lost(&(start..end));
         let peak = so_far.iter().max_by(|one, other| one.0.total_cmp(&other.0));
         let passing = match peak {
-            _ if !is_lasting && lost > 0.0 => lost,
+            _ if !is_lasting && lost > 0.0 => lost.max(self.burst(&(start..end))),
             Some(&(peak, until, _)) if is_lasting && self.clearly_lost(&(start..until)) > 0.0 => {
                 peak.max(0.0)
             }

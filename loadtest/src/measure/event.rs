@@ -3,6 +3,41 @@
 
 use super::outcome::EventSummary;
 
+/// A clause names at most this many kinds of overlapping events.
+const NAMED_MAX: usize = 3;
+
+/// Describes `event`, which is one of `events`, together with the later events that share its price.
+pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -> String {
+    let later = events
+        .iter()
+        .skip_while(|other| !std::ptr::eq(*other, event))
+        .skip(1);
+    let later = later.filter(|other| other.is_change() && !other.is_announcement());
+    let mut all = vec![event.clone()];
+    for other in later.take_while(|other| other.shares_price()) {
+        let servers = |event: &EventSummary| {
+            let servers = event.label.strip_prefix(&event.action.replace('_', " "))?;
+            (!servers.is_empty() && !servers.starts_with(" zone ")).then(|| servers.to_owned())
+        };
+        let alike = all
+            .iter_mut()
+            .find(|one| one.action == other.action && servers(one).is_some());
+        match (alike, servers(other)) {
+            (Some(alike), Some(more)) if !alike.label.ends_with(&more) => alike.label += &more,
+            _ => all.push(other.clone()),
+        }
+    }
+    let mut clauses: Vec<String> = all.iter().map(happened).collect();
+    if clauses.len() > NAMED_MAX {
+        let more = clauses.split_off(NAMED_MAX - 1).len();
+        clauses.push(format!("{more} more events followed"));
+    }
+    match &clauses[..] {
+        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => clauses.concat(),
+    }
+}
+
 #[must_use]
 pub fn happened(event: &EventSummary) -> String {
     let action = event.action.replace('_', " ");
@@ -18,7 +53,10 @@ pub fn happened(event: &EventSummary) -> String {
             [one] => (*one).to_owned(),
             [others @ .., last] => format!("{} and {last}", others.join(", ")),
         };
-        format!("{names} {did}")
+        match did.strip_prefix("was ").filter(|_| servers.len() > 1) {
+            Some(done) => format!("{names} were {done}"),
+            None => format!("{names} {did}"),
+        }
     };
     match event.action.as_str() {
         "add_node" => with("joined"),

@@ -97,7 +97,12 @@ impl<'a> View<'a> {
             (&figures.run, first.filter(|_| events.next().is_none()))
         } else {
             let span = figures.phases.iter().find(|span| span.name == phase)?;
-            (span, events.find(|event| event.phase == phase))
+            let shared = || {
+                let is_of_phase = |event: &EventSummary| event.phase == phase && event.shares_price();
+                let earlier = &figures.events[..figures.events.iter().position(is_of_phase)?];
+                earlier.iter().rfind(|event| event.after != After::default())
+            };
+            (span, events.find(|event| event.phase == phase).or_else(shared))
         };
         Some(Self {
             outcome,
@@ -308,8 +313,8 @@ pub static METRICS: &[Metric] = &[
     metric("misses.evicted", "Misses: evicted for lack of memory", Count, "Misses of keys that a server had removed to make room for new items", |v| {
         count(v.span.totals.misses_by_reason.evicted)
     }),
-    metric("backend.reads", "Database reads", Count, "Reads that the simulated database got", |v| count(v.span.totals.backend_reads)).better(Lower),
-    metric("backend.peak", "Most database reads in one second", Count, "Database reads in the busiest second", |v| v.span.backend_peak).better(Lower),
+    metric("backend.reads", "Database reads", Count, "Reads that the simulated database got, after misses, errors and timeouts", |v| count(v.span.totals.backend_reads)).better(Lower),
+    metric("backend.peak", "Most database reads in one second", Count, "Database reads in the busiest second, at whatever time that second begins", |v| v.span.backend_peak).better(Lower),
     metric("backend.failed", "Failed database reads", Count, "Database reads that were refused or took too long", |v| {
         count(v.span.totals.backend_failed)
     })

@@ -113,6 +113,19 @@ impl Figures {
         })
     }
 
+    /// The misses that the cache has anyway while its changes cost hits. Unlike all misses, they do not grow with
+    /// the length of the run. A cost that has no end takes all misses of the measured phases.
+    pub(crate) fn misses_during_changes(&self) -> f64 {
+        let costly = self.events.iter().filter(|event| event.cost() >= 1.0);
+        let usual = costly.map(|event| match event.after.extra_reads_within {
+            Recovery::After { gets, .. } => Some((1.0 - event.baseline?) * gets as f64),
+            Recovery::Never | Recovery::Unknown => None,
+        });
+        usual
+            .sum::<Option<f64>>()
+            .unwrap_or(self.measured_totals().misses as f64)
+    }
+
     /// The gets, hits, misses and database reads of the measured phases, or of the whole run if it has only a
     /// warm-up.
     #[must_use]
@@ -227,6 +240,15 @@ impl Totals {
         ratio(self.hits, self.hits + self.misses)
     }
 
+    /// The database reads of clients whose get failed or timed out.
+    pub(crate) fn reads_after_failures(&self) -> u64 {
+        let failed_gets = self
+            .gets
+            .saturating_sub(self.hits + self.misses)
+            .min(self.failed());
+        failed_gets.min(self.backend_reads.saturating_sub(self.misses))
+    }
+
     /// Errors, timeouts and dropped requests combined.
     #[must_use]
     pub fn failed(&self) -> u64 {
@@ -296,7 +318,8 @@ pub struct EventSummary {
     pub error: Option<String>,
     /// The fraction of the keys requested so far that the event moved to another node.
     pub remapped: Option<f64>,
-    /// The hit rate just before the event.
+    /// The hit rate just before the event. `None` if the event overlaps the change before it. That change then has
+    /// the figures of both.
     pub baseline: Option<f64>,
     pub after: After,
     /// Hit rate over the first 1,000, 5,000 and 20,000 gets after the event. `None` if there were fewer.
@@ -318,6 +341,16 @@ impl EventSummary {
     /// Whether the event acts on the servers or their items, rather than on the load or the database.
     pub(crate) fn is_change(&self) -> bool {
         is_change(&self.action)
+    }
+
+    /// Whether the event only announces a rolling restart. Each server's stop follows as an event of its own.
+    pub(crate) fn is_announcement(&self) -> bool {
+        self.label == "stop node"
+    }
+
+    /// Whether the event overlaps the change before it, which then has the figures of both.
+    pub(crate) fn shares_price(&self) -> bool {
+        self.is_change() && !self.is_announcement() && self.baseline.is_none()
     }
 }
 

@@ -1,18 +1,21 @@
-//! Records a run's measurements: totals, phases, one row per second, and steps of 1,000 gets that restart at
-//! every event. The caller passes in the time.
+//! Records a run's measurements: totals, phases, one row per second of each phase, and steps of 1,000 gets that
+//! restart at every event. The caller passes in the time.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::effect::Stretch;
 use super::histogram::{Latencies, Micros};
 use super::miss_reason::Reason;
-use super::outcome::{After, MissCounts, Row, Span, Totals, ratio};
+use super::outcome::{After, MissCounts, Recovery, Row, Span, Totals, ratio};
 use super::recovery::{self, Point, is_steady};
 use crate::workload::arrival::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
 /// Maximum number of empty rows added after a gap in time, such as a suspended machine.
 const EMPTY_ROWS_MAX: u64 = 3600;
+/// A phase's last row joins the row before it, if it is shorter than this.
+const STUB: Nanos = SECOND / 10;
 /// Hits and misses are counted in steps of this many consecutive gets.
 pub const STEP: u64 = 1000;
 /// Number of recent gets that define the baseline hit rate if there is no baseline phase.
@@ -67,6 +70,8 @@ struct OpenSpan {
     /// The index of the first time series row of this phase or run. `first_get` is the number of its first get.
     first_row: usize,
     first_get: u64,
+    /// The most database reads within any second.
+    backend_peak: u64,
 }
 
 /// The time series row for the current, unfinished second.
@@ -91,6 +96,11 @@ pub struct Recorder {
     predicted: Option<Arc<Curves>>,
     /// Hits and misses since the last call of `take_recent`.
     recent: (u64, u64),
+    /// The latest time that the caller has passed in, and the length of the database's queue at the last tick.
+    now: Nanos,
+    backend_queue: u64,
+    /// The times of the database reads of the last second.
+    last_second: VecDeque<Nanos>,
 }
 
 impl Recorder {
@@ -109,6 +119,9 @@ impl Recorder {
             window_steps: usize::try_from((window_gets / STEP).max(1)).unwrap_or(1),
             predicted: None,
             recent: (0, 0),
+            now: 0,
+            backend_queue: 0,
+            last_second: VecDeque::new(),
         }
     }
 
@@ -139,6 +152,7 @@ impl Recorder {
     /// Finishes a time series row for every full second that has passed by `now`. `backend_queue` is the
     /// backing store's current queue length.
     pub fn tick(&mut self, now: Nanos, backend_queue: u64) {
+        (self.now, self.backend_queue) = (self.now.max(now), backend_queue);
         if now < self.row_start + SECOND {
             return;
         }
@@ -146,7 +160,7 @@ impl Recorder {
         for _ in 0..behind.min(EMPTY_ROWS_MAX) {
             self.close_row(self.row_start + SECOND, backend_queue);
         }
-        self.row_start = self.row_start.max(now - now % SECOND);
+        self.row_start = now - (now - self.row_start) % SECOND;
     }
 
     /// Starts the first time series row at `now`.
@@ -184,6 +198,7 @@ impl Recorder {
 
     /// Records the cache's result for get number `get`. A miss may still be waiting for the backing store.
     pub fn get(&mut self, get: u64, end: GetEnd, now: Nanos) {
+        self.now = self.now.max(now);
         let newest = self.epochs.iter().rposition(|epoch| epoch.base <= get);
         let epoch = &mut self.epochs[newest.unwrap_or(0)];
         let since = get - epoch.base;
@@ -271,6 +286,14 @@ impl Recorder {
         }
         self.row.row.backend_reads += 1;
         self.count(|totals| totals.backend_reads += 1);
+        // The busiest second may begin at any time. A row would show only a part of it.
+        let now = self.now;
+        while self.last_second.pop_front_if(|at| *at + SECOND <= now).is_some() {}
+        self.last_second.push_back(now);
+        for open in std::iter::once(&mut self.run).chain(self.phases.last_mut()) {
+            let reads = open.span.totals.backend_reads.min(self.last_second.len() as u64);
+            open.backend_peak = open.backend_peak.max(reads);
+        }
     }
 
     /// Records a stale read. `deleted` means that the key's last change was a delete.
@@ -282,7 +305,9 @@ impl Recorder {
         });
     }
 
+    /// Begins a phase, and with it a new row.
     pub fn begin_phase(&mut self, now: Nanos, name: &str, kind: &str) {
+        self.cut_row(now);
         self.end_phase(now);
         self.phases.push(OpenSpan {
             span: Span {
@@ -295,9 +320,25 @@ impl Recorder {
             latencies: Latencies::default(),
             first_row: self.series.len(),
             first_get: self.totals().gets,
+            backend_peak: 0,
         });
-        if self.row.row.offered == 0 {
-            name.clone_into(&mut self.row.row.phase);
+        name.clone_into(&mut self.row.row.phase);
+    }
+
+    /// Ends the current row before its second is over.
+    fn cut_row(&mut self, now: Nanos) {
+        if self.phases.is_empty() {
+            return;
+        }
+        self.tick(now, self.backend_queue);
+        let is_stub = now.saturating_sub(self.row_start) < STUB;
+        self.close_row(now.max(self.row_start), self.backend_queue);
+        if let [.., before, stub] = &mut self.series[..]
+            && is_stub
+            && before.phase == stub.phase
+        {
+            before.extend(stub);
+            self.series.pop();
         }
     }
 
@@ -315,6 +356,15 @@ impl Recorder {
             steps: Vec::new(),
         });
         self.epochs.len() - 1
+    }
+
+    /// Whether the gets since the last event are too few to fill a window.
+    pub(crate) fn is_in_first_window(&self) -> bool {
+        let since = self
+            .epochs
+            .last()
+            .map_or(0, |epoch| self.totals().gets - epoch.base);
+        since < self.window_steps as u64 * STEP
     }
 
     fn close_row(&mut self, end: Nanos, backend_queue: u64) {
@@ -412,7 +462,17 @@ impl Recorder {
             let reads = steps.iter().map(|step| step.backend_reads).sum();
             ratio(reads, steps.len() as u64 * STEP)
         };
-        let windows = epoch.steps.chunks_exact(self.window_steps);
+        // Once the hit rate is back, only failed gets raise the database's load. Other peaks are chance, and a
+        // longer run would have higher ones.
+        let back = match after.recovery {
+            Recovery::After { gets, .. } => gets / STEP,
+            Recovery::Never | Recovery::Unknown => u64::MAX,
+        };
+        let windows = (0_u64..).zip(epoch.steps.chunks_exact(self.window_steps));
+        let windows = windows.filter_map(|(number, steps)| {
+            let is_early = number * (self.window_steps as u64) < back;
+            (is_early || steps.iter().any(|step| step.failed > 0)).then_some(steps)
+        });
         after.reads_max = after
             .minimum
             .and(windows.filter_map(reads_per_get).reduce(f64::max));
@@ -505,7 +565,7 @@ impl Recorder {
         let seconds = self.series[open.first_row.min(self.series.len())..].iter();
         let seconds = seconds.filter(|row| row.phase == *name || name.is_empty());
         let points: Vec<Point> = seconds
-            .clone()
+            .filter(|row| row.seconds > 0.5)
             .map(|row| Point {
                 hits: row.hits,
                 misses: row.misses,
@@ -513,7 +573,7 @@ impl Recorder {
             })
             .collect();
         span.is_steady = (points.len() >= 3).then(|| is_steady(&points).is_some());
-        span.backend_peak = seconds.map(|row| row.backend_reads as f64).reduce(f64::max);
+        span.backend_peak = (span.totals.offered > 0).then_some(open.backend_peak as f64);
         span.latency = open.latencies.response.percentiles();
         span.service = open.latencies.service.percentiles();
         span.lag = open.latencies.lag.percentiles();
@@ -558,6 +618,22 @@ impl Recorder {
             }
         }
         rows
+    }
+}
+
+impl Row {
+    /// Adds the row that follows this one. The latencies stay those of this row.
+    fn extend(&mut self, next: &Self) {
+        self.seconds += next.seconds;
+        self.offered += next.offered;
+        self.done += next.done;
+        self.hits += next.hits;
+        self.misses += next.misses;
+        self.failed += next.failed;
+        self.stale += next.stale;
+        self.misses_by_reason.add(&next.misses_by_reason);
+        self.backend_reads += next.backend_reads;
+        self.backend_queue = next.backend_queue;
     }
 }
 
@@ -664,5 +740,37 @@ mod tests {
         let (run, _) = recorder.spans();
         assert_eq!(run.service.max_us / 100, 10);
         assert_eq!((run.latency.p50_us / 100, run.latency.p99_us / 1000), (10, 10));
+    }
+
+    #[test]
+    fn the_busiest_second_counts_for_its_phase_wherever_it_begins() {
+        for (phase_ms, burst_ms) in [(3_000, 3_000), (3_050, 3_050), (3_950, 3_950), (3_000, 4_500)] {
+            let mut recorder = Recorder::new(1000);
+            recorder.begin_phase(0, "before", "baseline");
+            for ms in 0..8_000 {
+                recorder.tick(ms * MS, 0);
+                if ms == phase_ms {
+                    recorder.begin_phase(ms * MS, "after", "measure");
+                }
+                recorder.offered();
+                if (burst_ms..burst_ms + 1_000).contains(&ms) {
+                    recorder.backend_read();
+                }
+            }
+            recorder.finish(8_000 * MS, 0);
+            let peaks: Vec<_> = recorder
+                .spans()
+                .1
+                .iter()
+                .map(|phase| phase.backend_peak)
+                .collect();
+            assert_eq!(peaks, [Some(0.0), Some(1_000.0)], "{phase_ms}, {burst_ms}");
+            let before = recorder.series().iter().filter(|row| row.phase == "before");
+            let sums = before.fold((0, 0), |sum, row| {
+                (sum.0 + row.offered, sum.1 + row.backend_reads)
+            });
+            assert_eq!(sums, (phase_ms, 0));
+            assert!(recorder.series().iter().all(|row| row.seconds > 0.04));
+        }
     }
 }

@@ -2,12 +2,13 @@
 
 use super::costs::{self, TIMES_MAX, changes, long, times_words};
 use super::verdict::Verdict;
+use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ratio};
 use crate::number::{count, percent, whole};
 
 /// The report gives advice if evictions or expiry make more than this fraction of reads miss.
 const AVOIDABLE: f64 = 0.02;
-/// Changes need no plan if they cost less than this fraction of the misses, and cause no peak.
+/// Changes need no plan if they cost less than this fraction of the misses of their time, and cause no peak.
 const NEGLIGIBLE: f64 = 0.02;
 
 pub(super) fn advice(outcome: &Outcome) -> String {
@@ -21,9 +22,13 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         }
         Verdict::WrongValues => return "Do not use this cluster. It mixes up or damages values. The first cases are listed below.".to_owned(),
         Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
-        _ if totals.stale_reads > 0 => {
+        _ if costs::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);
-            return format!("Find out why {reads} reads returned an outdated value. The first cases are listed below.");
+            let hint = match outcome.cluster.contains("no router") && !changes(outcome).is_empty() {
+                true => " Without a router, a key can return to a server that still has its old value. Hearth's router deletes such values first.",
+                false => "",
+            };
+            return format!("Find out why {reads} reads returned an outdated value.{hint} The first cases are listed below.");
         }
         Verdict::Failed => Some("Look at the failed expectations below."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
@@ -43,7 +48,9 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         .collect();
     advice.extend(improvement(outcome));
     advice.extend(failures(outcome));
-    if advice.is_empty() {
+    if advice.is_empty() && Caveat::CutShort.of(outcome).is_some() {
+        "Make the run longer, so that all items expire in it.".to_owned()
+    } else if advice.is_empty() {
         all_clear(outcome).to_owned()
     } else {
         advice.join(" ")
@@ -63,7 +70,13 @@ fn all_clear(outcome: &Outcome) -> &'static str {
     };
     match &changes(outcome)[..] {
         [] => "Nothing. This run shows no problem.",
-        some if !some.iter().all(is_planned) => {
+        _ if !outcome
+            .measured
+            .events
+            .iter()
+            .filter(|event| event.is_change())
+            .all(|event| is_planned(&event)) =>
+        {
             "Keep this setup. No request failed, and the database's load stayed about the same."
         }
         [_] => "Nothing. You can make this change at any time of the day.",
@@ -81,17 +94,18 @@ fn failures(outcome: &Outcome) -> Vec<String> {
             if number == 1 { "request" } else { "requests" }
         )
     };
-    let first = outcome
+    let mut events = outcome
         .measured
         .events
         .iter()
-        .find(|event| event.action != "mark");
+        .filter(|event| event.action != "mark");
+    let first = events.next();
     let rows = outcome.series.iter();
     let later = rows.filter(|row| first.is_some_and(|event| row.t + row.seconds > event.at_seconds));
     let after = later.map(|row| row.failed).sum::<u64>().min(all);
     let mut advice = Vec::new();
     if after > 0 {
-        let which = if outcome.measured.events.len() > 1 {
+        let which = if events.next().is_some() {
             "first change"
         } else {
             "change"
@@ -164,7 +178,7 @@ fn needed(outcome: &Outcome) -> Option<String> {
     };
     let Some(times) = for_good else {
         let is_negligible =
-            costs::all_extra_reads(outcome) < NEGLIGIBLE * outcome.measured.measured_totals().misses as f64;
+            costs::all_extra_reads(outcome) < NEGLIGIBLE * outcome.measured.misses_during_changes();
         let matters = peak.is_clear() || (peak.times >= 1.01 && !is_negligible);
         return matters.then(|| format!("{at_first} {}", how_long(outcome)));
     };
@@ -185,6 +199,10 @@ fn needed(outcome: &Outcome) -> Option<String> {
 fn how_long(outcome: &Outcome) -> String {
     let mut costly = changes(outcome);
     costly.retain(|event| event.cost() >= 1.0);
+    // These items expire long after their event, so the time since the event says nothing.
+    if costly.iter().all(|event| event.action == "expire") {
+        return "while the keys expire".to_owned();
+    }
     let with_gets = |event: &&EventSummary| match costs::recovery(event) {
         back @ Recovery::After { gets, .. } if event.after.fell || event.after.effect.is_none() => {
             Some((gets, back))

@@ -3,10 +3,9 @@
 use serde::Serialize;
 
 use super::advice::advice;
-use super::costs::{self, RUN_ENDED, TIMES_MAX, changes, costliest, lasting, long, times_words};
+use super::costs::{self, RUN_ENDED, TIMES_MAX, changes, costliest, lasting, long, times_words, what};
 use super::table::wrapped;
 use super::verdict::Verdict;
-use crate::measure::event::happened;
 use crate::measure::outcome::{Outcome, Recovery, ThresholdEnd, ratio};
 use crate::number::{count, percent, seconds, whole};
 
@@ -116,6 +115,11 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         Verdict::Void => format!("{}, so the run is INVALID. ", why_void(outcome)),
         Verdict::Passed => String::new(),
     };
+    news += &match costs::unexpected_stale_reads(outcome) {
+        0 => String::new(),
+        1 => "1 read returned an outdated value. ".to_owned(),
+        reads => format!("{} reads returned an outdated value. ", count(reads)),
+    };
     if outcome.hits_too_often {
         news += "This replay hits more often than the recorded traffic would. ";
     }
@@ -141,7 +145,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         _ if !outcome.probes.is_empty() || outcome.search_end.is_some() => capacity(outcome),
         ([], Some(rate)) => format!("{} of the reads were hits.", percent(Some(rate))),
         ([], None) => "Nothing was read.".to_owned(),
-        ([event], _) => format!("{lost} {hits} lost when {}.{gained}", happened(event)),
+        ([event], _) => format!("{lost} {hits} lost when {}.{gained}", what(outcome, event)),
         (several, _) => format!("{lost} {hits} lost in {} changes.{gained}", several.len()),
     };
     format!("{news}{cost}")
@@ -203,6 +207,14 @@ fn capacity(outcome: &Outcome) -> String {
 }
 
 fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
+    let course = course_of_hit_rate(outcome, seen);
+    match failed_share(outcome) > FAILED {
+        true => format!("{course} Failed reads count neither as hits nor as misses."),
+        false => course,
+    }
+}
+
+fn course_of_hit_rate(outcome: &Outcome, seen: Seen) -> String {
     let Some(event) = costliest(outcome) else {
         let when = match outcome.measured.measured_phases().count() {
             0 => "over the whole run",
@@ -219,7 +231,7 @@ fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
     let (before, lowest, when) = (
         percent(costs::baseline(event)),
         percent(event.after.minimum),
-        happened(event),
+        what(outcome, event),
     );
     let lasting = lasting(outcome);
     let start = match (fall, changes.len()) {
@@ -232,7 +244,7 @@ fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
             format!(
                 "It was {} before {}.",
                 percent(changes[0].baseline),
-                happened(changes[0])
+                what(outcome, changes[0])
             )
         }
         (None, 1) if event.cost() >= 1.0 || event.after.fell => {
@@ -248,9 +260,9 @@ fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
         }
     };
     if let Some([with, without]) = lasting {
-        let what = if changes.len() == 1 { "change" } else { "changes" };
+        let which = if changes.len() == 1 { "change" } else { "changes" };
         return format!(
-            "{start} At the end it was {}. Without the {what}, it would have been {}.",
+            "{start} At the end it was {}. Without the {which}, it would have been {}.",
             percent(Some(with)),
             percent(Some(without))
         );
@@ -269,14 +281,21 @@ fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
 
 fn database(outcome: &Outcome, seen: Seen) -> String {
     let simulated = outcome.predicted.as_ref().unwrap_or(&outcome.measured);
-    match simulated.miss_limit.filter(|_| !simulated.metastable) {
-        Some(limit) => format!(
-            "{} In the simulation, the routers limit the misses to about {} at a time.",
-            extra_reads(outcome, seen),
-            count(limit)
-        ),
-        None => extra_reads(outcome, seen),
+    let mut text = extra_reads(outcome, seen);
+    match outcome.measured.run.totals.reads_after_failures() {
+        0 => {}
+        1 => text += " 1 read failed or timed out, and its client read the database instead.",
+        reads => {
+            let reads = count(reads);
+            text +=
+                &format!(" {reads} reads failed or timed out, and their clients read the database instead.");
+        }
     }
+    if let Some(limit) = simulated.miss_limit.filter(|_| !simulated.metastable) {
+        let limit = count(limit);
+        text += &format!(" In the simulation, the routers limit the misses to about {limit} at a time.");
+    }
+    text
 }
 
 fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
@@ -288,7 +307,7 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
         };
         return format!("{why} The database got {reads} requests in all.");
     };
-    let (all, when) = (costs::all_extra_reads(outcome), happened(event));
+    let (all, when) = (costs::all_extra_reads(outcome), what(outcome, event));
     let peak = match costs::peak(outcome).filter(|peak| peak.is_clear()) {
         Some(peak) if peak.times <= TIMES_MAX => {
             format!(
@@ -322,7 +341,7 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
         .into_iter()
         .max_by(|a, b| costs::extra_reads(a).total_cmp(&costs::extra_reads(b)));
     let event = by_reads.unwrap_or(event);
-    let (most, when) = (costs::extra_reads(event), happened(event));
+    let (most, when) = (costs::extra_reads(event), what(outcome, event));
     let passing = event.after.effect.map_or(0.0, |effect| effect.passing.min(most));
     let saved = most - all;
     let (all, most) = (whole(all), whole(most));
@@ -561,5 +580,26 @@ mod tests {
         assert!(texts(&outcome)[2].starts_with("Do not use this cluster."));
         outcome.interrupted = true;
         assert!(headline(&outcome).starts_with("The run was interrupted"));
+    }
+
+    #[test]
+    fn outdated_values_are_in_the_headline_unless_the_scenario_expects_them() {
+        let mut outcome = joined(0.895, 0.0, Recovery::Unknown);
+        outcome.measured.run.totals.stale_reads = 286;
+        for (expr, end, is_told) in [
+            ("errors == 0", ThresholdEnd::Held, true),
+            ("stale_reads == 0", ThresholdEnd::Failed, true),
+            ("after.stale_reads > 0", ThresholdEnd::Held, false),
+            ("before.stale_reads == 0", ThresholdEnd::Held, true),
+            ("stale_reads < 500", ThresholdEnd::Held, false),
+        ] {
+            outcome.thresholds = vec![ThresholdResult {
+                expr: expr.to_owned(),
+                end,
+                ..ThresholdResult::default()
+            }];
+            assert_eq!(headline(&outcome).contains("286 reads"), is_told, "{expr}");
+            assert_eq!(texts(&outcome)[2].contains("286 reads"), is_told, "{expr}");
+        }
     }
 }

@@ -4,14 +4,15 @@
 //! it must exceed a fixed noise estimate.
 
 use super::answers::{self, Answer, QUESTIONS, answers};
-use super::costs::changes;
+use super::costs::{self, changes};
 use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
 use crate::former;
+use crate::measure::caveat::Caveat;
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd};
-use crate::number::three_digits;
+use crate::number::{count, three_digits};
 use crate::text::lower_first as lower;
 
 /// The terminal width, in columns, that the comparison is formatted for.
@@ -28,11 +29,12 @@ const MAIN: [&str; 2] = ["extra_reads", "hit_rate"];
 const PEAKS: [&str; 2] = ["hit_rate.min", "backend.peak"];
 /// The metrics that decide which run is better, in order of priority. Latency comes after them, and only if
 /// repeated runs or a threshold back it.
-const DECIDING: [&str; 9] = [
+const DECIDING: [&str; 10] = [
     "mismatches",
     "stale_reads",
     "metastable",
     "extra_reads",
+    "passing_reads",
     "hit_rate",
     "backend.peak",
     "hit_rate.min",
@@ -65,6 +67,8 @@ impl Group {
 struct Figure {
     mean: f64,
     within: Option<f64>,
+    /// How much the figure changes if the run ends one wave of expiry earlier or later.
+    wave: f64,
 }
 
 #[derive(Debug)]
@@ -90,6 +94,19 @@ struct Row {
 }
 
 impl Row {
+    /// The best group, if it differs from another one by more than the noise. Without a good direction, lower
+    /// counts as better.
+    fn best(&self) -> Option<usize> {
+        let figures: Vec<Figure> = self.cells.iter().copied().collect::<Option<_>>()?;
+        let badness = |group: &usize| match self.metric.better {
+            Better::Higher => -figures[*group].mean,
+            Better::Lower | Better::Neither => figures[*group].mean,
+        };
+        let best = (0..figures.len()).min_by(|a, b| badness(a).total_cmp(&badness(b)))?;
+        let differs = |other: &Figure| change(self.metric, *other, figures[best]) != Change::None;
+        figures.iter().any(differs).then_some(best)
+    }
+
     fn title(&self) -> String {
         match self.phase.as_str() {
             "" => self.metric.title().to_owned(),
@@ -151,16 +168,24 @@ pub(super) fn caveats(groups: &[Group]) -> Vec<String> {
     caveats
 }
 
-/// Names the groups that have a run that did not pass, with a space after each sentence.
+/// Names the groups that have a run that did not pass or read outdated values, with a space after each sentence.
 fn doubts(groups: &[Group]) -> String {
     let doubt = |group: &Group| {
         let mut verdicts = group.runs.iter().map(Verdict::of);
-        let verdict = verdicts.find(|verdict| *verdict != Verdict::Passed)?;
-        Some(format!(
-            "A run of “{}” ended with {}. ",
-            group.name,
-            verdict.word()
-        ))
+        let stale: u64 = group.runs.iter().map(costs::unexpected_stale_reads).sum();
+        match verdicts.find(|verdict| *verdict != Verdict::Passed) {
+            Some(verdict) => Some(format!(
+                "A run of “{}” ended with {}. ",
+                group.name,
+                verdict.word()
+            )),
+            None if stale > 0 => Some(format!(
+                "With “{}”, {} reads returned an outdated value. ",
+                group.name,
+                count(stale)
+            )),
+            None => None,
+        }
     };
     groups.iter().filter_map(doubt).collect()
 }
@@ -211,7 +236,27 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
     Some(Figure {
         mean,
         within: student.map(|student| student * (variance / n).sqrt()),
+        wave: group.runs.first().map_or(0.0, |run| wave(run, metric)),
     })
+}
+
+/// The part of a total that the largest wave of expiry makes up. 0 for a figure that is no total.
+fn wave(outcome: &Outcome, metric: &Metric) -> f64 {
+    let gets = outcome.measured.measured_totals().gets.max(1) as f64;
+    let has_expired = outcome
+        .measured
+        .events
+        .iter()
+        .any(|event| event.action == "expire");
+    match metric.name {
+        // The burst after a change of servers is over when it is over.
+        "passing_reads" if !has_expired => 0.0,
+        "extra_reads" | "passing_reads" | "backend.reads" | "misses" | "misses.expired" => {
+            costs::wave(outcome)
+        }
+        "hit_rate" => costs::wave(outcome) / gets,
+        _ => 0.0,
+    }
 }
 
 impl Figure {
@@ -270,7 +315,7 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
         _ => NOISE * before.mean.abs(),
     };
     match metric.better {
-        _ if difference.is_nan() || difference.abs() <= noise => Change::None,
+        _ if difference.is_nan() || difference.abs() <= noise.max(before.wave + now.wave) => Change::None,
         Better::Neither => Change::Other,
         Better::Higher if difference > 0.0 => Change::Better,
         Better::Lower if difference < 0.0 => Change::Better,
@@ -429,7 +474,37 @@ impl Comparison {
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
         comparison.sentence = doubts(groups) + &sentence;
+        let mut runs = groups.iter().flat_map(|group| &group.runs);
+        if groups.len() > 1
+            && runs.any(|run| Caveat::CutShort.of(run).is_some())
+            && comparison.is_about_hits()
+        {
+            comparison.sentence = format!("{}The runs ended before all items had expired.", doubts(groups));
+            comparison.advice =
+                Some("Make the runs longer. These figures depend on where they end.".to_owned());
+        }
         comparison
+    }
+
+    /// Takes the verdict from longer simulations of the same groups, if it differs or the runs have none.
+    pub(crate) fn correct_by(&mut self, groups: &[Group], longer: &[Group]) {
+        let other = Self::of(longer);
+        let best = |comparison: &Self| comparison.best().map(|(_, group)| group);
+        let differs = best(&other).is_some() && best(self) != best(&other);
+        if self.is_about_hits() && (self.advice.is_some() || differs) {
+            let why = "The items expire in waves, so these figures depend on where the runs end.";
+            self.sentence = format!("{}In a longer simulation, {}", doubts(groups), other.sentence);
+            self.advice = Some(format!(
+                "{} That is the result of a longer simulation. {why}",
+                other.better_one()
+            ));
+        }
+    }
+
+    /// Whether nothing graver than hits and database reads decides between the groups.
+    fn is_about_hits(&self) -> bool {
+        self.best()
+            .is_none_or(|(row, _)| is_of_database(row.metric) || row.metric.name.starts_with("hit_rate"))
     }
 
     /// Rows in which a group differs from the baseline by more than noise.
@@ -583,7 +658,7 @@ impl Comparison {
                 .unwrap_or_else(|| match doubts(groups).as_str() {
                     "" => self.better_one(),
                     _ => format!(
-                        "First read the reports of the runs that did not pass. If their figures hold, {}",
+                        "First read the reports of the runs that have a problem. If their figures hold, {}",
                         lower(&self.better_one())
                     ),
                 });
@@ -592,50 +667,43 @@ impl Comparison {
         all.into()
     }
 
-    /// Which of the groups to prefer: the best one in the first deciding metric that differs.
+    /// The first deciding row in which the groups differ, and the best group in it.
+    fn best(&self) -> Option<(&Row, usize)> {
+        self.deciding_rows().find_map(|row| Some((row, row.best()?)))
+    }
+
+    /// Which of the groups to prefer.
     fn better_one(&self) -> String {
-        for row in self.deciding_rows() {
-            let means: Option<Vec<f64>> = row
-                .cells
-                .iter()
-                .map(|cell| cell.map(|figure| figure.mean))
-                .collect();
-            let Some(means) = means else { continue };
-            let goodness = |group: &usize| {
-                if row.metric.better == Better::Lower {
-                    -means[*group]
-                } else {
-                    means[*group]
-                }
-            };
-            let best = (0..means.len())
-                .max_by(|a, b| goodness(a).total_cmp(&goodness(b)).then(b.cmp(a)))
-                .unwrap_or(0);
-            let differs = |group: usize| {
-                let figures = row.cells[group].zip(row.cells[best]);
-                figures.is_some_and(|(other, best)| change(row.metric, other, best) != Change::None)
-            };
-            if (0..means.len()).any(differs) {
-                let others = (0..means.len()).filter(|group| *group != best);
-                let others = others.map(|group| {
-                    format!(
-                        "{} with “{}”",
-                        row.metric.unit.text(means[group]),
-                        self.names[group]
-                    )
-                });
-                let best_text = row.metric.unit.text(means[best]);
-                let others = others.collect::<Vec<_>>().join(", ");
-                return format!(
-                    "Choose “{}”. {}: {best_text} instead of {others}.{}",
-                    self.names[best],
-                    row.title(),
-                    self.drawback(best)
-                );
-            }
+        if let Some((row, best)) = self.best() {
+            return format!("Choose {}{}", self.against_others(row, best), self.drawback(best));
         }
-        "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
-            .to_owned()
+        let mut moved = self.rows.iter().filter(|row| row.metric.name == "remapped");
+        match moved.find_map(|row| Some((row, row.best()?))).filter(|_| self.names.iter().all(|name| name.contains("hash="))) {
+            Some((row, best)) => format!(
+                "Choose {} The hits are the same here, because the router copies the items that move. To see the \
+                 cost without copying, add `--set cluster.router.warm=false`.",
+                self.against_others(row, best)
+            ),
+            None => "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
+                .to_owned(),
+        }
+    }
+
+    /// Names a group, and sets its figure in a row against those of the others.
+    fn against_others(&self, row: &Row, best: usize) -> String {
+        let text =
+            |group: usize| row.cells[group].map_or_else(String::new, |one| row.metric.unit.text(one.mean));
+        let others = (0..self.names.len()).filter(|group| *group != best);
+        let others: Vec<String> = others
+            .map(|group| format!("{} with “{}”", text(group), self.names[group]))
+            .collect();
+        format!(
+            "“{}”. {}: {} instead of {}.",
+            self.names[best],
+            row.title(),
+            text(best),
+            others.join(", ")
+        )
     }
 
     /// Names a deciding metric in which another group is better than this one.

@@ -1,7 +1,8 @@
 //! What the changes of a run cost. The sentences, the tables and the advice of a report share these figures, so
 //! that they agree.
 
-use crate::measure::outcome::{EventSummary, Outcome, Recovery};
+use crate::measure::event::happened_together;
+use crate::measure::outcome::{EventSummary, Outcome, Recovery, Row, ThresholdEnd, ThresholdResult};
 use crate::number::{count, seconds, three_digits};
 
 /// Misses or database reads count as risen only at this multiple of their usual number.
@@ -19,6 +20,34 @@ pub(super) fn changes(outcome: &Outcome) -> Vec<&EventSummary> {
     events
         .filter(|event| event.baseline.is_some() && event.after.minimum.is_some())
         .collect()
+}
+
+/// Says what happened in a change, and in the events that share its price.
+pub(super) fn what(outcome: &Outcome, change: &EventSummary) -> String {
+    happened_together(&outcome.measured.events, change)
+}
+
+/// The reads that returned an outdated value. 0 if the scenario expects them: it has a threshold that allows them.
+pub(super) fn unexpected_stale_reads(outcome: &Outcome) -> u64 {
+    let about_them = || {
+        outcome
+            .thresholds
+            .iter()
+            .filter(|one| one.expr.contains("stale_reads"))
+    };
+    // A threshold that forbids them in one phase does not allow them in the others.
+    let forbids = |one: &ThresholdResult| {
+        let expr = one.expr.replace(' ', "");
+        let mut parts = expr.split("and").filter(|part| part.contains("stale_reads"));
+        parts.all(|part| ["==0", "<=0", "<1"].iter().any(|end| part.ends_with(end)))
+    };
+    let are_expected =
+        about_them().any(|one| !forbids(one)) && about_them().all(|one| one.end == ThresholdEnd::Held);
+    if are_expected {
+        0
+    } else {
+        outcome.measured.run.totals.stale_reads
+    }
 }
 
 /// Whether the run had changes, but too few reads to measure any of them.
@@ -69,12 +98,35 @@ pub(super) fn lasting(outcome: &Outcome) -> Option<[f64; 2]> {
 /// The multiple of its reads that the database gets for good. Only fewer servers that are full lose hits for good:
 /// a cold server, for example, may still warm up.
 pub(super) fn for_good(outcome: &Outcome) -> Option<f64> {
-    let has_shrunk = changes(outcome).iter().any(|event| event.action == "remove_node");
+    let has_shrunk = outcome
+        .measured
+        .events
+        .iter()
+        .any(|event| event.action == "remove_node");
     // A miss without another reason counts as evicted, even if no server has evicted anything.
     let has_evicted = outcome.nodes.is_empty() || outcome.nodes.iter().any(|node| node.evictions > 0);
     let is_full = has_evicted && outcome.measured.run.totals.misses_by_reason.evicted > 0;
     let [with, without] = lasting(outcome)?;
     (has_shrunk && is_full && with < without).then(|| (1.0 - with) / (1.0 - without).max(1e-6))
+}
+
+/// The misses in the largest wave of expiry of the measured phases, above their mean.
+pub(super) fn wave(outcome: &Outcome) -> f64 {
+    let is_measured = |row: &&Row| {
+        outcome
+            .measured
+            .measured_phases()
+            .any(|phase| phase.name == row.phase)
+    };
+    let rows = outcome.series.iter().filter(is_measured);
+    let expired = |row: &Row| row.misses_by_reason.expired as f64;
+    let mean = rows.clone().map(expired).sum::<f64>() / rows.clone().map(|row| row.seconds).sum::<f64>();
+    // Kadane's algorithm finds the consecutive rows with the largest excess.
+    let excesses = rows.scan(0.0, |excess, row| {
+        *excess = f64::max(0.0, *excess + expired(row) - mean * row.seconds);
+        Some(*excess)
+    });
+    excesses.fold(0.0, f64::max)
 }
 
 /// The hit rate to which an event's recovery refers.
@@ -119,7 +171,10 @@ impl Peak {
 pub(super) fn peak(outcome: &Outcome) -> Option<Peak> {
     let changes = changes(outcome);
     let usual = (1.0 - changes.first()?.baseline?).max(1e-6);
-    let costly = changes.iter().filter(|event| event.cost() >= 1.0);
+    // Items that expire together would otherwise have expired at other times. Their cost is the peak alone.
+    let is_costly =
+        |event: &EventSummary| event.cost() >= 1.0 || (event.action == "expire" && event.after.fell);
+    let costly = changes.iter().filter(|event| is_costly(event));
     let shares = costly.filter_map(|event| {
         event
             .after

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::answers::{Answer, answers, answers_so_far, headline};
 use super::compare::{Comparison, Group, caveats, noise};
+use super::costs;
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
@@ -40,7 +41,7 @@ struct Series<'a> {
 impl<'a> Series<'a> {
     fn new(name: String, outcome: &'a Outcome) -> Self {
         // Do not mark a rolling restart itself, because each server's stop follows as its own event.
-        let mark = |event: &EventSummary| (event.label != "stop node").then(|| happened(event));
+        let mark = |event: &EventSummary| (!event.is_announcement()).then(|| happened(event));
         let marks = outcome.measured.events.iter().map(mark).collect();
         Self { name, outcome, marks }
     }
@@ -75,11 +76,17 @@ struct Data<'a> {
 
 fn of_run(outcome: &Outcome) -> Data<'_> {
     let verdict = Verdict::of(outcome);
+    let is_doubtful = verdict == Verdict::Passed && costs::unexpected_stale_reads(outcome) > 0;
     Data {
         title: outcome.scenario.clone(),
         headline: headline(outcome),
-        state: verdict.state(),
+        state: if is_doubtful {
+            "Outdated values"
+        } else {
+            verdict.state()
+        },
         mood: match verdict {
+            _ if is_doubtful => "bad",
             Verdict::Passed => "good",
             Verdict::Void | Verdict::Interrupted => "warn",
             _ => "bad",

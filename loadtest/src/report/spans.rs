@@ -2,7 +2,6 @@
 
 use super::costs::{self, changes};
 use super::table::{Cell, Row, Table};
-use crate::measure::event::happened;
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::{EventSummary, Outcome, Recovery};
 
@@ -81,7 +80,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
     });
     Table {
         rows: rows.collect(),
-        columns: changes.iter().map(|event| happened(event)).collect(),
+        columns: changes.iter().map(|event| costs::what(outcome, event)).collect(),
     }
 }
 

@@ -78,7 +78,7 @@ enum Until {
 #[derive(Debug, Deserialize)]
 struct EventEntry {
     at: String,
-    /// The number of servers that `remove_node` or `replace_node` changes.
+    /// The number of servers that `remove_node`, `replace_node` or `stop_node` changes.
     #[serde(default = "one", deserialize_with = "count::<_, 1, 64>")]
     count: u64,
     action: Action,
@@ -176,7 +176,7 @@ fn with_actions(root: &Node) -> Result<Node> {
             let at = item.take("at");
             let is_repeated = matches!(
                 item.get("do").and_then(Node::text),
-                Some("remove_node" | "replace_node")
+                Some("remove_node" | "replace_node" | "stop_node")
             );
             let count = is_repeated.then(|| item.take("count")).flatten();
             // The action does not know `count`, so it would not suggest it.
@@ -272,6 +272,18 @@ fn events(
             ));
         }
         match entry.action {
+            Action::StopNode { each, ref zone, .. } if entry.count > 1 && (each || zone.is_some()) => {
+                let message = "`each` and `zone` decide by themselves which servers stop";
+                return Err(wrong(
+                    "count",
+                    message.to_owned(),
+                    "expected no `count`".to_owned(),
+                ));
+            }
+            Action::StopNode { .. } if entry.count > names.len() as u64 => {
+                let message = format!("the event stops {} of {} servers", entry.count, names.len());
+                return Err(wrong("count", message, "expected a smaller number".to_owned()));
+            }
             Action::AddNode { count } => members += count,
             Action::RemoveNode { .. } => removed += entry.count,
             _ => {}

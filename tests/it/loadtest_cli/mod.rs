@@ -1,6 +1,7 @@
 //! Tests `loadtest` as people and CI use it: exit codes, output files, and topology detection on an existing
 //! cluster.
 
+mod advice;
 mod events;
 mod playground;
 mod resize;

@@ -15,6 +15,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use cache_node::embedded::Jitter;
 use client::ReplyKind;
 
 use self::history::History;
@@ -241,7 +242,7 @@ pub struct Lookaside {
     fill: Fill,
     on_error: OnError,
     ttl: Option<Ttl>,
-    jitter: f64,
+    jitter: Jitter,
     early: f64,
     trace_time: TraceTime,
     multiget: usize,
@@ -301,7 +302,7 @@ impl Lookaside {
             fill: setup.fill,
             on_error: setup.on_error,
             ttl: setup.ttl,
-            jitter: setup.jitter,
+            jitter: ttl::symmetric(setup.jitter),
             early: setup.early,
             trace_time: TraceTime::default(),
             multiget: setup.multiget,

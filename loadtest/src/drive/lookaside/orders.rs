@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use cache_node::embedded::Jitter;
+
 use super::ttl::earliest_expiry;
 use super::{Lookaside, Map, Pace, Return};
 use crate::drive::source::Source;
@@ -16,6 +18,11 @@ impl Lookaside {
         self.recorder.start(now);
         self.mark = 0;
         self.running = true;
+    }
+
+    /// Sets the jitter that the client adds to the scenario's times to live.
+    pub(crate) fn set_jitter(&mut self, jitter: Jitter) {
+        self.jitter = jitter;
     }
 
     /// Sets the factor by which a trace's TTLs are scaled until the speed of the replay has been measured.

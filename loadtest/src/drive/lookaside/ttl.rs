@@ -1,5 +1,7 @@
 //! Chooses TTLs and computes the earliest time at which an item can expire.
 
+use cache_node::embedded::{Jitter, JitterMode};
+use protocol::Exptime;
 use rand::RngExt;
 
 use crate::scenario::Ttl;
@@ -63,14 +65,31 @@ impl TraceTime {
     }
 }
 
-/// Draws the TTL in seconds for one store: the scenario's TTL, randomized by the fraction `jitter`. 0 means
-/// no expiry.
+/// Jitter that makes a TTL shorter or longer by up to this fraction.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "floats saturate"
 )]
-pub(super) fn draw(ttl: Option<&Ttl>, jitter: f64, random: &mut Random) -> u32 {
+pub(super) fn symmetric(share: f64) -> Jitter {
+    Jitter {
+        permille: (share * 1000.0).round() as u32,
+        mode: JitterMode::Symmetric,
+    }
+}
+
+/// Applies jitter to a TTL in seconds, as a server does.
+pub(super) fn jittered(ttl: u32, jitter: Jitter, random: &mut Random) -> u32 {
+    u32::try_from(jitter.apply(Exptime(ttl.into()), random.random()).0).unwrap_or(ttl)
+}
+
+/// Draws the TTL in seconds for one store: the scenario's TTL with `jitter`. 0 means no expiry.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "floats saturate"
+)]
+pub(super) fn draw(ttl: Option<&Ttl>, jitter: Jitter, random: &mut Random) -> u32 {
     let Some(ttl) = ttl else { return 0 };
     let base = ttl.base.map_or_else(
         || {
@@ -83,8 +102,7 @@ pub(super) fn draw(ttl: Option<&Ttl>, jitter: f64, random: &mut Random) -> u32 {
         },
         |base| base.0.as_secs_f64(),
     );
-    let factor = 1.0 + jitter * (2.0 * random.random::<f64>() - 1.0);
-    ((base * factor).round() as u32).max(1)
+    jittered((base.round() as u32).max(1), jitter, random)
 }
 
 /// The earliest second at which an item stored or touched at `now` can expire. Nodes may shorten the TTL by
@@ -105,7 +123,7 @@ pub(super) fn earliest_expiry(now: Nanos, ttl: u32, early: f64) -> u32 {
 mod tests {
     use std::time::Duration;
 
-    use super::{TraceTime, draw, earliest_expiry};
+    use super::{TraceTime, draw, earliest_expiry, symmetric};
     use crate::scenario::{Time, Ttl, TtlShare};
     use crate::workload::seed::stream;
 
@@ -117,7 +135,9 @@ mod tests {
             jitter: None,
         };
         let mut random = stream(1, "ttl", 0);
-        let drawn: Vec<u32> = (0..20_000).map(|_| draw(Some(&ttl), 0.1, &mut random)).collect();
+        let drawn: Vec<u32> = (0..20_000)
+            .map(|_| draw(Some(&ttl), symmetric(0.1), &mut random))
+            .collect();
         let within = |from: u32, to: u32| drawn.iter().filter(|ttl| (from..to).contains(ttl)).count();
         assert_eq!(within(900_000, 1_100_001), 20_000);
         // A quarter of the range should get a quarter of the draws, within four standard deviations.
@@ -136,10 +156,10 @@ mod tests {
             jitter: None,
         };
         let long = (0..10_000)
-            .filter(|_| draw(Some(&mixed), 0.0, &mut random) == 600)
+            .filter(|_| draw(Some(&mixed), symmetric(0.0), &mut random) == 600)
             .count();
         assert!(long.abs_diff(3_000) < 184, "{long}");
-        assert_eq!(draw(None, 0.1, &mut random), 0);
+        assert_eq!(draw(None, symmetric(0.1), &mut random), 0);
     }
 
     #[test]

@@ -1,0 +1,29 @@
+//! The caveats that change how a report is read. `run.json` stores a caveat as its sentences, so each kind is known
+//! by its first words.
+
+use super::outcome::Outcome;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caveat {
+    /// The run ended in the middle of the first wave of expiry, or before it.
+    CutShort,
+}
+
+impl Caveat {
+    const fn first_words(self) -> &'static str {
+        match self {
+            Self::CutShort => "The run ended before all items had expired",
+        }
+    }
+
+    /// The caveat's text. `rest` continues its first sentence.
+    pub(crate) fn with(self, rest: &str) -> String {
+        format!("{}{rest}", self.first_words())
+    }
+
+    /// The text of this caveat, if the run has it.
+    pub(crate) fn of(self, outcome: &Outcome) -> Option<&str> {
+        let mut caveats = outcome.caveats.iter().map(String::as_str);
+        caveats.find(|caveat| caveat.starts_with(self.first_words()))
+    }
+}
