@@ -49,6 +49,8 @@ How to write a scenario: docs/reference/scenarios.md";
 const EXAMPLES: &str = "\
 Examples:
   loadtest resize --from 5 --to 3        what does it cost, cold and warm?
+  loadtest resize --from 4 --to 5 --hash modulo
+                                         modulo against consistent hashing
   loadtest list                          list the built-in scenarios
   loadtest run builtin:resize            add and remove a fifth server
   loadtest run builtin:resize --dry-run  the same, simulated in seconds

@@ -53,10 +53,12 @@ const PHONE: &str = r#"<!doctype html><iframe src="PAGE" width="390" height="800
 onload = () => {
   const page = frames[0].document, all = (selector, from = page) => [...from.querySelectorAll(selector)];
   const at_first = page.body.innerText, chart = page.querySelector(".chart");
+  const first_screen = [...all(".large b"), chart].filter((one) => one.getBoundingClientRect().bottom <= 660).length;
   all("details").forEach((one) => { one.open = true; });
   all("button.link").forEach((one) => one.click());
   document.body.dataset.found = JSON.stringify({
     at_first,
+    first_screen,
     text: page.body.innerText,
     too_wide: all("html, .scroll").filter((one) => one.scrollWidth > one.clientWidth + 1).map((one) => one.innerText.slice(0, 60)),
     marks: all("text.mark", chart).map((one) => one.textContent),
@@ -71,6 +73,8 @@ struct Seen {
     /// The page's text before all sections were expanded. `text` is the text afterwards.
     at_first: String,
     text: String,
+    /// How many of the large figures and the first chart are on the first screen of a phone.
+    first_screen: usize,
     too_wide: Vec<String>,
     /// The event labels on the first chart.
     marks: Vec<String>,
@@ -169,6 +173,12 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
         };
         let is_comparison = page.ends_with("comparison.html");
         has_a_dip_behind_its_mark(&seen.rows, if is_comparison { 2 } else { 1 });
+        assert_eq!(seen.first_screen, 3, "{}", seen.at_first);
+        assert!(
+            seen.at_first.contains("Server empty or away"),
+            "the reasons are open: {}",
+            seen.at_first
+        );
         assert_eq!(seen.marks, ["node2 stopped", "node2 was replaced"]);
         assert!(
             seen.too_wide.is_empty(),

@@ -57,7 +57,7 @@ fn loadtest(args: &[&[&str]], expected: i32) -> String {
 
 /// Sets the count of lost events in a recording to 0. On a busy machine, servers drop `watch` events, and
 /// `forecast` would then refuse the recording.
-fn forgive_lost_events(recording: &str) {
+pub(crate) fn forgive_lost_events(recording: &str) {
     let text = fs::read_to_string(recording).expect("the recording");
     let lines = text.lines().map(|line| match line.split_once(" lost=") {
         Some((server, _)) => format!("{server} lost=0\n"),

@@ -1,5 +1,6 @@
 //! Changes the running cluster: adds, stops, restarts and flushes nodes, and updates the pool's server list.
 
+use admin_api::change::Change;
 use client::ReplyKind;
 use protocol::{FlushAll, Request};
 
@@ -84,6 +85,24 @@ impl Cluster {
             let change = http::request("GET", &admin, "/change", "", token).await?;
             let change: serde_json::Value = serde_json::from_str(&change).unwrap_or_default();
             if change["phase"] != "steady" || addresses.iter().any(|address| topology.contains(address)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a router is still moving keys.
+    pub(crate) async fn is_changing(&self) -> Result<bool, ClusterError> {
+        for admin in self.routers.iter().filter_map(|router| router.admin) {
+            let change = http::request(
+                "GET",
+                &admin.to_string(),
+                "/change",
+                "",
+                self.admin_token.as_ref(),
+            )
+            .await?;
+            if serde_json::from_str::<Change>(&change).is_ok_and(|change| !change.is_over()) {
                 return Ok(true);
             }
         }

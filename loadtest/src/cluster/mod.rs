@@ -6,6 +6,7 @@ mod change;
 pub mod http;
 mod node;
 mod options;
+mod pool;
 pub mod process;
 pub mod procfs;
 pub mod proxy;
@@ -26,6 +27,7 @@ pub use self::change::Memory;
 pub(crate) use self::node::PATIENCE;
 pub use self::node::connect;
 pub(crate) use self::options::{Behaviour, EARLY_JITTER};
+pub(crate) use self::pool::{Pool, changes_pool};
 use self::process::{Process, ProcessError};
 use self::proxy::Proxy;
 pub use self::routing::GUTTER_EXPTIME;
@@ -243,8 +245,8 @@ impl Cluster {
     /// Returns a one-line, human-readable description of the cluster.
     #[must_use]
     pub fn describe(spec: &ClusterSpec) -> String {
-        if let (Nodes::Running(nodes), Some(RouterSpec::Running(router))) = (&spec.nodes, &spec.router)
-            && nodes == std::slice::from_ref(router)
+        if let Some(RouterSpec::Running(router)) = &spec.router
+            && spec.has_only_router()
         {
             return format!("the running cluster behind {router}");
         }

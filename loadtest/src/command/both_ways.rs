@@ -73,12 +73,12 @@ fn both() -> Result<Exit, Exit> {
          `{command} forecast --servers A,B,C --add D`."
     ));
     let [usual_windows, our_windows] = outcomes.map(windows_after_join);
-    let scale = real_scale(&usual_windows, &our_windows);
+    let caption = caption(&usual_windows, &our_windows);
     report::write(&folder.report_html(), &page::comparison(&groups, &comparison)).map_err(failed)?;
     let printed = super::print(&format!(
         "\n{}{}{}\n\nYour own change: {command} resize --from 5 --to 3\nreport: {}\n",
-        kept::titled((WAYS[0].0, outcomes[0]), (WAYS[1].0, outcomes[1])),
-        scale.unwrap_or_default(),
+        kept::titled(&[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
+        caption.unwrap_or_default(),
         sentences.join("\n"),
         folder.report_html().display()
     ));
@@ -94,16 +94,19 @@ fn lost_in(outcome: &Outcome, phase: &str) -> u64 {
     phases.map(|span| span.totals.misses_by_reason.of_changes()).sum()
 }
 
-/// Hits and misses of each window of gets after the server has joined.
+/// Hits and misses of each whole window of gets after the server has joined.
 fn windows_after_join(outcome: &Outcome) -> Vec<(u64, u64)> {
     let join = outcome.measured.events.first().map_or(0, |event| event.at_get);
     let after = outcome.windows.iter().filter(|row| row.first_get >= join);
-    after.map(|row| (row.hits, row.misses)).collect()
+    let whole = outcome.windows.iter().map(|row| row.done).max().unwrap_or(0);
+    after
+        .filter(|row| row.done == whole)
+        .map(|row| (row.hits, row.misses))
+        .collect()
 }
 
-/// Builds the demo chart's caption. Its hit rates count all misses, whereas the chart counts only those that
-/// the server change caused.
-fn real_scale(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
+/// Builds the demo chart's caption.
+fn caption(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
     let misses = |windows: &[(u64, u64)]| windows.iter().map(|window| window.1).sum::<u64>();
     let our_hits: u64 = ours.iter().map(|window| window.0).sum();
     let normal = ratio(our_hits, our_hits + misses(ours))?;
@@ -113,7 +116,7 @@ fn real_scale(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
     let lowest = rates.reduce(f64::min)?;
     let more_reads = ratio(misses(usual).saturating_sub(misses(ours)), misses(ours))?;
     Some(format!(
-        "With all misses, the hit rate is {:.0} %. With consistent hashing it falls to {:.0} %,\n\
+        "With Hearth, the hit rate is {:.0} %. With consistent hashing it falls to {:.0} %,\n\
          and the database gets {:.0} % more reads in the rest of the run.\n",
         normal * 100.0,
         lowest * 100.0,
@@ -123,14 +126,14 @@ fn real_scale(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::real_scale;
+    use super::caption;
 
     #[test]
     fn the_caption_counts_all_misses() {
-        let caption = real_scale(&[(820, 180), (860, 140)], &[(860, 140), (860, 140)]).expect("a caption");
+        let text = caption(&[(820, 180), (860, 140)], &[(860, 140), (860, 140)]).expect("a caption");
         for figure in ["is 86 %", "to 82 %", "14 % more"] {
-            assert!(caption.contains(figure), "{caption}");
+            assert!(text.contains(figure), "{text}");
         }
-        assert_eq!(real_scale(&[], &[]), None);
+        assert_eq!(caption(&[], &[]), None);
     }
 }

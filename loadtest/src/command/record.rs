@@ -30,7 +30,7 @@ pub struct RecordArgs {
     /// Duration. Meanwhile, the servers need about 50 % more CPU time. Example: --for 5m
     #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = amount::time)]
     pub length: Duration,
-    /// Share of the keys to record. With 0.1, replay the trace against a tenth of the memory
+    /// Share of the keys to record. `resize` and `forecast` then use that share of the memory. Example: --keep 0.1
     #[arg(long, value_name = "SHARE", default_value = "1", value_parser = share)]
     pub keep: f64,
     /// Stop after this number of requests. Each needs 40 bytes of memory. Example: --rows 500000
@@ -135,7 +135,10 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         args.out.display()
     );
     told += &format!(
-        "replay it: [workload] popularity = {{ dist = \"trace\", file = \"{}\" }}\n",
+        "measure a change: {} resize --from {} --to {} --trace {}\n",
+        program::name(),
+        fleet.len(),
+        fleet.len() + 1,
         args.out.display()
     );
     Ok(told)

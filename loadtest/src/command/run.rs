@@ -1,18 +1,16 @@
 //! `loadtest run`: runs a scenario and reports the verdict. It can repeat the run or vary settings.
 
 use std::cell::RefCell;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 
-use super::refuse;
-use crate::access::{Access, AccessArgs};
+use super::{own_cluster, refuse};
+use crate::access::AccessArgs;
 use crate::cluster::Cluster;
 use crate::conduct::{self, RunError, Stage};
 use crate::exit::Exit;
@@ -20,14 +18,11 @@ use crate::live::{Live, Show};
 use crate::measure::outcome::Outcome;
 use crate::report::compare::Group;
 use crate::report::{self, Artefacts, Verdict, end_card};
-use crate::scenario::{self, Length, RouterSpec, Scenario, threshold};
+use crate::scenario::{self, Diagnostic, Length, Scenario, threshold};
 use crate::{former, program};
 
 /// Limit on `--vary` combinations. More is probably a mistake, because each run takes a minute or two.
 const COMBINATIONS_MAX: usize = 64;
-
-/// How long a running router may take to answer before the run.
-const GREETING_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The command line of `loadtest run`: the arguments of a scenario, and the router that takes the place of its cluster.
 #[derive(Debug, Clone, clap::Args)]
@@ -35,19 +30,22 @@ const GREETING_PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct RunCommand {
     #[command(flatten)]
     args: RunArgs,
-    /// Send the requests to your own router, at the address that clients use. It needs no scenario, but --allow-writes. Example: --router 127.0.0.1:11311
+    /// Send the requests to your own router, at the address that clients use or at its admin address. It needs no scenario, but --allow-writes. Example: --router 127.0.0.1:11311
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dry_run")]
     router: Option<String>,
 }
 
 impl RunCommand {
     pub(crate) fn main(mut self) -> Exit {
-        if let Some(router) = self.router {
-            let router = toml::Value::from(router.trim());
-            let cluster = format!("cluster={{ mode = \"attach\", router = {router} }}");
-            self.args.overrides.set.insert(0, cluster);
-        }
-        main(&self.args)
+        let setting = self.router.map(|router| {
+            let router = router.trim().trim_start_matches("http://").trim_end_matches('/');
+            format!(
+                "cluster={{ mode = \"attach\", router = {} }}",
+                toml::Value::from(router)
+            )
+        });
+        self.args.overrides.set.splice(0..0, setting.clone());
+        run(&self.args, setting.as_deref()).unwrap_or_else(|exit| exit)
     }
 }
 
@@ -92,10 +90,22 @@ pub struct RunArgs {
 /// Runs the scenario and reports.
 #[must_use]
 pub fn main(args: &RunArgs) -> Exit {
-    run(args).unwrap_or_else(|exit| exit)
+    run(args, None).unwrap_or_else(|exit| exit)
 }
 
-fn run(args: &RunArgs) -> Result<Exit, Exit> {
+/// Prints a mistake. `of_router` is the setting that stands for `--router`, which the user has not typed.
+fn tell(diagnostic: &Diagnostic, of_router: Option<&str>) -> Exit {
+    if Some(diagnostic.origin.source.text.as_str()) == of_router {
+        return refuse(
+            &format!("--router: {}: {}", diagnostic.message, diagnostic.expected),
+            Exit::BadInput,
+        );
+    }
+    eprintln!("{diagnostic}");
+    Exit::BadInput
+}
+
+fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
     let load = |overrides: &scenario::Overrides| {
         // A dry run contacts no server, so it needs no permission flags.
         let load = if args.dry_run {
@@ -103,10 +113,7 @@ fn run(args: &RunArgs) -> Result<Exit, Exit> {
         } else {
             scenario::load
         };
-        let scenario = load(&args.scenario, overrides).map_err(|diagnostic| {
-            eprintln!("{diagnostic}");
-            Exit::BadInput
-        })?;
+        let scenario = load(&args.scenario, overrides).map_err(|diagnostic| tell(&diagnostic, of_router))?;
         super::check_options(&args.scenario, &scenario).map(|()| scenario)
     };
     let first = load(&args.overrides)?;
@@ -347,11 +354,7 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
     let (interrupted, interrupt) = watch::channel(false);
     let local = LocalSet::new();
     local.block_on(&runtime, async {
-        if let Some(RouterSpec::Running(router)) = &scenario.cluster.router {
-            greet(router, &access)
-                .await
-                .map_err(|why| refuse(&why, Exit::RunError))?;
-        }
+        let scenario = &own_cluster::examined(scenario, &access).await?;
         for (option, address, what, path) in [
             ("--live", args.live, "live page", ""),
             ("--prom", args.prom, "metrics", "metrics"),
@@ -410,27 +413,6 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
             artefacts.copy(name, &copy).map_err(failed)?;
         }
         Ok((outcome, artefacts.report_html()))
-    })
-}
-
-/// Checks that a running router answers in memcached's protocol. Its admin address is easily given by mistake.
-async fn greet(router: &str, access: &Access) -> Result<(), String> {
-    let answer = async {
-        let address = tokio::net::lookup_host(router)
-            .await?
-            .next()
-            .ok_or(io::ErrorKind::NotFound)?;
-        access
-            .to(address, router)
-            .connect(GREETING_PATIENCE)
-            .await?
-            .version()
-            .await
-    };
-    answer.await.map(drop).map_err(|error| {
-        format!(
-            "no router answers at {router}: {error}. Give the address that clients use, not the admin address"
-        )
     })
 }
 

@@ -4,17 +4,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::RunError;
+use super::recording::{Recording, Start};
 use crate::clock;
+use crate::cluster::Behaviour;
 use crate::drive::lookaside::Pace;
 use crate::drive::source::{Lone, Source};
 use crate::measure::outcome::Outcome;
 use crate::number;
-use crate::scenario::{Length, Loop, Popularity as Wanted, Scenario};
+use crate::record::file::Recorded;
+use crate::scenario::{Length, Loop, Mode, Popularity as Wanted, Scenario};
 use crate::workload::arrival::{Nanos, Schedule};
 use crate::workload::keyspace::KeySpace;
 use crate::workload::popularity::Popularity;
 use crate::workload::seed::stream;
-use crate::workload::trace::{Row, Trace};
+use crate::workload::trace::{Row, Trace, TraceError};
 
 /// Number of key numbers reserved for keys that are requested only once. It limits how many such requests can
 /// be in flight.
@@ -25,6 +28,8 @@ const LONE_PLACES: u32 = 16_384;
 const LOOPED_ROWS_MAX: f64 = 5e6;
 /// The request rate that a closed loop is taken to have until it is measured.
 const CLOSED_LOOP_RATE: f64 = 50_000.0;
+/// The largest item that a running cluster is taken to store.
+const ATTACHED_ITEM_BYTES_MAX: u64 = 16 << 20;
 
 /// Data that is expensive to build and shared by all runs of a scenario.
 #[derive(Debug, Clone)]
@@ -42,6 +47,8 @@ pub struct Prepared {
     pub describe: String,
     /// The number of rows in the trace before it is looped. 0 without a trace.
     round: usize,
+    /// `None` unless the trace says which requests found their key.
+    pub(super) recording: Option<Arc<Recording>>,
 }
 
 /// Reads the scenario's trace, or generates its key space.
@@ -75,11 +82,13 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
             repeat,
         } => {
             let times = u32::try_from(*amplify).expect("at most 10,000");
-            let trace = Trace::open(Path::new(file), *limit)?.amplified(times)?;
-            let lens_fixed = trace
-                .rows
-                .iter()
-                .all(|row| row.value_len == trace.keys.value_len(row.key));
+            let mut recorded = Recorded::open(Path::new(file), *limit)?;
+            let Trace { rows, keys, .. } = &recorded.trace;
+            let lens_fixed = rows.iter().all(|row| row.value_len == keys.value_len(row.key));
+            let value_len_max = limit_sizes(&mut recorded.trace, scenario)?;
+            let start = Start::of(&mut recorded, value_len_max);
+            let trace = recorded.trace.amplified(times)?;
+            let start = start.map(|start| start.amplified(times));
             let describe = format!(
                 "trace {}, {} requests, {} keys",
                 trace.name,
@@ -87,14 +96,14 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
                 number::count(u64::from(trace.keys.len()))
             );
             let round = trace.rows.len();
-            let trace = match repeat {
-                true => {
-                    let rounds = rounds(scenario, &trace.rows);
-                    trace.repeated(rounds)
-                }
-                false => trace,
+            let rounds = repeat.then(|| rounds(scenario, &trace.rows));
+            let mut trace = match (rounds, &start) {
+                (Some(rounds), Some(start)) => trace.repeated_with(rounds, start.new_keys()),
+                (Some(rounds), None) => trace.repeated(rounds),
+                (None, _) => trace,
             };
             let prepared = Prepared {
+                recording: start.map(|start| Arc::new(start.on(&scenario.cluster, &mut trace.keys))),
                 round,
                 lone_from: trace.keys.len(),
                 keys: Arc::new(trace.keys),
@@ -135,8 +144,39 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
         popularity,
         lens_fixed: true,
         round: 0,
+        recording: None,
         describe: format!("{name} over {} keys", number::count(n)),
     })
+}
+
+/// Cuts the values that no server stores to a size that the servers still refuse. Returns the size of their largest
+/// item.
+fn limit_sizes(trace: &mut Trace, scenario: &Scenario) -> Result<u32, TraceError> {
+    let behaviour = Behaviour::of(scenario)
+        .ok()
+        .filter(|_| scenario.cluster.mode != Mode::Attach);
+    let most = behaviour.map_or(ATTACHED_ITEM_BYTES_MAX, |behaviour| {
+        behaviour.server.item_size_max_bytes
+    });
+    let most = u32::try_from(most).unwrap_or(u32::MAX - 1);
+    let large = trace.rows.iter().filter(|row| row.value_len > most);
+    if let Some(largest) = large.clone().map(|row| row.value_len).max()
+        && 2 * large.count() > trace.rows.len()
+    {
+        return Err(TraceError::File {
+            file: trace.name.clone(),
+            why: format!(
+                "most values are larger than the {} that a server stores, up to {}. Sizes must be in bytes",
+                number::bytes(most.into()),
+                number::bytes(largest.into())
+            ),
+        });
+    }
+    trace
+        .rows
+        .iter_mut()
+        .for_each(|row| row.value_len = row.value_len.min(most + 1));
+    Ok(most)
 }
 
 /// The requests per second of a trace, if it has times.
@@ -183,24 +223,23 @@ fn rounds(scenario: &Scenario, rows: &[Row]) -> u32 {
 }
 
 impl Prepared {
-    /// The factor by which a replay is expected to change times to live. `None` unless a trace has times.
+    /// The expected duration of a replay, divided by that of its trace. `None` unless a trace has times.
     pub(super) fn ttl_factor(&self, scenario: &Scenario) -> Option<f64> {
         let rows = self.rows.as_ref()?;
         Some(trace_rate(rows)? / replay_rate(scenario, rows))
     }
 
     /// Notes in `outcome` how a replay of `issued` requests differed from its trace.
-    pub(super) fn add_caveats(
-        &self,
-        outcome: &mut Outcome,
-        scenario: &Scenario,
-        issued: u64,
-        ttl_factor: f64,
-    ) {
+    pub(super) fn add_caveats(&self, outcome: &mut Outcome, issued: u64) {
         let Some(rows) = &self.rows else {
             return;
         };
         let caveats = &mut outcome.caveats;
+        caveats.extend(
+            self.recording
+                .as_ref()
+                .and_then(|recording| recording.difference(&outcome.measured)),
+        );
         let rounds = (issued as f64 / self.round as f64).ceil();
         if rounds > 1.0 {
             caveats.push(format!(
@@ -214,31 +253,6 @@ impl Prepared {
             let rows = number::count(rows.len() as u64);
             caveats.push(format!(
                 "After {rows} requests, all keys came again. From there on, the hit rate is too high."
-            ));
-        }
-        let of_scenario = scenario.workload.ttl.iter().flat_map(|ttl| {
-            let mix = ttl.mix.iter().map(|one| one.ttl);
-            ttl.base
-                .map(|base| base.0)
-                .into_iter()
-                .chain(mix)
-                .map(|ttl| ttl.as_secs_f64())
-        });
-        let of_rows = rows[..self.round]
-            .iter()
-            .filter_map(|row| row.ttl_seconds)
-            .filter(|ttl| *ttl > 0);
-        let shortest = of_scenario.chain(of_rows.min().map(f64::from)).reduce(f64::min);
-        if let Some(shortest) = shortest.filter(|_| !(0.9..1.1).contains(&ttl_factor)) {
-            let pace = number::three_digits(1.0 / ttl_factor);
-            let is_too_fast = shortest * ttl_factor < 1.0;
-            outcome.hits_too_often |= is_too_fast;
-            let floor = match is_too_fast {
-                true => " None can be shorter than a second, so some items lived too long.",
-                false => "",
-            };
-            caveats.push(format!(
-                "The trace ran at {pace} times its own speed, and so did all times to live.{floor}"
             ));
         }
     }

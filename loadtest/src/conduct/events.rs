@@ -56,6 +56,8 @@ impl<W: World> Run<'_, W> {
             felt_after_seconds: 0.0,
             overlaps: self.is_in_event(),
             away: Vec::new(),
+            began_seconds: self.world.now() as f64 / 1e9,
+            price: None,
         };
         // List events in the order in which they started, although an event that another one triggers finishes
         // first.
@@ -340,7 +342,8 @@ impl<W: World> Run<'_, W> {
             self.world
                 .with(|core, now| core.touched(keys, Some(*seconds), now));
         }
-        fired.felt_after_seconds = jitter.apply(base, u32::MAX).0 as f64;
+        let pace = self.world.core().ttl_factor().min(1.0);
+        fired.felt_after_seconds = jitter.apply(base, u32::MAX).0 as f64 * pace;
         self.begin_epoch(fired);
         Ok(())
     }
@@ -431,6 +434,15 @@ impl<W: World> Run<'_, W> {
             RouterUpdate::Nothing => {}
             RouterUpdate::Pool => self.world.set_pool(&next).await?,
             RouterUpdate::Route => self.world.reload(&next).await?,
+        }
+        // A replay sends minutes of requests in the time of one copy. Its requests would be over before the change.
+        let is_hasty = self.prepared.recording.is_some() && !self.world.core().is_open_loop();
+        while is_hasty
+            && tell == RouterUpdate::Pool
+            && !self.world.is_interrupted()
+            && self.world.is_changing().await?
+        {
+            self.world.pause(self.world.now() + nanos(CHANGE_POLL)).await;
         }
         let copies = !next.behind.is_empty() || (tell == RouterUpdate::Pool && self.behaviour.copies_items());
         let away: Vec<bool> = next.nodes.iter().map(|node| !node.reachable).collect();

@@ -7,8 +7,11 @@
 
 mod build;
 mod events;
+mod hindsight;
+mod lookout;
 mod periods;
 mod real;
+mod recording;
 mod run;
 mod simulated;
 mod timeline;
@@ -26,6 +29,7 @@ use tokio::sync::watch as tokio_watch;
 
 pub use self::build::{Prepared, prepare};
 use self::real::Real;
+pub(crate) use self::recording::memory_bytes as recorded_memory_bytes;
 use self::run::Run;
 use self::simulated::Simulated;
 use self::world::World as _;
@@ -136,6 +140,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
         Err(why) => Some(why),
     };
     run.drive().await;
+    let remarks = hindsight::explain(&mut run);
     // Node restart times depend on the machine and the routers. Simulate again with the measured times.
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()
@@ -152,6 +157,8 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     }
     outcome.started_unix_seconds = started_unix;
     outcome.unpredictable = unpredictable;
+    outcome.caveats.extend(remarks);
+    outcome.caveats.extend(run.world.left_changed().await);
     let stretches = run.world.core().recorder.stretches();
     run.world.end(outcome.interrupted).await;
     let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
@@ -160,6 +167,9 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
         outcome
     });
     let mut outcome = examined.await.map_err(|_panicked| RunError::Helper)?;
+    if scenario.cluster.mode != Mode::Attach {
+        outcome.doubt_evictions();
+    }
     if outcome.measured.metastable {
         let (scenario, prepared) = (scenario.clone(), prepared.clone());
         let simulation = tokio::task::spawn_blocking(move || protected(scenario, &prepared));

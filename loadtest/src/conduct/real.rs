@@ -12,17 +12,19 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
+use super::lookout::{self, Diary};
 use super::watch::{self, SharedWatch, Watch};
 use super::world::{TICK, World, lookaside};
 use super::{Prepared, Progress, RunError, Stage};
 use crate::clock;
 use crate::cluster::proxy::Passage;
-use crate::cluster::{Behaviour, Cluster, Memory, Needs, procfs};
+use crate::cluster::{Behaviour, Cluster, Memory, Needs, Pool, changes_pool, procfs};
 use crate::drive::lookaside::Lookaside;
-use crate::drive::shell::Shell;
+use crate::drive::shell::{Shell, nanos};
 use crate::fleet::Fleet;
+use crate::measure::causes::Sightings;
 use crate::measure::outcome::Outcome;
-use crate::scenario::{Action, Scenario};
+use crate::scenario::{Action, Mode, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
 
@@ -33,6 +35,8 @@ const EXEC_TIMEOUT: Duration = Duration::from_secs(120);
 const SAID_CHARS: usize = 300;
 /// The machine counts as too busy if a timer is this late, or by half of the request timeout.
 const STALL_MAX: Duration = Duration::from_millis(500);
+/// The time in which a running cluster reports an event or an eviction.
+const REPORT_SECONDS: f64 = 3.0;
 
 pub(super) struct Real<'a> {
     stage: &'a Stage,
@@ -43,6 +47,11 @@ pub(super) struct Real<'a> {
     replaced_lines: Vec<Range<usize>>,
     keys: Arc<KeySpace>,
     watch: SharedWatch,
+    /// What happens on a cluster that the run did not start, and the servers that it had at first.
+    diary: Option<Rc<RefCell<Diary>>>,
+    first_pool: Option<Pool>,
+    /// The servers as the routers last got them.
+    fleet: Fleet,
     tasks: JoinSet<()>,
     epoch: Instant,
     cpu_before: Option<u64>,
@@ -77,6 +86,9 @@ impl<'a> Real<'a> {
             replaced_lines: Vec::new(),
             keys: Arc::clone(&prepared.keys),
             watch: Rc::new(RefCell::new(Watch::default())),
+            diary: None,
+            first_pool: None,
+            fleet: fleet.clone(),
             tasks: JoinSet::new(),
             epoch,
             cpu_before: procfs::cpu_nanos(std::process::id()),
@@ -87,6 +99,13 @@ impl<'a> Real<'a> {
         world
             .tasks
             .spawn_local(watch::watch(Rc::clone(&world.watch), epoch));
+        if scenario.cluster.mode == Mode::Attach {
+            world.diary = Some(lookout::start(&world.cluster, epoch, &mut world.tasks));
+            world.watch.borrow_mut().count_from_now();
+            if any(changes_pool) && world.cluster.is_routed() {
+                world.first_pool = Some(world.cluster.pool().await?);
+            }
+        }
         let routers = world.cluster.router_addresses();
         if routers.is_empty() {
             for number in 0..fleet.nodes.len() {
@@ -117,6 +136,19 @@ impl<'a> Real<'a> {
         let share = self.connections.div_ceil(self.cluster.nodes().len()).max(1);
         let endpoint = self.cluster.endpoint(self.cluster.nodes()[number].front());
         self.open(self.shell.add_endpoint(&endpoint, share)).await
+    }
+
+    /// Says what the run's own events leave changed on a cluster that it did not start.
+    pub(super) async fn left_changed(&self) -> Option<String> {
+        let (first, (admin, _)) = (self.first_pool.as_ref()?, self.cluster.admin()?);
+        match self.cluster.pool().await {
+            Ok(now) => now
+                .way_back(first, &admin)
+                .map(|steps| format!("The run leaves the cluster changed. {steps}")),
+            Err(error) => Some(format!(
+                "The run may leave the cluster changed. Its router does not say: {error}."
+            )),
+        }
     }
 
     /// Shuts the cluster down, or hands it to the caller for `--keep-cluster`.
@@ -214,6 +246,10 @@ impl World for Real<'_> {
         Ok(self.cluster.still_needs(leaving).await?)
     }
 
+    async fn is_changing(&self) -> Result<bool, RunError> {
+        Ok(self.cluster.is_changing().await?)
+    }
+
     async fn stop_replaced(&mut self) {
         for lines in self.replaced_lines.drain(..) {
             self.shell.remove_target(lines);
@@ -249,7 +285,12 @@ impl World for Real<'_> {
     }
 
     async fn set_pool(&mut self, fleet: &Fleet) -> Result<(), RunError> {
-        Ok(self.cluster.set_pool(fleet).await?)
+        match self.first_pool {
+            Some(_) => self.cluster.edit_pool(&self.fleet, fleet).await?,
+            None => self.cluster.set_pool(fleet).await?,
+        }
+        self.fleet.clone_from(fleet);
+        Ok(())
     }
 
     async fn reload(&mut self, fleet: &Fleet) -> Result<(), RunError> {
@@ -304,7 +345,16 @@ impl World for Real<'_> {
         }
     }
 
+    fn sightings(&self) -> Option<Ref<'_, Sightings>> {
+        Some(Ref::map(self.diary.as_ref()?.borrow(), |diary| &diary.sightings))
+    }
+
     async fn final_sample(&mut self) {
+        // The cluster may not have reported the cause of the last misses yet.
+        let last_loss = self.shell.core().last_loss().unwrap_or(f64::NEG_INFINITY);
+        if let Ok(until) = Duration::try_from_secs_f64(last_loss + REPORT_SECONDS) {
+            self.pause(nanos(until)).await;
+        }
         self.tasks.shutdown().await;
         watch::sample_all(&self.watch, self.epoch, &mut HashMap::<SocketAddr, _>::new()).await;
     }

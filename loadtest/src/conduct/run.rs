@@ -13,6 +13,8 @@ use super::{Prepared, Progress, facts, left_out};
 use crate::cluster::Behaviour;
 use crate::drive::shell::nanos;
 use crate::fleet::Fleet;
+use crate::measure::causes::Notice;
+use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Figures, Outcome, Probe, Recovery, Row, Span};
 use crate::measure::recorder::{Curves, Recorder};
 use crate::measure::recovery::{Point, is_steady};
@@ -55,6 +57,9 @@ pub(super) struct Run<'a, W> {
     pub(super) phase: String,
     /// The Unix time at which the run's clock was 0. Live dashboards add event times to it.
     pub(super) started_unix_seconds: u64,
+    /// Whether `fired` holds the events of others too. `told_notices` of them have been logged.
+    pub(super) is_explained: bool,
+    told_notices: usize,
     probes: Vec<Probe>,
     /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
@@ -84,6 +89,8 @@ impl<'a, W: World> Run<'a, W> {
             predicted: None,
             phase: String::new(),
             started_unix_seconds: 0,
+            is_explained: false,
+            told_notices: 0,
             probes: Vec::new(),
             phase_started: (0, 0),
             phase_number: 0,
@@ -108,6 +115,11 @@ impl<'a, W: World> Run<'a, W> {
     }
 
     pub(super) async fn drive(&mut self) {
+        self.world.with(|core, _| core.begin_preload());
+        while self.world.core().is_preloading() && !self.interrupted {
+            self.world.wait(Nanos::MAX).await;
+            self.interrupted = self.world.is_interrupted();
+        }
         let start = self.world.now();
         let (scenario, prepared) = (self.scenario, self.prepared);
         self.world
@@ -221,6 +233,11 @@ impl<'a, W: World> Run<'a, W> {
             return;
         }
         self.told_at = now;
+        let seen = self.seen();
+        seen.iter()
+            .skip(self.told_notices)
+            .for_each(|mark| self.world.log(&mark.label));
+        self.told_notices = seen.len();
         let hit_rate = self.world.with(|core, _| core.recorder.take_recent());
         let progress = {
             let core = self.world.core();
@@ -244,6 +261,20 @@ impl<'a, W: World> Run<'a, W> {
             }
         };
         self.world.report_progress(&progress, || self.outcome());
+    }
+
+    /// A mark for each event that the run has seen on a cluster of others, until the run has explained them.
+    fn seen(&self) -> Vec<EventSummary> {
+        let Some(sightings) = self.world.sightings().filter(|_| !self.is_explained) else {
+            return Vec::new();
+        };
+        let mark = |notice: &Notice| EventSummary {
+            action: "mark".to_owned(),
+            label: happened(&notice.summary()),
+            at_get: self.world.core().recorder.get_at(notice.at),
+            ..notice.summary()
+        };
+        sightings.notices.iter().map(mark).collect()
     }
 
     /// The completed fraction of the run: by requests or by time if all phases allow it, and otherwise by phases.
@@ -321,9 +352,6 @@ impl<'a, W: World> Run<'a, W> {
         let (run, phases) = core.recorder.spans();
         outcome.series = core.recorder.series().to_vec();
         outcome.windows = core.recorder.windows();
-        self.prepared
-            .add_caveats(&mut outcome, self.scenario, core.issued(), core.ttl_factor());
-        outcome.caveats.extend(left_out(self.scenario, self.behaviour));
         outcome.interrupted = self.interrupted;
         outcome.started_unix_seconds = self.started_unix_seconds;
         outcome.elapsed_seconds = self.world.now() as f64 / 1e9;
@@ -341,7 +369,12 @@ impl<'a, W: World> Run<'a, W> {
         }
         outcome.unpaced = !core.is_open_loop();
         outcome.measured = Figures {
-            events: [summaries(&self.fired, &core.recorder), self.returns.clone()].concat(),
+            events: [
+                summaries(&self.fired, &core.recorder),
+                self.returns.clone(),
+                self.seen(),
+            ]
+            .concat(),
             metastable: is_metastable(
                 &outcome.series,
                 &phases,
@@ -352,6 +385,8 @@ impl<'a, W: World> Run<'a, W> {
             run,
             phases,
         };
+        self.prepared.add_caveats(&mut outcome, core.issued());
+        outcome.caveats.extend(left_out(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);
         outcome
@@ -389,6 +424,11 @@ fn summaries(fired: &[Fired], recorder: &Recorder) -> Vec<EventSummary> {
         let earlier = awaited.filter(|earlier| Some(*earlier) > summary.baseline);
         let baseline = earlier.or(summary.baseline);
         summary.after = recorder.after(epoch, baseline, fired.felt_after_seconds);
+        if let Some(price) = fired.price {
+            price.apply(&mut summary.after);
+            // The price is counted, so it needs no whole window.
+            summary.after.minimum = summary.after.minimum.or(recorder.hit_rate_of(epoch));
+        }
         summary.after.earlier_baseline = summary.after.minimum.and(earlier);
         summary.first_1k = recorder.first(epoch, 1_000);
         summary.first_5k = recorder.first(epoch, 5_000);

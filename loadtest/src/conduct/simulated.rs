@@ -23,6 +23,7 @@ use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::drive::shell::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::fleet::{Fleet, Holders};
 use crate::forecast::{Cache, Capacity};
+use crate::measure::causes::Sightings;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Curves;
 use crate::scenario::{RouterSpec, Scenario};
@@ -612,6 +613,10 @@ impl World for Simulated {
 
     async fn stop_replaced(&mut self) {}
 
+    async fn is_changing(&self) -> Result<bool, RunError> {
+        Ok(false)
+    }
+
     async fn flush(&mut self, numbers: &[usize]) -> Result<(), RunError> {
         for number in numbers {
             self.servers.caches[*number] = self.servers.empty();
@@ -692,6 +697,10 @@ impl World for Simulated {
     fn report_progress(&self, _progress: &Progress, _so_far: impl FnOnce() -> Outcome) {}
 
     async fn final_sample(&mut self) {}
+
+    fn sightings(&self) -> Option<Ref<'_, Sightings>> {
+        None
+    }
 
     fn complete(&self, outcome: &mut Outcome) {
         let mut limits = self.servers.limits.clone();

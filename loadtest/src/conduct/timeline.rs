@@ -1,8 +1,8 @@
 //! Types for a run's fired events and for their scheduled follow-up steps.
 
 use crate::cluster::Memory;
-use crate::measure::outcome::EventSummary;
-use crate::scenario::Action;
+use crate::measure::outcome::{After, Effect, EventSummary, Recovery};
+use crate::scenario::{Action, Fill, OnError};
 use crate::workload::arrival::Nanos;
 
 /// The record of one fired event.
@@ -16,6 +16,57 @@ pub(super) struct Fired {
     pub overlaps: bool,
     /// The nodes that the event has stopped or cut off.
     pub away: Vec<usize>,
+    /// When the run began to carry out the event. The summary has the time at which it took effect.
+    pub began_seconds: f64,
+    /// `None` unless the run has counted the price on a cluster that it did not start.
+    pub price: Option<Price>,
+}
+
+impl Fired {
+    /// An event that the run has only seen.
+    pub(super) fn of_others(summary: EventSummary, epoch: Option<usize>) -> Self {
+        Self {
+            began_seconds: summary.at_seconds,
+            summary,
+            epoch,
+            felt_after_seconds: 0.0,
+            overlaps: epoch.is_none(),
+            away: Vec::new(),
+            price: None,
+        }
+    }
+}
+
+/// The hits that an event has cost.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Price {
+    /// The misses, and when most of the hits had been lost. `None` if they must be estimated from the hit rate.
+    pub misses: Option<(f64, Recovery)>,
+    /// The gets that failed, and would have hit.
+    pub failed: f64,
+    pub fill: Fill,
+    pub on_error: OnError,
+}
+
+impl Price {
+    pub(super) fn apply(self, after: &mut After) {
+        let estimate = after.excess_misses.filter(|_| after.fell).unwrap_or(0.0);
+        let (misses, within) = self.misses.unwrap_or((estimate.round(), after.recovery));
+        let lost = misses + self.failed;
+        let spared = match (self.fill, self.on_error) {
+            (Fill::None, _) => lost,
+            (_, OnError::Fail) => self.failed,
+            (_, OnError::Backend) => 0.0,
+        };
+        after.extra_reads = Some(lost - spared);
+        after.extra_reads_within = if lost > 0.0 { within } else { Recovery::Unknown };
+        after.effect = Some(Effect {
+            lost,
+            spared,
+            passing: lost,
+            lasting: None,
+        });
+    }
 }
 
 /// A follow-up step of an event, scheduled for a later time.

@@ -39,6 +39,8 @@ pub(super) struct Watch {
     subjects: Vec<Subject>,
     last: HashMap<String, Counters>,
     rows: Vec<NodeRow>,
+    /// Whether the servers have counted other requests before the run.
+    have_history: bool,
 }
 
 /// The node and router statistics, shared between the sampling task and the run that adds and removes nodes.
@@ -106,6 +108,11 @@ impl Watch {
         }
     }
 
+    /// Leaves out what the servers have counted before their first sample.
+    pub(super) fn count_from_now(&mut self) {
+        self.have_history = true;
+    }
+
     fn record(&mut self, subject: &Subject, stats: Option<&HashMap<String, String>>, t: f64) {
         let cpu_nanos = subject.pid.and_then(procfs::cpu_nanos);
         let rss_bytes = subject.pid.and_then(procfs::rss_bytes);
@@ -122,7 +129,12 @@ impl Watch {
             evictions: number("evictions"),
             cpu_nanos,
         };
-        let last = self.last.get(&subject.name).copied().unwrap_or_default();
+        let first = if self.have_history {
+            now
+        } else {
+            Counters::default()
+        };
+        let last = self.last.get(&subject.name).copied().unwrap_or(first);
         // If a counter decreased, the process was restarted, so count from zero.
         let since = |now: u64, last: u64| if now >= last { now - last } else { now };
         let cpu_seconds = cpu_nanos.map(|nanos| since(nanos, last.cpu_nanos.unwrap_or(0)) as f64 / 1e9);

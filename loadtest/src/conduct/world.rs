@@ -14,6 +14,7 @@ use crate::drive::backing_store::BackingStore;
 use crate::drive::lookaside::{Lookaside, Map, Setup};
 use crate::drive::shell::nanos;
 use crate::fleet::Fleet;
+use crate::measure::causes::Sightings;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Recorder;
 use crate::scenario::{Mode, Scenario};
@@ -47,6 +48,8 @@ pub(super) trait World {
     /// Whether a router may still copy items from these nodes, or from one that was replaced.
     async fn still_needs(&self, leaving: &[usize]) -> Result<bool, RunError>;
     async fn stop_replaced(&mut self);
+    /// Whether a router is still moving keys.
+    async fn is_changing(&self) -> Result<bool, RunError>;
     async fn flush(&mut self, numbers: &[usize]) -> Result<(), RunError>;
     /// Sets the keys' TTL in seconds. `None` expires them immediately.
     async fn touch(&mut self, fleet: &Fleet, keys: &[u32], ttl: Option<u32>) -> Result<(), RunError>;
@@ -61,6 +64,8 @@ pub(super) trait World {
     fn is_watched(&self) -> bool;
     fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
     async fn final_sample(&mut self);
+    /// What has happened so far on a cluster that the run did not start. `None` for other clusters.
+    fn sightings(&self) -> Option<Ref<'_, Sightings>>;
     /// Adds results specific to the real or simulated cluster.
     fn complete(&self, outcome: &mut Outcome);
 }
@@ -117,5 +122,19 @@ pub(super) fn lookaside(
     });
     client.set_jitter(client_jitter(scenario).unwrap_or(Jitter::NONE));
     client.expect_pace(prepared.ttl_factor(scenario));
+    if scenario.cluster.mode == Mode::Attach {
+        client.keep_losses();
+    }
+    let recording = prepared.recording.as_deref();
+    let jitter = match recording.is_some_and(|recording| recording.is_memcached) {
+        true => Jitter::NONE,
+        false => behaviour.server.ttl_jitter,
+    };
+    client.follow(
+        recording
+            .map(|recording| Arc::clone(&recording.script))
+            .unwrap_or_default(),
+        jitter,
+    );
     Ok(client)
 }

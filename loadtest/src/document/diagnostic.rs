@@ -79,6 +79,11 @@ impl Display for Diagnostic {
             text,
             has_lines,
         } = &*self.origin.source;
+        // The user has not typed a built-in scenario, so its lines would only confuse.
+        if name.starts_with("builtin:") {
+            let colon = if self.expected.is_empty() { "" } else { ": " };
+            return write!(f, "{name}: {}{colon}{}", self.message, self.expected);
+        }
         let start = floor_boundary(text, self.origin.span.start);
         let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);
         let line_end = text[start..].find('\n').map_or(text.len(), |at| start + at);

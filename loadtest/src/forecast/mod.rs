@@ -22,6 +22,7 @@ use cluster::{HashKind, PlacementError};
 
 pub use cache::{Cache, Capacity};
 pub use simulation::Member;
+pub(crate) use traffic::{Key, habits};
 pub use traffic::{Share, Traffic};
 
 use footprint::Footprint;

@@ -29,16 +29,16 @@ pub struct Share {
 
 /// One key of the recording.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Key {
+pub(crate) struct Key {
     /// The indexes of this key's first and last request in the recording.
     pub(super) first: u32,
     pub(super) last: u32,
     pub(super) requests: u32,
     /// Whether the key's first recorded request was a hit. `None` if the recording does not say.
-    pub(super) was_there: Option<bool>,
-    pub(super) ttl: Option<u32>,
+    pub(crate) was_there: Option<bool>,
+    pub(crate) ttl: Option<u32>,
     /// Whether a client stores the key after a miss.
-    pub(super) is_filled: bool,
+    pub(crate) is_filled: bool,
     pub(super) kind: usize,
 }
 
@@ -126,10 +126,8 @@ impl Traffic {
         let all = Gaps::of((0..).zip(rows.iter().map(|row| row.key)), rows.len())?;
         let share_of = |op| requests.iter().filter(|one| one.op == op).count() as f64 / rows.len() as f64;
         let seconds = f64::from(rows.last()?.at_ms.saturating_sub(rows.first()?.at_ms).max(1)) / 1e3;
-        let (mut keys, facts) = keys(trace, seen);
-        let kinds = kinds(&mut keys, &facts, rows, &all);
-        borrow_ttls(&mut keys, &facts);
-        decide_fills(&mut keys, &facts, kinds.len());
+        let (keys, groups) = habits(trace, seen);
+        let kinds = kinds(&keys, groups, rows, &all);
         let traffic = Self {
             sets: share_of(Op::Set),
             deletes: share_of(Op::Delete),
@@ -218,8 +216,9 @@ fn keys(trace: &Trace, seen: &[Seen]) -> (Vec<Key>, Vec<Facts>) {
     (keys, all)
 }
 
-/// Groups the keys by prefix and size. Group 0 collects the keys of all groups with too few requests.
-fn kinds(keys: &mut [Key], facts: &[Facts], rows: &[Row], all: &Gaps) -> Vec<Kind> {
+/// Groups the keys by prefix and size, and returns the number of groups. Group 0 collects the keys of all groups
+/// with too few requests.
+fn group(keys: &mut [Key], facts: &[Facts]) -> usize {
     let class = |facts: &Facts| match facts.is_absent() {
         true => None,
         false => Some((facts.group, facts.size.saturating_add(NAME_LEN).ilog(8))),
@@ -233,7 +232,20 @@ fn kinds(keys: &mut [Key], facts: &[Facts], rows: &[Row], all: &Gaps) -> Vec<Kin
     for (key, facts) in keys.iter_mut().zip(facts) {
         key.kind = numbers.get(&class(facts)).copied().unwrap_or(0);
     }
-    let mut touches = vec![Vec::new(); numbers.len() + 1];
+    numbers.len() + 1
+}
+
+/// Finds out how clients treat each key of a trace. Also returns the number of groups of similar keys.
+pub(crate) fn habits(trace: &Trace, seen: &[Seen]) -> (Vec<Key>, usize) {
+    let (mut keys, facts) = keys(trace, seen);
+    let groups = group(&mut keys, &facts);
+    borrow_ttls(&mut keys, &facts);
+    decide_fills(&mut keys, &facts, groups);
+    (keys, groups)
+}
+
+fn kinds(keys: &[Key], groups: usize, rows: &[Row], all: &Gaps) -> Vec<Kind> {
+    let mut touches = vec![Vec::new(); groups];
     for (at, row) in rows.iter().enumerate() {
         touches[keys[row.key as usize].kind].push((at, row.key));
     }

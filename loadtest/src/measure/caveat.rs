@@ -7,12 +7,15 @@ use super::outcome::Outcome;
 pub(crate) enum Caveat {
     /// The run ended in the middle of the first wave of expiry, or before it.
     CutShort,
+    /// Before any change, a replay had another hit rate than its recording.
+    UnlikeRecording,
 }
 
 impl Caveat {
     const fn first_words(self) -> &'static str {
         match self {
             Self::CutShort => "The run ended before all items had expired",
+            Self::UnlikeRecording => "The replay differs from your recording",
         }
     }
 
@@ -21,9 +24,13 @@ impl Caveat {
         format!("{}{rest}", self.first_words())
     }
 
+    pub(crate) fn begins(self, text: &str) -> bool {
+        text.starts_with(self.first_words())
+    }
+
     /// The text of this caveat, if the run has it.
     pub(crate) fn of(self, outcome: &Outcome) -> Option<&str> {
         let mut caveats = outcome.caveats.iter().map(String::as_str);
-        caveats.find(|caveat| caveat.starts_with(self.first_words()))
+        caveats.find(|caveat| self.begins(caveat))
     }
 }

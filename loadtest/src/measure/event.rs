@@ -17,7 +17,8 @@ pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -
     for other in later.take_while(|other| other.shares_price()) {
         let servers = |event: &EventSummary| {
             let servers = event.label.strip_prefix(&event.action.replace('_', " "))?;
-            (!servers.is_empty() && !servers.starts_with(" zone ")).then(|| servers.to_owned())
+            (!servers.is_empty() && !servers.starts_with(" zone ") && servers != " the router")
+                .then(|| servers.to_owned())
         };
         let alike = all
             .iter_mut()
@@ -68,6 +69,8 @@ pub fn happened(event: &EventSummary) -> String {
         "flush" if servers.is_empty() => "all servers were emptied".to_owned(),
         "flush" => with("was emptied"),
         "network" => with("lost its network"),
+        "outage" if event.label.ends_with(" the router") => "the router stopped answering".to_owned(),
+        "outage" => with("stopped answering"),
         "warmup_route" if servers.is_empty() => "the old servers left".to_owned(),
         "warmup_route" => "new servers joined".to_owned(),
         "expire" => "keys expired".to_owned(),

@@ -224,7 +224,7 @@ pub static METRICS: &[Metric] = &[
     })
     .of_change()
     .better(Higher),
-    metric("extra_reads", "Extra database reads", Count, "Database reads until the next change, minus those of the same requests without any change. Reports show a saving as a negative number, and thresholds take it as 0. For a cluster that cannot be simulated, this is an estimate", |v| {
+    metric("extra_reads", "Extra database reads", Count, "Database reads until the next change, minus those of the same requests without any change. Reports show a saving as a negative number, and thresholds take it as 0. On a running cluster that evicts items, this is an estimate", |v| {
         let after = v.event?.after;
         after.extra_reads.or(after.excess_misses).map(f64::round)
     })
@@ -312,6 +312,9 @@ pub static METRICS: &[Metric] = &[
     }),
     metric("misses.evicted", "Misses: evicted for lack of memory", Count, "Misses of keys that a server had removed to make room for new items", |v| {
         count(v.span.totals.misses_by_reason.evicted)
+    }),
+    metric("misses.unknown", "Misses: reason unknown", Count, "Misses of stored keys that no event and no eviction explains", |v| {
+        count(v.span.totals.unknown_misses())
     }),
     metric("backend.reads", "Database reads", Count, "Reads that the simulated database got, after misses, errors and timeouts", |v| count(v.span.totals.backend_reads)).better(Lower),
     metric("backend.peak", "Most database reads in one second", Count, "Database reads in the busiest second, at whatever time that second begins", |v| v.span.backend_peak).better(Lower),

@@ -1,6 +1,7 @@
 //! A run's measurements: windows, miss reasons, the cost of events, and the outcome that all reports are
 //! built from. The module does no I/O and reads no clock. Callers pass in what happened and when.
 
+pub(crate) mod causes;
 pub(crate) mod caveat;
 pub mod effect;
 pub mod event;

@@ -75,6 +75,16 @@ impl Outcome {
         self.workload.starts_with("trace")
     }
 
+    /// Takes back the reason "evicted" if no server has evicted anything. The reason of those misses is then unknown.
+    pub(crate) fn doubt_evictions(&mut self) {
+        if self.nodes.iter().all(|row| row.evictions == 0) {
+            let spans = self.measured.phases.iter_mut().chain([&mut self.measured.run]);
+            spans.for_each(|span| span.totals.misses_by_reason.evicted = 0);
+            let rows = self.series.iter_mut().chain(&mut self.windows);
+            rows.for_each(|row| row.misses_by_reason.evicted = 0);
+        }
+    }
+
     /// Whether durations depend on the speed of the machine. Reports then count reads instead of seconds.
     pub(crate) fn counts_reads(&self) -> bool {
         self.unpaced || self.is_replay()
@@ -240,6 +250,12 @@ impl Totals {
         ratio(self.hits, self.hits + self.misses)
     }
 
+    /// The misses for which there is no evidence of a reason.
+    pub(crate) fn unknown_misses(&self) -> u64 {
+        let known: u64 = self.misses_by_reason.named().iter().map(|(_, count)| count).sum();
+        self.misses.saturating_sub(known)
+    }
+
     /// The database reads of clients whose get failed or timed out.
     pub(crate) fn reads_after_failures(&self) -> u64 {
         let failed_gets = self
@@ -262,7 +278,7 @@ pub fn ratio(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| part as f64 / whole as f64)
 }
 
-/// Miss counts by reason. Each miss is counted under exactly one reason.
+/// Miss counts by reason. Each miss is counted under at most one reason. The reason of the others is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissCounts {
@@ -276,7 +292,7 @@ pub struct MissCounts {
     pub node_cold: u64,
     /// Misses because the key was assigned to another node after it was stored.
     pub remapped: u64,
-    /// Misses with no other explanation, which are attributed to eviction.
+    /// Misses with no other explanation, while a server has evicted items.
     pub evicted: u64,
 }
 

@@ -14,6 +14,8 @@ use super::HEADER;
 
 /// Bytes that would end a field of a comment line or of a CSV row.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b',').add(b'"').add(b'%').add(b'=');
+/// No server stores an item in fewer bytes. The time of a forecast grows with the items for each byte.
+const ITEM_BYTES_MIN: f64 = 8.0;
 
 /// The state of one server, and its counters while it was observed.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -99,7 +101,8 @@ impl Server {
         for (name, number) in server.numbers() {
             *number = read(name)?;
         }
-        (server.memory > 0.0 && server.hits <= server.gets).then_some(server)
+        let has_room = server.items * ITEM_BYTES_MIN <= server.memory + server.flash;
+        (server.memory > 0.0 && has_room && server.hits <= server.gets).then_some(server)
     }
 }
 
@@ -123,6 +126,22 @@ impl About {
     pub fn recorded_share(&self, of: impl Fn(&Server) -> f64) -> f64 {
         let recorded = self.servers.iter().filter(|server| server.is_recorded);
         recorded.map(&of).sum::<f64>() / self.sum(&of)
+    }
+
+    /// Whether all servers are stock memcached.
+    pub(crate) fn is_memcached(&self) -> bool {
+        self.servers.iter().all(|server| !server.is_cache_node)
+    }
+
+    /// The share of the fleet's keys that the recording holds.
+    pub(crate) fn share_of_keys(&self) -> f64 {
+        let share = self.recorded_share(|server| server.items);
+        self.keep
+            * if share > 0.0 {
+                share
+            } else {
+                self.recorded_share(|_| 1.0)
+            }
     }
 
     /// Inserts the comment lines that describe the servers into the CSV text from [`trace`](super::trace()).
@@ -191,6 +210,7 @@ mod tests {
         assert_eq!(about.recorded_share(|server| server.gets), 0.5);
         assert_eq!(Trace::of("recording", text.as_bytes()).unwrap().rows.len(), 1);
         assert_eq!(About::read(&text.replace("gets=10", "gets=NaN")), Err(3));
+        assert_eq!(About::read(&text.replace("items=0", "items=1e15")), Err(3));
         assert_eq!(
             About::read("time_s,key,size,op,ttl\n0.000,key,50,get,\n"),
             Ok(None)

@@ -1,4 +1,4 @@
-//! Converts a server's `watch` events into trace rows. This module does no I/O and reads no clock.
+//! Converts a server's `watch` events into trace rows. Only `file` does I/O, and nothing reads a clock.
 //!
 //! A server logs lookups, including the one at the start of a `set` or `delete`. A miss and its fill become a
 //! single row, because a replay fills its own misses:
@@ -13,6 +13,7 @@
 //! ```
 
 pub mod about;
+pub(crate) mod file;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;

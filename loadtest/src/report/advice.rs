@@ -3,6 +3,7 @@
 use super::costs::{self, TIMES_MAX, changes, long, times_words};
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
+use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ratio};
 use crate::number::{count, percent, whole};
 
@@ -10,6 +11,8 @@ use crate::number::{count, percent, whole};
 const AVOIDABLE: f64 = 0.02;
 /// Changes need no plan if they cost less than this fraction of the misses of their time, and cause no peak.
 const NEGLIGIBLE: f64 = 0.02;
+/// A warm change may lose this many hits, to writes at the moment of the change.
+const FEW: f64 = 20.0;
 
 pub(super) fn advice(outcome: &Outcome) -> String {
     let totals = &outcome.measured.run.totals;
@@ -37,15 +40,22 @@ pub(super) fn advice(outcome: &Outcome) -> String {
     };
     let longer =
         costs::is_unmeasured(outcome).then_some("Make the phases before and after the change longer.");
-    let slower = outcome
+    let shorter = outcome
         .hits_too_often
-        .then_some("Replay the trace more slowly, or record a longer one. The reason is below.");
+        .then_some("Record a longer trace, or make the run shorter. The reason is below.");
+    let unlike = Caveat::UnlikeRecording
+        .of(outcome)
+        .map(|_| "Give the run the same kind and number of servers as you recorded, with the same memory.");
     let mut advice: Vec<String> = first
         .into_iter()
         .chain(longer)
-        .chain(slower)
+        .chain(shorter)
+        .chain(unlike)
         .map(str::to_owned)
         .collect();
+    advice.extend(costs::unknown_misses(outcome).map(|misses| {
+        format!("Find out why {} reads missed keys that were stored. The run has seen no event and no eviction that explains them.", count(misses))
+    }));
     advice.extend(improvement(outcome));
     advice.extend(failures(outcome));
     if advice.is_empty() && Caveat::CutShort.of(outcome).is_some() {
@@ -101,7 +111,9 @@ fn failures(outcome: &Outcome) -> Vec<String> {
         .filter(|event| event.action != "mark");
     let first = events.next();
     let rows = outcome.series.iter();
-    let later = rows.filter(|row| first.is_some_and(|event| row.t + row.seconds > event.at_seconds));
+    // A run notices an outage only after the first requests have failed.
+    let began = first.map(|event| event.at_seconds - f64::from(event.action == "outage"));
+    let later = rows.filter(|row| began.is_some_and(|began| row.t + row.seconds > began));
     let after = later.map(|row| row.failed).sum::<u64>().min(all);
     let mut advice = Vec::new();
     if after > 0 {
@@ -153,9 +165,12 @@ fn improvement(outcome: &Outcome) -> Vec<String> {
     }
     let mut advice: Vec<String> = match &outcome.remedies {
         Some(remedies) => remedies.iter().map(remedy).collect(),
-        None => Vec::from_iter(by_reasons(outcome)),
+        None => by_events(outcome)
+            .into_iter()
+            .chain(by_reasons(outcome))
+            .collect(),
     };
-    let make = if advice.is_empty() {
+    let make = if advice.is_empty() || outcome.remedies.is_none() {
         "Make"
     } else {
         "Otherwise, make"
@@ -230,6 +245,29 @@ fn remedy(remedy: &Remedy) -> String {
         whole(remedy.after),
         whole(remedy.before)
     )
+}
+
+/// Advice on the costly events of a cluster that cannot be simulated.
+fn by_events(outcome: &Outcome) -> Vec<String> {
+    let totals = &outcome.measured.run.totals;
+    let is_many =
+        |misses: u64| misses as f64 > (NEGLIGIBLE * outcome.measured.misses_during_changes()).max(FEW);
+    let mut outages = outcome
+        .measured
+        .events
+        .iter()
+        .filter(|event| event.action == "outage");
+    let outage = outages.next().map(|event| {
+        let copies = match is_many(totals.misses_by_reason.node_cold) {
+            true => " With two copies of each item (`router --copies 2`), another server can answer.",
+            false => "",
+        };
+        format!("Find out why {}.{copies}", happened(event))
+    });
+    // After evictions, a warm change looks like a cold one.
+    let was_cold = is_many(totals.misses_by_reason.remapped) && totals.misses_by_reason.evicted == 0;
+    let cold = was_cold.then(|| "Keys moved without their values. Let Hearth's router copy the items, as `hearth add` and `hearth remove` do.".to_owned());
+    outage.into_iter().chain(cold).collect()
 }
 
 /// Returns advice based on why reads missed, such as eviction or expiry, for a run that cannot be simulated.

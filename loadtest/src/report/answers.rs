@@ -6,6 +6,7 @@ use super::advice::advice;
 use super::costs::{self, RUN_ENDED, TIMES_MAX, changes, costliest, lasting, long, times_words, what};
 use super::table::wrapped;
 use super::verdict::Verdict;
+use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Outcome, Recovery, ThresholdEnd, ratio};
 use crate::number::{count, percent, seconds, whole};
 
@@ -120,7 +121,9 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         1 => "1 read returned an outdated value. ".to_owned(),
         reads => format!("{} reads returned an outdated value. ", count(reads)),
     };
-    if outcome.hits_too_often {
+    if let Some(difference) = Caveat::UnlikeRecording.of(outcome) {
+        news += &format!("{difference} ");
+    } else if outcome.hits_too_often {
         news += "This replay hits more often than the recorded traffic would. ";
     }
     if failed > FAILED {
@@ -148,7 +151,13 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         ([event], _) => format!("{lost} {hits} lost when {}.{gained}", what(outcome, event)),
         (several, _) => format!("{lost} {hits} lost in {} changes.{gained}", several.len()),
     };
-    format!("{news}{cost}")
+    match costs::unknown_misses(outcome) {
+        Some(misses) => format!(
+            "{news}{cost} {} reads missed for an unknown reason.",
+            count(misses)
+        ),
+        None => format!("{news}{cost}"),
+    }
 }
 
 fn failed_share(outcome: &Outcome) -> f64 {
@@ -303,7 +312,10 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
         let reads = count(outcome.measured.run.totals.backend_reads);
         let why = match costs::is_unmeasured(outcome) {
             true => "That is not known, because too few reads came before or after the change.",
-            false => "No server changed.",
+            false if outcome.unpredictable.is_none() && costs::unknown_misses(outcome).is_none() => {
+                "No server changed."
+            }
+            false => "The run has seen no event.",
         };
         return format!("{why} The database got {reads} requests in all.");
     };
@@ -523,7 +535,7 @@ mod tests {
             ..joined(0.895, 0.0, Recovery::Unknown)
         };
         assert!(headline(&outcome).starts_with("This replay hits more often"));
-        assert!(texts(&outcome)[2].contains("more slowly"));
+        assert!(texts(&outcome)[2].contains("longer trace"));
     }
 
     #[test]

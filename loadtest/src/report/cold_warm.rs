@@ -19,6 +19,9 @@ pub(crate) struct Cost {
     /// The hit rates with and without the change, if they still differ at the end.
     pub(crate) hit_rate_at_end: Option<f64>,
     pub(crate) hit_rate_at_end_unchanged: Option<f64>,
+    /// The reads after the change. All counts refer to them.
+    pub(crate) reads_after: u64,
+    pub(crate) keys_moved: Option<f64>,
     pub(crate) database_reads_after: u64,
     pub(crate) failed_requests: u64,
     pub(crate) wrong_values: u64,
@@ -47,6 +50,8 @@ impl Cost {
             hit_rate_after: after.hit_rate(),
             hit_rate_at_end: lasting.map(|[with, _]| with),
             hit_rate_at_end_unchanged: lasting.map(|[_, without]| without),
+            reads_after: after.gets,
+            keys_moved: event.and_then(|event| event.remapped),
             database_reads_after: after.backend_reads,
             failed_requests: run.failed(),
             wrong_values: run.mismatches,
@@ -62,6 +67,19 @@ impl Cost {
             (lost, _) => format!("loses {} hits", count(lost)),
         }
     }
+}
+
+/// Says what a cold change costs with each hash.
+pub(crate) fn of_hashes(cold: &[(String, Cost)]) -> String {
+    let of_hash = |(hash, cost): &(String, Cost)| {
+        format!(
+            "With {hash}, {} of the keys move, and the cache {}.",
+            percent(cost.keys_moved),
+            cost.balance()
+        )
+    };
+    let all: Vec<String> = cold.iter().map(of_hash).collect();
+    format!("Cold, keys move without their values. {}", all.join(" "))
 }
 
 /// The answer in a few sentences, the main one first. Each element is a paragraph.
@@ -91,7 +109,8 @@ pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2]) -> Vec<Str
         .saturating_sub(warm.database_reads_after);
     let more = ratio(more, warm.database_reads_after).filter(|more| *more >= 0.005);
     out.push(format!(
-        "After the change, the database got {} reads cold, and {} warm{}.",
+        "In the {} reads after the change, the database got {} reads cold, and {} warm{}.",
+        count(warm.reads_after),
         count(cold.database_reads_after),
         count(warm.database_reads_after),
         more.map_or_else(String::new, |more| format!(

@@ -77,6 +77,8 @@ pub struct Comparison {
     pub sentence: String,
     /// Custom advice that replaces the default recommendation of the better run.
     pub advice: Option<String>,
+    /// What the reader must know about the runs, beside their own caveats.
+    pub(crate) notes: Vec<String>,
     names: Vec<String>,
     rows: Vec<Row>,
     /// The latencies that repeated runs have measured, or that a threshold has judged differently.
@@ -464,6 +466,7 @@ impl Comparison {
             ),
             sentence: String::new(),
             advice: None,
+            notes: Vec::new(),
             names: groups.iter().map(|group| group.name.clone()).collect(),
             rows: rows.collect(),
             backed: backed_latencies(groups),
@@ -473,7 +476,10 @@ impl Comparison {
             [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
-        comparison.sentence = doubts(groups) + &sentence;
+        let unlike = Caveat::UnlikeRecording
+            .of(first)
+            .map_or_else(String::new, |text| format!("{text} "));
+        comparison.sentence = doubts(groups) + &unlike + &sentence;
         let mut runs = groups.iter().flat_map(|group| &group.runs);
         if groups.len() > 1
             && runs.any(|run| Caveat::CutShort.of(run).is_some())
@@ -670,6 +676,17 @@ impl Comparison {
     /// The first deciding row in which the groups differ, and the best group in it.
     fn best(&self) -> Option<(&Row, usize)> {
         self.deciding_rows().find_map(|row| Some((row, row.best()?)))
+    }
+
+    /// The title of the metric that decides the comparison, and each group's figure.
+    pub(super) fn deciding_figures(&self) -> Option<(&'static str, Vec<String>)> {
+        let (row, _) = self.best()?;
+        let figures = row
+            .cells
+            .iter()
+            .flatten()
+            .map(|figure| row.metric.unit.text(figure.mean));
+        Some((row.metric.title(), figures.collect()))
     }
 
     /// Which of the groups to prefer.

@@ -10,6 +10,8 @@ const FALL: f64 = 1.2;
 /// Reports state the rise in database reads as a multiple only up to this factor. Above it, they give the share of
 /// all reads.
 pub(super) const TIMES_MAX: f64 = 20.0;
+/// A report names the misses without a reason from this share of the gets on, and from this number.
+const UNKNOWN: (f64, f64) = (0.002, 20.0);
 
 /// What [`observed`] returns if no other change follows.
 pub(super) const RUN_ENDED: &str = "the run ended";
@@ -48,6 +50,14 @@ pub(super) fn unexpected_stale_reads(outcome: &Outcome) -> u64 {
     } else {
         outcome.measured.run.totals.stale_reads
     }
+}
+
+/// The misses without a reason, if they are many and no simulation has priced them.
+pub(super) fn unknown_misses(outcome: &Outcome) -> Option<u64> {
+    let totals = &outcome.measured.run.totals;
+    let is_priced = outcome.unpredictable.is_none() && !changes(outcome).is_empty();
+    let least = (UNKNOWN.0 * totals.gets as f64).max(UNKNOWN.1);
+    Some(totals.unknown_misses()).filter(|unknown| *unknown as f64 >= least && !is_priced)
 }
 
 /// Whether the run had changes, but too few reads to measure any of them.
@@ -103,7 +113,6 @@ pub(super) fn for_good(outcome: &Outcome) -> Option<f64> {
         .events
         .iter()
         .any(|event| event.action == "remove_node");
-    // A miss without another reason counts as evicted, even if no server has evicted anything.
     let has_evicted = outcome.nodes.is_empty() || outcome.nodes.iter().any(|node| node.evictions > 0);
     let is_full = has_evicted && outcome.measured.run.totals.misses_by_reason.evicted > 0;
     let [with, without] = lasting(outcome)?;

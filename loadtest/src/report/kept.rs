@@ -1,7 +1,4 @@
 //! A terminal chart of the hit rate around server changes, with one line per run.
-//!
-//! If the servers have room for all items, it counts only the misses that the changes caused. Otherwise it counts
-//! all misses, because a change can then also cause misses that are recorded as evictions.
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -18,7 +15,7 @@ const HEIGHT: usize = 10;
 /// Number of chart rows between two labels on the y-axis. `STEPS` lists the possible differences between
 /// neighboring labels.
 const MARK: usize = 3;
-const STEPS: [f64; 7] = [0.01, 0.02, 0.03, 0.05, 0.1, 0.2, 0.3];
+const STEPS: [f64; 10] = [0.01, 0.02, 0.03, 0.04, 0.05, 0.07, 0.1, 0.15, 0.2, 0.3];
 /// Number of dot columns and dot rows in a braille character.
 const DOTS: (usize, usize) = (2, 4);
 
@@ -32,29 +29,8 @@ pub fn lost(outcome: &Outcome) -> u64 {
 /// caused by server changes count.
 #[must_use]
 pub fn points(outcome: &Outcome) -> Vec<(i64, f64)> {
-    let points = line(outcome, Misses::OfChanges).into_iter();
+    let points = line_of(outcome, |row| row.misses_by_reason.of_changes()).into_iter();
     points.filter(|(at, _)| (-BEFORE..=AFTER).contains(at)).collect()
-}
-
-/// The misses that a chart counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Misses {
-    OfChanges,
-    All,
-}
-
-impl Misses {
-    fn of(runs: [&Outcome; 2]) -> Self {
-        let has_room = |run: &&Outcome| {
-            let reasons = run.measured.run.totals.misses_by_reason;
-            (reasons.evicted + reasons.expired) * 100 <= run.measured.run.totals.misses
-        };
-        if runs.iter().all(has_room) {
-            Self::OfChanges
-        } else {
-            Self::All
-        }
-    }
 }
 
 fn first_change(outcome: &Outcome) -> i64 {
@@ -65,34 +41,47 @@ fn first_change(outcome: &Outcome) -> i64 {
         .map_or(0, |event| event.at_get.cast_signed())
 }
 
-fn line(outcome: &Outcome, misses: Misses) -> Vec<(i64, f64)> {
+/// The hit rate of each window, by the gets since the first event.
+fn line(outcome: &Outcome) -> Vec<(i64, f64)> {
+    line_of(outcome, |row| row.misses)
+}
+
+fn line_of(outcome: &Outcome, misses: fn(&Row) -> u64) -> Vec<(i64, f64)> {
+    let gets = |row: &Row| row.hits + row.misses + row.failed;
     let point = |row: &Row| {
-        let at = (row.first_get + (row.hits + row.misses) / 2).cast_signed() - first_change(outcome);
-        let misses = match misses {
-            Misses::OfChanges => row.misses_by_reason.of_changes(),
-            Misses::All => row.misses,
-        };
-        Some((at, ratio(row.hits, row.hits + misses)?))
+        let at = (row.first_get + gets(row) / 2).cast_signed() - first_change(outcome);
+        Some((at, ratio(row.hits, row.hits + misses(row))?))
     };
-    outcome.windows.iter().filter_map(point).collect()
+    // The hit rate of a short window is chance, and no figure of the report has it.
+    let whole = outcome.windows.iter().map(gets).max().unwrap_or(0);
+    outcome
+        .windows
+        .iter()
+        .filter(|row| gets(row) == whole)
+        .filter_map(point)
+        .collect()
 }
 
 /// The chart with its title. It is empty if the runs have too few gets after the change to draw a line.
-pub(crate) fn titled(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
-    let misses = Misses::of([usual.1, ours.1]);
-    let title = match misses {
-        _ if line(usual.1, misses).iter().filter(|point| point.0 > 0).count() < 2 => return String::new(),
-        Misses::OfChanges => "Hit rate, counting only the misses that server changes cause",
-        Misses::All => "Hit rate",
-    };
-    format!("{title}\n{}\n", text(usual, ours))
+pub(crate) fn titled(usual: &[(&str, &Outcome)], ours: (&str, &Outcome)) -> String {
+    match line(ours.1).iter().filter(|point| point.0 > 0).count() {
+        0 | 1 => String::new(),
+        _ => format!("Hit rate\n{}\n", chart(usual, ours)),
+    }
 }
 
 /// Draws the hit rate chart in 80 columns, with `usual` as a thin line and `ours` as a thick one.
 #[must_use]
 pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
-    let misses = Misses::of([usual.1, ours.1]);
-    let lines = [usual, ours].map(|(_, outcome)| line(outcome, misses));
+    chart(&[usual], ours)
+}
+
+fn chart(usual: &[(&str, &Outcome)], ours: (&str, &Outcome)) -> String {
+    let lines: Vec<_> = [ours]
+        .iter()
+        .chain(usual)
+        .map(|(_, outcome)| line(outcome))
+        .collect();
     let last = lines[0].last().map_or(AFTER, |point| point.0.max(1));
     let gets = -BEFORE.min(last / 3)..last;
     // A cache that is still warming up before the chart begins must not stretch its scale.
@@ -108,15 +97,22 @@ pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
     let row = |share: f64, rows: usize| cell((top - share) / (marks * step), rows);
     let share_at = |points: &[(i64, f64)], place: f64| share_at(points, &gets, place);
     let mut thin = [[0_u32; WIDTH]; HEIGHT];
-    let mut last = None;
-    for at in 0..WIDTH * DOTS.0 {
-        let Some(share) = share_at(&lines[0], (at as f64 + 0.5) / (WIDTH * DOTS.0) as f64) else {
-            continue;
-        };
-        let here = row(share, HEIGHT * DOTS.1);
-        let from = last.replace(here).unwrap_or(here);
-        for dot in from.min(here)..=from.max(here) {
-            thin[dot / DOTS.1][at / DOTS.0] |= BRAILLE[dot % DOTS.1][at % DOTS.0];
+    for line in &lines[1..] {
+        let mut last = None;
+        for at in 0..WIDTH * DOTS.0 {
+            let Some(share) = share_at(line, (at as f64 + 0.5) / (WIDTH * DOTS.0) as f64) else {
+                continue;
+            };
+            // The middle of a character stands for the value of its row.
+            let here = ((top - share) / (marks * step)).clamp(0.0, 1.0) * (HEIGHT - 1) as f64 + 0.5;
+            let here = cell(
+                (here * DOTS.1 as f64 - 0.5) / (HEIGHT * DOTS.1 - 1) as f64,
+                HEIGHT * DOTS.1,
+            );
+            let from = last.replace(here).unwrap_or(here);
+            for dot in from.min(here)..=from.max(here) {
+                thin[dot / DOTS.1][at / DOTS.0] |= BRAILLE[dot % DOTS.1][at % DOTS.0];
+            }
         }
     }
     let mut picture = thin.map(|line| {
@@ -128,11 +124,15 @@ pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
             }
         })
     });
-    let share = |at: usize| Some((at, share_at(&lines[1], (at as f64 + 0.5) / WIDTH as f64)?));
+    let share = |at: usize| Some((at, share_at(&lines[0], (at as f64 + 0.5) / WIDTH as f64)?));
     for (at, share) in (0..WIDTH).filter_map(share) {
         picture[row(share, HEIGHT)][at] = '━';
     }
-    let mut out = format!("        ━━━━ {}   ⠤⠤⠤⠤ {}\n", ours.0, usual.0);
+    let thin_name = match usual {
+        [(name, _)] => name,
+        _ => "cold, one line for each hash",
+    };
+    let mut out = format!("        ━━━━ {}   ⠤⠤⠤⠤ {thin_name}\n", ours.0);
     for (number, line) in picture.iter().enumerate() {
         let scale = match number % MARK {
             0 => format!("{:.0} %", (top - (number / MARK) as f64 * step).abs() * 100.0),
@@ -141,7 +141,7 @@ pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
         let line: String = line.iter().collect();
         let _ = writeln!(out, "{scale:>6} ┤{}", line.trim_end());
     }
-    out + &axis(usual.1, &gets)
+    out + &axis(ours.1, &gets)
 }
 
 /// Draws the lower axis, with a mark and a label for each change.
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_change_cost_is_drawn() {
+    fn the_points_have_only_what_the_change_cost() {
         let points = points(&run(160));
         let at = |at: i64| points.iter().find(|point| point.0 == at).map(|point| point.1);
         assert_eq!(at(-500), Some(1.0), "keys never seen are no loss");
@@ -250,11 +250,11 @@ mod tests {
         assert!(widths.max().is_some_and(|width| width <= 80), "{text}");
         let lines: Vec<&str> = text.lines().collect();
         assert!(
-            lines[1].starts_with(" 100 % ┤━━━━") && lines[1].ends_with("━━━━"),
+            lines[1].starts_with("  80 % ┤━━━━") && lines[1].ends_with("━━━━"),
             "{text}"
         );
         assert!(
-            lines[7].starts_with("  80 % ┤") && lines[7].contains('⠤'),
+            lines[7].starts_with("  66 % ┤") && lines[8].chars().any(|c| ('⠁'..='⣿').contains(&c)),
             "{text}"
         );
     }

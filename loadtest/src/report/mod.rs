@@ -11,6 +11,7 @@ mod costs;
 mod expectations;
 mod former;
 pub mod kept;
+mod large;
 mod notes;
 pub mod page;
 mod spans;

@@ -1,5 +1,6 @@
 //! Notes in a report that explain how the results were measured and what is missing from them.
 
+use crate::measure::caveat::Caveat;
 use crate::measure::outcome::Outcome;
 use crate::program;
 
@@ -8,22 +9,19 @@ use crate::program;
 pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let late = outcome.generator.late.as_ref().filter(|_| !outcome.simulated);
     let late = late.map(|why| format!("There are no latencies: {why}."));
-    let forecast = outcome
-        .unpredictable
-        .as_ref()
-        // The forecast is about the scenario's events, so a report without events leaves this note out.
-        .filter(|_| !outcome.measured.events.is_empty())
-        .map(|why| format!("There is no forecast: {why}."));
-    let has_changes = outcome
-        .measured
-        .events
+    // A running cluster has no simulation, but the run counts the price of most of its events.
+    let mut events = outcome.measured.events.iter();
+    let is_estimated = events.any(|event| event.after.minimum.is_some() && event.after.effect.is_none());
+    let why = outcome.unpredictable.as_ref().filter(|_| is_estimated);
+    let estimate =
+        why.map(|why| format!("Lost hits are an estimate, because the run cannot be simulated: {why}."));
+    let notes = late.into_iter().chain(estimate);
+    // The headline has this one.
+    let caveats = outcome
+        .caveats
         .iter()
-        .any(|event| event.after.minimum.is_some());
-    let estimate = (has_changes && outcome.unpredictable.is_some()).then(|| {
-        "Lost hits are an estimate, because the run without the changes cannot be simulated.".to_owned()
-    });
-    let notes = late.into_iter().chain(forecast).chain(estimate);
-    notes.chain(outcome.caveats.iter().cloned()).collect()
+        .filter(|caveat| Some(caveat.as_str()) != Caveat::UnlikeRecording.of(outcome));
+    notes.chain(caveats.cloned()).collect()
 }
 
 /// Returns short texts on how the run was set up: scenario, cluster, workload, machine and seed.

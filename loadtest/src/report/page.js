@@ -5,7 +5,9 @@ const rateOf = (row) => (row.hits + row.misses ? row.hits / (row.hits + row.miss
 const REASONS = {
   compulsory: "Never stored before", invalidated: "Deleted by a client", expired: "Expired",
   node_cold: "Server empty or away", remapped: "Key moved to another server", evicted: "Evicted for lack of memory",
+  unknown: "Reason unknown",
 };
+const missesOf = (row, reason) => row.misses_by_reason[reason] ?? Object.values(row.misses_by_reason).reduce((left, known) => left - known, row.misses);
 
 /* A number stays beside its unit. */
 const tied = (text) => text.replace(/(\d) (?=(s|ms|times|reads|points)\b|%)/g, "$1\u00a0");
@@ -14,8 +16,10 @@ const words = (tag, text) => put(make(tag), ...tied(text).split("`").map((part, 
 
 /* Folded cards that the reader opened stay open when a live page is drawn again. */
 const opened = new Set();
+const toneOf = (run) => [1, 0][run] ?? run;
 function card(title, folded) {
-  const box = byId("body").appendChild(make("section", null, "card"));
+  /* The hit rate stands above the answers. */
+  const box = byId(title === "Hit rate" ? "first" : "body").appendChild(make("section", null, "card"));
   if (!folded) return put(box, put(make("div", null, "head"), make("h2", title)));
   const details = box.appendChild(make("details"));
   details.open = opened.has(title) || folded === "open";
@@ -60,11 +64,15 @@ function texts(box, rows) {
 }
 
 /* The rows of a run that a chart shows, and their places on its axis. A replay is as fast as the machine, so its axis counts reads.
-   A row stands at its end: a fall then begins at the mark that explains it. */
-function timeline({ outcome, marks }, isReplay) {
-  const reads = (row) => row.hits + row.misses, most = outcome.windows.reduce((most, row) => Math.max(most, reads(row)), 0);
-  /* A short row has a handful of requests, and its hit rate is chance. */
-  const rows = isReplay ? outcome.windows.filter((row) => reads(row) > most / 2) : outcome.series.filter((row) => row.seconds > .5);
+   A row stands at its end: a fall then begins at the mark that explains it. The text takes its hit rates from whole windows, so a
+   chart of hit rates shows the same windows, if there are enough. Other charts show seconds. */
+const WINDOWS_MIN = 10;
+function timeline({ outcome, marks }, isReplay, ofHits = true) {
+  const reads = (row) => row.hits + row.misses + row.failed, most = outcome.windows.reduce((most, row) => Math.max(most, reads(row)), 0);
+  /* A short row has a handful of requests, and its hit rate is chance. The last window before an event stays, or the fall would begin too early. */
+  const isLast = (row) => outcome.measured.events.some((event) => event.at_get === row.first_get + reads(row));
+  const windows = outcome.windows.filter((row) => reads(row) === most || (isLast(row) && reads(row) > most / 10));
+  const rows = isReplay || (ofHits && windows.length >= WINDOWS_MIN) ? windows : outcome.series.filter((row) => row.seconds > .5);
   const times = rows.map((row) => (isReplay ? row.first_get + reads(row) : row.t + row.seconds));
   const events = outcome.measured.events.map((event, i) => ({ at: isReplay ? event.at_get : event.at_seconds, text: marks[i] })).filter((mark) => mark.text);
   const warm = outcome.measured.phases.find((phase) => phase.kind !== "warmup")?.name, first = Math.max(0, rows.findIndex((row) => row.phase === warm));
@@ -73,12 +81,20 @@ function timeline({ outcome, marks }, isReplay) {
   return { rows, axis: { times, from, marks: events, counts: isReplay ? "reads" : undefined } };
 }
 
+function whyMissed(title, { rows, axis }) {
+  const reasons = Object.entries(REASONS).filter(([reason]) => rows.some((row) => missesOf(row, reason)));
+  const share = (reason) => (row) => (rateOf(row) === null ? null : missesOf(row, reason) / (row.hits + row.misses));
+  /* A reason has the same colour in all charts. */
+  const series = reasons.map(([reason, name]) => ({ name, values: rows.map(share(reason)), tone: Object.keys(REASONS).indexOf(reason) + 1 }));
+  if (rows.length > 1 && series.length) lines(series.length > 1 ? title : `${title}: ${series[0].name.toLowerCase()}`, { ...axis, unit: "percent", series }, "open");
+}
+
 /* Several runs on the axis of the first one. The others are moved so that their first events are at the same place. */
 function compare(data) {
   const runs = data.runs.map((run) => ({ name: run.name, ...timeline(run, data.is_replay) })).filter((run) => run.rows.length > 1);
   if (runs.length) {
     const [{ axis }] = runs, shiftOf = (run) => (axis.marks.length && run.axis.marks.length ? axis.marks[0].at - run.axis.marks[0].at : 0);
-    const rateAt = ({ rows, axis: { times } }, time, rateOf) => {
+    const rateAt = ({ rows, axis: { times } }, time) => {
       const next = times.findIndex((one) => one >= time);
       if (next <= 0) return times[0] - time < times[1] - times[0] && next === 0 ? rateOf(rows[0]) : null;
       const [low, high] = [rateOf(rows[next - 1]), rateOf(rows[next])];
@@ -89,15 +105,11 @@ function compare(data) {
       .map((mark) => ({ at: mark.at + shiftOf(run), text: `${run.name}: ${mark.text}` })));
     const end = axis.times[axis.times.length - 1], longest = runs.map((run) => run.axis.times.map((time) => time + shiftOf(run))).reduce((a, b) => (b[b.length - 1] > a[a.length - 1] ? b : a));
     const times = [...axis.times, ...longest.filter((time) => time > end)];
-    const drawRate = (title, rate, folded) => lines(title, {
+    lines("Hit rate", {
       ...axis, times, unit: "percent", marks: [...axis.marks, ...others], group: "runs",
-      series: runs.map((run, i) => ({ name: run.name, tone: [1, 0][i] ?? i, values: times.map((time) => rateAt(run, time - shiftOf(run), rate)) })),
-    }, folded);
-    /* The hit rate of a trace varies so much that it hides a dip. The picture in the terminal leaves out the same misses. */
-    const lost = (row) => row.misses_by_reason.remapped + row.misses_by_reason.node_cold;
-    const isHidden = data.is_replay && runs.some((run) => run.rows.some(lost));
-    if (isHidden) drawRate("Hit rate, counting only the misses that server changes cause", (row) => (row.hits + lost(row) ? row.hits / (row.hits + lost(row)) : null));
-    drawRate("Hit rate", rateOf, isHidden && "closed");
+      series: runs.map((run, i) => ({ name: run.name, tone: toneOf(i), values: times.map((time) => rateAt(run, time - shiftOf(run))) })),
+    });
+    if (runs.length <= 4) runs.forEach((run) => whyMissed(`Why reads missed (${run.name})`, run));
   }
   const { heading, quiet, noise } = data.compared, note = words("p", noise);
   note.className = "dim";
@@ -111,6 +123,7 @@ function report(data) {
     if (rows.some((row) => row.predicted !== null)) series.push({ name: "Forecast", values: rows.map((row) => row.predicted), tone: "dim", dashed: true });
     lines("Hit rate", { ...axis, unit: "percent", series });
   }
+  whyMissed("Why reads missed", { rows, axis });
   if (data.changes.columns.length > 1) figures(card("What each change did"), data.changes);
   const expected = data.expectations;
   if (expected.rows.length && data.state !== "Running") {
@@ -122,15 +135,11 @@ function report(data) {
     }));
   }
   if (outcome.examples.length) texts(card("Wrong and outdated values"), outcome.examples.map((one) => [one]));
-  const reasons = Object.entries(REASONS).filter(([reason]) => rows.some((row) => row.misses_by_reason[reason]));
-  if (rows.length > 1 && reasons.length) {
-    const series = reasons.map(([reason, name]) => ({ name, values: rows.map((row) => (rateOf(row) === null ? null : row.misses_by_reason[reason] / (row.hits + row.misses))) }));
-    lines("Why reads missed", { ...axis, unit: "percent", series }, "closed");
-  }
-  if (!data.is_replay && rows.length > 1) {
-    lines("Database reads", { ...axis, unit: "per second", series: [{ name: "Reads", values: rows.map((row) => row.backend_reads / row.seconds) }] }, "closed");
-    const of = (name, part) => ({ name, values: rows.map((row) => row[part] / 1e6 || null) });
-    if (!outcome.generator.late) lines("Latency", { ...axis, unit: "seconds", series: [of("Median", "p50_us"), of("99th percentile", "p99_us")] }, "closed");
+  const seconds = timeline(data.runs[0], data.is_replay, false), inTime = { ...seconds.axis, group: "run" };
+  if (!data.is_replay && seconds.rows.length > 1) {
+    lines("Database reads", { ...inTime, unit: "per second", series: [{ name: "Reads", values: seconds.rows.map((row) => row.backend_reads / row.seconds) }] }, "closed");
+    const of = (name, part) => ({ name, values: seconds.rows.map((row) => row[part] / 1e6 || null) });
+    if (!outcome.generator.late) lines("Latency", { ...inTime, unit: "seconds", series: [of("Median", "p50_us"), of("99th percentile", "p99_us")] }, "closed");
   }
   if (data.changes.columns.length === 1) figures(card("What the change did", "closed"), data.changes);
   figures(card("All figures of this run", "closed"), data.figures);
@@ -154,11 +163,15 @@ function draw(data) {
   byId("state").textContent = data.state;
   byId("state").className = `state ${data.mood}`;
   byId("about").textContent = data.title;
-  byId("headline").textContent = data.headline;
-  byId("headline").className = data.headline.length > 120 ? "long" : "";
+  byId("headline").replaceChildren(...words("span", data.headline).childNodes);
+  byId("headline").className = data.headline.length > 80 ? "long" : "";
+  byId("large").replaceChildren(...data.large.map(({ name, figure, unit, detail }, i) => put(make("section", null, name ? `card c${toneOf(i)}` : "card"),
+    make("h2", name), put(make("div"), make("b", tied(figure)), " ", make("span", unit)), make("div", tied(detail), "dim"))));
+  byId("headline")[data.is_doubtful ? "after" : "before"](byId("large"));
   byId("answers").replaceChildren(...data.answers.map((one) =>
     put(make("section", null, "card"), make("h2", one.question), ...one.parts.map(([run, text]) => { const made = words("p", text); if (run) made.prepend(make("b", `${run}: `)); return made; }))));
   byId("notes").replaceChildren(...data.notes.map((note) => words("p", note)));
+  byId("first").replaceChildren();
   byId("body").replaceChildren();
   if (data.compared) compare(data); else report(data);
   put(card("How this was measured", "closed"), ...data.method.map((text) => words("p", text)));

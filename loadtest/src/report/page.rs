@@ -6,10 +6,12 @@ use super::answers::{Answer, answers, answers_so_far, headline};
 use super::compare::{Comparison, Group, caveats, noise};
 use super::costs;
 use super::expectations::Expectations;
+use super::large::{self, Large};
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
 use super::table;
 use super::verdict::Verdict;
+use crate::measure::caveat::Caveat;
 use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome};
 use crate::text::lower_first;
@@ -21,7 +23,10 @@ const PAGE: charts::Page<'_> = charts::Page {
     title: "Report",
     style: include_str!("page.css"),
     body: r#"<main>
-<header><span id="state" class="state"></span><span id="about" class="dim"></span><h1 id="headline">Waiting for the run to begin…</h1></header>
+<header><span id="state" class="state"></span><span id="about" class="dim"></span></header>
+<div id="large" class="large"></div>
+<h1 id="headline">Waiting for the run to begin…</h1>
+<div id="first" class="body"></div>
 <div id="answers" class="answers"></div>
 <div id="notes"></div>
 <div id="body" class="body"></div>
@@ -62,6 +67,9 @@ struct Data<'a> {
     /// The run's status label. `mood` selects its colour.
     state: &'static str,
     mood: &'static str,
+    large: Vec<Large>,
+    /// Whether the headline limits what the large figures mean, and so stands above them.
+    is_doubtful: bool,
     answers: Vec<Answer>,
     notes: Vec<String>,
     changes: table::Table,
@@ -74,23 +82,31 @@ struct Data<'a> {
     runs: Vec<Series<'a>>,
 }
 
+fn is_doubtful(outcome: &Outcome) -> bool {
+    Verdict::of(outcome) != Verdict::Passed
+        || costs::unexpected_stale_reads(outcome) > 0
+        || Caveat::UnlikeRecording.of(outcome).is_some()
+}
+
 fn of_run(outcome: &Outcome) -> Data<'_> {
     let verdict = Verdict::of(outcome);
-    let is_doubtful = verdict == Verdict::Passed && costs::unexpected_stale_reads(outcome) > 0;
+    let is_stale = verdict == Verdict::Passed && costs::unexpected_stale_reads(outcome) > 0;
     Data {
         title: outcome.scenario.clone(),
         headline: headline(outcome),
-        state: if is_doubtful {
+        state: if is_stale {
             "Outdated values"
         } else {
             verdict.state()
         },
         mood: match verdict {
-            _ if is_doubtful => "bad",
+            _ if is_stale => "bad",
             Verdict::Passed => "good",
             Verdict::Void | Verdict::Interrupted => "warn",
             _ => "bad",
         },
+        large: large::of_run(outcome),
+        is_doubtful: is_doubtful(outcome),
         answers: answers(outcome),
         notes: notes(outcome),
         changes: of_changes(outcome),
@@ -125,7 +141,10 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         mood: "dim",
         answers: comparison.answers(groups),
         figures: comparison.table(),
-        notes: caveats(groups),
+        large: large::of_groups(groups, comparison),
+        is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful)
+            || Caveat::UnlikeRecording.begins(&comparison.sentence),
+        notes: comparison.notes.iter().cloned().chain(caveats(groups)).collect(),
         compared: Some(Compared {
             heading: comparison.heading(),
             quiet: comparison.quiet(),
@@ -149,6 +168,7 @@ fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Comparison>) -> 
             headline: comparison.sentence.clone(),
             state: "Comparison",
             mood: "dim",
+            large: Vec::new(),
             answers: Vec::new(),
             figures: comparison.table(),
             notes: Vec::new(),

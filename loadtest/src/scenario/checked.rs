@@ -626,6 +626,10 @@ fn possible(action: &Action, cluster: &ClusterSpec) -> std::result::Result<(), (
                 "expected the router's admin address in [cluster]: admin = \"127.0.0.1:9101\"",
             )
         }
+        Action::RemoveNode { .. } if cluster.has_only_router() => refuse(
+            "needs the names of the router's servers",
+            "expected a scenario file with nodes = [\"NAME=HOST:PORT\", …] in [cluster]",
+        ),
         Action::RemoveNode { .. } if only => refuse("would leave no node", "expected nodes = 2 or more"),
         Action::StopNode { warm: true, .. } if cluster.mode == Mode::Embedded => refuse(
             "cannot keep the memory of a server that runs inside loadtest",

@@ -16,13 +16,14 @@ use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, TAGS, Value};
 
 /// Example values that error messages show for keys whose format is not obvious.
-const EXAMPLES: [(&str, &str); 22] = [
+const EXAMPLES: [(&str, &str); 23] = [
     ("cluster", "[cluster] with nodes = 4"),
     ("workload", "[workload] with keys = 100000"),
     ("load", "[load] with rate = 4000"),
     ("backend", "[backend] with capacity = 400"),
     ("search", "[search] with limit = \"5ms\""),
     ("phase", "[[phase]] with name, kind and duration"),
+    ("kind", "kind = \"measure\""),
     ("event", "[[event]] with at and do"),
     ("threshold", "[[threshold]] with expr = \"errors == 0\""),
     ("vary", "[vary] with \"cluster.hash\" = [\"ketama\", \"modulo\"]"),

@@ -662,6 +662,11 @@ impl ClusterSpec {
         self.replicated || self.copies > 1
     }
 
+    /// Whether a running router stands for its servers, because the scenario does not name them.
+    pub(crate) fn has_only_router(&self) -> bool {
+        matches!((&self.nodes, &self.router), (Nodes::Running(nodes), Some(RouterSpec::Running(router))) if nodes == std::slice::from_ref(router))
+    }
+
     /// The names of the zones.
     pub fn zone_names(&self) -> impl Iterator<Item = &'static str> {
         (0..usize::try_from(self.zones).unwrap_or(1)).map(zone_name)

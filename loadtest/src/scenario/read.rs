@@ -32,7 +32,9 @@ fn permitted(scenario: Scenario) -> Result<Scenario> {
     };
     let flags: Vec<&str> = scenario.needs.iter().map(|need| need.flag).collect();
     let only_reads = match flags[..] {
-        ["--allow-writes"] => ". To read only, use mix = { get = 1.0 } and fill = \"none\" in [workload]",
+        ["--allow-writes"] if first.place.source.has_lines => {
+            ". To read only, use mix = { get = 1.0 } and fill = \"none\" in [workload]"
+        }
         _ => "",
     };
     let expected = format!("add {} to allow this{only_reads}", flags.join(" "));

@@ -10,6 +10,8 @@ use super::sizes::draw_len;
 /// includes the item header.
 const VALUE_LEN_MAX: u32 = 1_000_000;
 const KEY_LEN_MAX: u32 = 250;
+/// The length of a key in a recording.
+const UNREAD_KEY_LEN: usize = 16;
 
 /// The key strings and value lengths of the keys numbered `0..len`.
 #[derive(Debug, Clone)]
@@ -55,6 +57,21 @@ impl KeySpace {
             prefix: Vec::new(),
             texts: Texts::Listed { bytes, ends },
             value_lens,
+        }
+    }
+
+    /// Adds `count` keys that no request of a trace names.
+    pub(crate) fn add_unread(&mut self, count: u32, value_len: u32) {
+        let Texts::Listed { bytes, ends } = &mut self.texts else {
+            return;
+        };
+        for number in 0..count {
+            write_key(bytes, b"~unread", number.into(), UNREAD_KEY_LEN);
+            let Ok(end) = u32::try_from(bytes.len()) else {
+                return;
+            };
+            ends.push(end);
+            self.value_lens.push(value_len);
         }
     }
 

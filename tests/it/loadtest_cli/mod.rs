@@ -3,7 +3,9 @@
 
 mod advice;
 mod events;
+mod own_cluster;
 mod playground;
+mod recorded;
 mod resize;
 
 use std::{

@@ -120,11 +120,6 @@ fn a_running_router_gets_traffic_without_a_file_if_writes_are_allowed() {
     };
     let (code, _, stderr) = run(cluster.addr().to_string(), &[]);
     assert!(code == Some(2) && stderr.contains("--allow-writes"), "{stderr}");
-    let (code, _, stderr) = run(cluster.router().admin().to_string(), &["--allow-writes"]);
-    assert!(
-        code == Some(1) && stderr.contains("not the admin address"),
-        "{stderr}"
-    );
     let (code, stdout, stderr) = run(cluster.addr().to_string(), &["--allow-writes"]);
     assert_eq!(code, Some(0), "{stdout}{stderr}");
     assert!(number(&outcome(&run_folder(out.path())), "/measured/run/totals/hits") > 0);

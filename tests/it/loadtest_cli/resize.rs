@@ -68,6 +68,7 @@ fn a_change_that_cannot_be_made_is_refused_with_its_option() {
         ("--from 3 --to 3", "--to"),
         ("--from 3 --to 0", "--to"),
         ("--from 3 --to 1 --copies 2", "--copies"),
+        ("--from 3 --to 2 --copies 2 --hash modulo", "--hash"),
         ("--from 3 --to 2 --memory lots", "--memory"),
         ("--from 3 --to 2 --program /no/memcached", "--program"),
     ] {
@@ -101,4 +102,74 @@ fn the_scenario_and_the_commands_of_the_page_are_valid() {
         checked += 1;
     }
     assert!(checked >= 4, "{checked} commands");
+}
+
+#[test]
+fn a_named_hash_is_compared_with_consistent_hashing() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let (code, stdout, stderr) = resize(
+        &folder,
+        &["--from", "4", "--to", "5", "--hash", "modulo", "--json"],
+    );
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    let answer = serde_json::from_str::<Value>(&stdout).expect("one JSON document");
+    let lost =
+        ["cold", "cold_by_hash/rendezvous", "warm"].map(|way| number(&answer, &format!("/{way}/hits_lost")));
+    // Modulo moves four fifths of the 500 keys, and consistent hashing one fifth.
+    assert!(
+        lost[0].abs_diff(400) < 40 && lost[1].abs_diff(100) < 40 && lost[2] <= 5,
+        "{answer:#}"
+    );
+}
+
+#[test]
+fn a_file_that_is_no_trace_or_has_absurd_sizes_is_refused() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let file = folder.path().join("wrong.csv").display().to_string();
+    let rows = |heading: &str, row: &dyn Fn(u32) -> String| {
+        format!("{heading}\n{}", String::from_iter((0..200).map(row)))
+    };
+    for (text, cause) in [
+        ("x".repeat(5_000_000), "column key is missing"),
+        ("some words,".repeat(500_000), "column key is missing"),
+        (
+            rows("time_s,key,size", &|row| format!("{row},k{row},4000000000\n")),
+            "1 GiB",
+        ),
+        (
+            rows("time_s,key,size", &|row| format!("{row},k{row},900000000\n")),
+            "larger than",
+        ),
+        (
+            rows("key,op,size,op_count,key_size", &|row| {
+                format!("k{row},GET,10,99999999999,5\n")
+            }),
+            "op_count",
+        ),
+        (
+            rows("time_s,key,size", &|row| {
+                String::from_iter((0..5_000).map(|key| format!("{row},{row}-{key},999999\n")))
+            }),
+            "--keep",
+        ),
+    ] {
+        fs::write(&file, text).expect("written");
+        let (code, _, stderr) = run_to_end(
+            Program::Loadtest,
+            &[
+                "resize",
+                "--from",
+                "3",
+                "--to",
+                "2",
+                "--trace",
+                &file,
+                "--dry-run",
+            ],
+        );
+        assert!(
+            code == Some(2) && stderr.contains(cause) && stderr.len() < 500,
+            "{cause}: {stderr}"
+        );
+    }
 }

@@ -1,6 +1,5 @@
 //! Gathers what a forecast is based on, from running servers or from a recording, and says what it lacks.
 
-use std::path::Path;
 use std::time::Duration;
 
 use cluster::HashKind;
@@ -10,8 +9,9 @@ use crate::command::observe::{self, Limits, Observed};
 use crate::forecast::{Capacity, Fleet, Member, Share, Traffic};
 use crate::number::{percent, whole};
 use crate::record::about::{About, Server};
+use crate::record::file::Recorded;
 use crate::record::{self, Found, Seen};
-use crate::workload::trace::{Line, Op, Trace};
+use crate::workload::trace::{Op, Trace};
 
 /// Maximum ratio of lost events to recorded rows. Losing more makes keys look less popular than they are.
 const LOST_MAX: f64 = 1e-3;
@@ -29,9 +29,6 @@ const DRIFT_MAX: (f64, f64) = (0.015, 0.03);
 /// With fewer recorded requests than this, a forecast has over one percentage point of noise and gets a
 /// warning.
 const ROWS_MIN: usize = 10_000;
-
-/// The most bytes of a recording's comments that are read. They describe its servers.
-const COMMENT_BYTES_MAX: usize = 16 << 20;
 
 /// The input of a forecast: the servers' statistics and their recorded requests.
 pub(super) struct Evidence {
@@ -91,41 +88,12 @@ async fn share_to_keep(args: &ForecastArgs, servers: &[Observed]) -> Result<f64,
     Ok(fitting.max(SAMPLE_ITEMS_MIN / items).min(1.0))
 }
 
-/// Reads a recording, and the fleet that it describes, if any.
-pub(super) fn read(file: &Path) -> Result<(Trace, Option<About>, Vec<Seen>), String> {
-    let (mut comments, mut columns, mut seen) = (record::HEADER.to_owned(), None, Vec::new());
-    let text = |field: &[u8]| String::from_utf8_lossy(field.trim_ascii()).to_lowercase();
-    let mut observe = |line: Line<'_>| match line {
-        Line::Heading(names) => {
-            let column = |name: &str| names.iter().position(|field| text(field) == name);
-            columns = column("status").zip(column("group"));
-        }
-        Line::Comment(comment) if comments.len() < COMMENT_BYTES_MAX => {
-            comments += &format!("{}\n", String::from_utf8_lossy(comment));
-        }
-        Line::Comment(_) => {}
-        Line::Request(row) => {
-            let fields = columns.and_then(|(status, group)| row.get(status).zip(row.get(group)));
-            seen.extend(
-                fields.and_then(|(status, group)| Seen::read(&format!("{},{}", text(status), text(group)))),
-            );
-        }
-    };
-    let trace = Trace::open_observed(file, None, &mut observe).map_err(|error| error.to_string())?;
-    let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let about = About::read(&comments).map_err(|line| wrong(&format!("line {line} is damaged")))?;
-    if columns.is_some() && seen.len() != trace.rows.len() {
-        return Err(wrong(&"some rows have no `status` or no `group`"));
-    }
-    Ok((trace, about, seen))
-}
-
 /// Builds a forecast's input from a recording. Queries the running servers if the file does not describe them
 /// all.
 pub(super) async fn recorded(
     args: &ForecastArgs,
     servers: &[Observed],
-    (trace, about, seen): (Trace, Option<About>, Vec<Seen>),
+    Recorded { trace, about, seen }: Recorded,
 ) -> Result<Evidence, String> {
     let mut warnings = Vec::new();
     let is_complete = |about: &About| {
@@ -273,7 +241,7 @@ impl Evidence {
         let servers_gets = about.recorded_share(|server| server.gets);
         let recorded_gets = servers_gets * about.sum(|server| server.gets);
         let mut share = Share {
-            keys: about.keep * about.recorded_share(|server| server.items),
+            keys: about.share_of_keys(),
             gets: servers_gets * about.keep,
         };
         // One popular key can skew how many of the fleet's gets a sample of keys holds. Misses are spread

@@ -19,6 +19,7 @@ use super::observe;
 use super::refuse;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
+use crate::record::file::Recorded;
 
 /// The arguments of `loadtest forecast`.
 #[derive(Debug, Clone, clap::Args)]
@@ -84,11 +85,16 @@ fn answer(args: &ForecastArgs) -> Result<String, Exit> {
     let recording = args
         .recording
         .as_deref()
-        .map(evidence::read)
+        .map(|file| Recorded::open(file, None))
         .transpose()
-        .map_err(wrong)?;
+        .map_err(|error| wrong(error.to_string()))?;
     let names: Vec<&str> = match (&servers[..], &recording) {
-        ([], Some((_, Some(about), _))) => about.servers.iter().map(|server| &*server.name).collect(),
+        (
+            [],
+            Some(Recorded {
+                about: Some(about), ..
+            }),
+        ) => about.servers.iter().map(|server| &*server.name).collect(),
         ([], _) => {
             return Err(wrong(
                 "the recording does not name its servers. Add --servers".to_owned(),

@@ -3,9 +3,9 @@
 
 use super::send::Store;
 use super::ttl::earliest_expiry;
-use super::{BACKOFF, BackendRead, EXAMPLES_MAX, Kind, Lookaside, Ticket, Waiting, Why};
+use super::{BACKOFF, BackendRead, EXAMPLES_MAX, Kind, Lookaside, Sight, Ticket, Waiting, Why};
 use crate::drive::backing_store::Answer;
-use crate::drive::shell::Lines;
+use crate::drive::shell::{At, Core as _, Lines};
 use crate::measure::miss_reason::{LastStore, Reason, classify};
 use crate::measure::recorder::GetEnd;
 use crate::scenario::Fill;
@@ -16,7 +16,11 @@ const SECOND: Nanos = 1_000_000_000;
 impl Lookaside {
     /// Records a hit, even if the value was wrong or stale.
     pub fn hit(&mut self, now: Nanos, ticket: Ticket) {
+        if ticket.kind == Kind::Unseen || self.has_expired(&ticket) {
+            return self.miss(At { now, line: 0 }, ticket);
+        }
         self.states[ticket.key as usize].write_failed = false;
+        self.saw(ticket.key, Sight::Present, ticket.sent);
         if self.map.fills_itself {
             self.states[ticket.key as usize].home = self.map.home(ticket.key);
         }
@@ -40,16 +44,20 @@ impl Lookaside {
         self.open -= 1;
     }
 
-    /// Classifies and records a miss, then reads the backing store if fills are enabled.
-    pub(super) fn missed(&mut self, now: Nanos, ticket: Ticket, lease: Option<u64>) {
-        let state = &mut self.states[ticket.key as usize];
+    /// Why a get would miss, by the client's own requests and the run's own events.
+    pub(super) fn reason(&self, now: Nanos, ticket: &Ticket) -> Reason {
+        let state = &self.states[ticket.key as usize];
         let last = state.stored.then_some(LastStore {
             home: state.home,
-            deleted: state.deleted,
+            deleted: state.deleted || self.was_deleted(ticket.key),
             expires_at: state.expires_at,
         });
         #[expect(clippy::cast_possible_truncation, reason = "a run ends before 136 years")]
-        let mut reason = classify(last, self.map.owner(ticket.key), (now / SECOND) as u32);
+        let second = self
+            .trace_time
+            .as_ref()
+            .map_or((now / SECOND) as u32, |_| ticket.second);
+        let mut reason = classify(last, self.map.owner(ticket.key), second);
         // Misses at an unreachable node count as cold, whatever the node holds.
         if self.map.is_unreachable(ticket.key) && matches!(reason, Reason::Evicted | Reason::Expired) {
             reason = Reason::NodeCold;
@@ -57,11 +65,23 @@ impl Lookaside {
         if state.write_failed && reason == Reason::Evicted {
             reason = Reason::NodeCold;
         }
-        self.recorder.get(ticket.get, GetEnd::Miss(reason), now);
+        reason
+    }
+
+    /// Classifies and records a miss, then reads the backing store if fills are enabled.
+    pub(super) fn missed(&mut self, now: Nanos, ticket: Ticket, lease: Option<u64>) {
+        let reason = self.reason(now, &ticket);
+        match self.is_loss(&ticket, reason, now, false) {
+            true => self.recorder.unexplained(ticket.get, now),
+            false => self.recorder.get(ticket.get, GetEnd::Miss(reason), now),
+        }
         self.recorder.served(ticket.intended, ticket.sent, now);
+        let state = &mut self.states[ticket.key as usize];
         if self.fill == Fill::None {
             self.recorder.answered(ticket.intended, now);
             self.open -= 1;
+        } else if state.stays_unfilled && lease.is_none() {
+            self.ask(now, ticket, Why::Read);
         } else {
             state.filling = true;
             self.ask(now, ticket, Why::Fill { lease });
@@ -75,6 +95,7 @@ impl Lookaside {
             why,
             intended: ticket.intended,
             tries: 0,
+            second: ticket.second,
         };
         self.recorder.backend_read();
         self.backing.ask(now, Waiting(asker));
@@ -107,6 +128,7 @@ impl Lookaside {
                         settled: 0,
                         intended: now,
                         lease,
+                        second: asker.second,
                     };
                     self.send_store(&store, asker.key, asker.value_len, now, lines);
                 }
@@ -155,7 +177,11 @@ impl Lookaside {
             state.stored = true;
             state.deleted = false;
             state.home = ticket.home;
-            state.expires_at = earliest_expiry(now, ticket.ttl, self.early);
+            match self.trace_time {
+                Some(_) => self.expire_at(ticket.key, ticket.second),
+                None => state.expires_at = earliest_expiry(now, ticket.ttl, self.early),
+            }
+            self.saw(ticket.key, Sight::Present, ticket.sent);
         }
     }
 

@@ -39,6 +39,11 @@ impl History {
         self.open = self.open.saturating_sub(1);
     }
 
+    /// Whether a write is in flight.
+    pub(super) fn is_open(&self) -> bool {
+        self.open > 0
+    }
+
     pub(super) fn floor(&self) -> u32 {
         self.floor
     }

@@ -8,6 +8,8 @@
 mod hear;
 mod history;
 mod orders;
+mod presence;
+mod replay;
 mod send;
 mod ttl;
 
@@ -19,7 +21,9 @@ use cache_node::embedded::Jitter;
 use client::ReplyKind;
 
 use self::history::History;
-use self::ttl::TraceTime;
+use self::presence::{Presence, Sight};
+pub(crate) use self::replay::{Held, Script};
+use self::replay::{Preload, TraceTime};
 use super::backing_store::BackingStore;
 use super::shell::{At, Core, Failure, Lines};
 use super::source::{Request, Source};
@@ -60,7 +64,12 @@ struct KeyState {
     history: History,
     /// The node that acknowledged the last set of this key.
     home: Home,
+    /// The earliest second at which the item may expire, or 0. If a trace has times, this is a second of the trace.
     expires_at: u32,
+    /// Whether the key waits in [`TraceTime`] for that second.
+    is_expiring: bool,
+    /// Whether the recorded clients did not store the key after its latest request.
+    stays_unfilled: bool,
     stored: bool,
     deleted: bool,
     /// Whether a write to this key has failed since its last hit. If so, a router deletes the key when its
@@ -98,9 +107,28 @@ pub struct Ticket {
     fills: u16,
     ttl: u32,
     home: Home,
+    /// If a trace has times: the second of a get, or the second at which the item of a store expires.
+    second: u32,
 }
 
 impl Ticket {
+    /// The ticket of a request whose reply does not matter.
+    fn unseen(key: u32, now: Nanos) -> Self {
+        Self {
+            kind: Kind::Unseen,
+            key,
+            get: 0,
+            intended: now,
+            sent: now,
+            version: 0,
+            settled: 0,
+            fills: 0,
+            ttl: 0,
+            home: Home::default(),
+            second: 0,
+        }
+    }
+
     #[must_use]
     pub fn key(&self) -> u32 {
         self.key
@@ -113,6 +141,10 @@ enum Kind {
     Set,
     Delete,
     Fill,
+    /// The set of an item that the recorded servers had. No report counts it.
+    Preload,
+    /// Another request that only prepares the servers for a replay.
+    Unseen,
 }
 
 /// A pending backing store read.
@@ -125,6 +157,8 @@ struct BackendRead {
     intended: Nanos,
     /// The number of earlier attempts.
     tries: u64,
+    /// The second of the trace at which that get was sent.
+    second: u32,
 }
 
 /// What the client does with the result of a backing store read.
@@ -244,7 +278,12 @@ pub struct Lookaside {
     ttl: Option<Ttl>,
     jitter: Jitter,
     early: f64,
-    trace_time: TraceTime,
+    /// `None` unless the requests are those of a trace with times.
+    trace_time: Option<TraceTime>,
+    script: Arc<Script>,
+    preload: Option<Preload>,
+    /// `None` unless the cluster can change without the run knowing.
+    presence: Option<Presence>,
     multiget: usize,
     lens_fixed: bool,
     backing: BackingStore<Waiting>,
@@ -304,7 +343,10 @@ impl Lookaside {
             ttl: setup.ttl,
             jitter: ttl::symmetric(setup.jitter),
             early: setup.early,
-            trace_time: TraceTime::default(),
+            trace_time: None,
+            script: Arc::default(),
+            preload: None,
+            presence: None,
             multiget: setup.multiget,
             lens_fixed: setup.lens_fixed,
             backing: setup.backing,
@@ -336,6 +378,9 @@ impl Core for Lookaside {
     type Ticket = Ticket;
 
     fn value(&mut self, at: At, ticket: Ticket, flags: u32, data: &[u8]) {
+        if ticket.kind == Kind::Unseen || self.has_expired(&ticket) {
+            return self.miss(at, ticket);
+        }
         let latest = self.states[ticket.key as usize].version;
         self.recorder.count(|totals| totals.verified += 1);
         let expected = self.keys.value_len(ticket.key) as usize;
@@ -359,6 +404,9 @@ impl Core for Lookaside {
     }
 
     fn miss(&mut self, at: At, ticket: Ticket) {
+        if ticket.kind == Kind::Unseen {
+            return self.unseen_ended(false);
+        }
         let state = &self.states[ticket.key as usize];
         if !self.is_open_loop() && self.fill != Fill::None {
             if state.filling {
@@ -397,6 +445,11 @@ impl Core for Lookaside {
                 self.stored(at.now, ticket);
                 self.written(at.now, ticket);
             }
+            (Kind::Preload, ReplyKind::Stored) => {
+                self.stored(at.now, ticket);
+                self.unseen_ended(false);
+            }
+            (Kind::Unseen, _) => self.unseen_ended(false),
             (Kind::Fill, ReplyKind::Stored) => {
                 self.stored(at.now, ticket);
                 self.fill_ended(ticket.key);
@@ -405,6 +458,7 @@ impl Core for Lookaside {
             (Kind::Delete, ReplyKind::Deleted | ReplyKind::NotFound) => {
                 state.history.acked(ticket.settled);
                 state.deleted = true;
+                self.saw(ticket.key, Sight::Absent, ticket.sent);
                 self.recorder.count(|totals| totals.deletes += 1);
                 self.written(at.now, ticket);
             }
@@ -415,15 +469,24 @@ impl Core for Lookaside {
                 self.fill_ended(ticket.key);
                 self.open -= 1;
             }
-            (Kind::Get | Kind::Set | Kind::Delete | Kind::Fill, _) => {
+            (Kind::Get | Kind::Set | Kind::Delete | Kind::Fill | Kind::Preload, _) => {
                 self.failed(at, ticket, Failure::Refused)
             }
         }
     }
 
     fn failed(&mut self, at: At, ticket: Ticket, why: Failure) {
+        if matches!(ticket.kind, Kind::Preload | Kind::Unseen) {
+            return self.unseen_ended(true);
+        }
         if ticket.kind != Kind::Get {
             self.states[ticket.key as usize].write_failed = true;
+            let sight = if ticket.kind == Kind::Delete {
+                Sight::Absent
+            } else {
+                Sight::NotStored
+            };
+            self.saw(ticket.key, sight, ticket.sent);
         }
         if ticket.kind == Kind::Fill {
             self.recorder.count(|totals| totals.fill_errors += 1);
@@ -434,6 +497,10 @@ impl Core for Lookaside {
         self.recorder.failed(why == Failure::Timeout);
         self.recorder.served(ticket.intended, ticket.sent, at.now);
         if ticket.kind == Kind::Get {
+            // After a miss, the client would have stored the key.
+            if !self.is_loss(&ticket, self.reason(at.now, &ticket), at.now, true) && self.fill != Fill::None {
+                self.saw(ticket.key, Sight::NotStored, ticket.sent);
+            }
             self.recorder.get(ticket.get, GetEnd::Error, at.now);
             if self.fill != Fill::None && self.on_error == OnError::Backend {
                 // The cache failed, so read the backing store without filling the cache.
@@ -448,6 +515,9 @@ impl Core for Lookaside {
     }
 
     fn pump(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
+        if self.is_preloading() {
+            return self.pump_preload(now, lines);
+        }
         let queue = self.backing.queue(now);
         self.recorder.tick(now, queue);
         loop {
@@ -501,6 +571,6 @@ impl Core for Lookaside {
     }
 
     fn wants_attention(&self) -> bool {
-        self.at_mark() || self.idle()
+        !self.is_preloading() && (self.at_mark() || self.idle())
     }
 }

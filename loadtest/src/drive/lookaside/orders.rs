@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cache_node::embedded::Jitter;
 
 use super::ttl::earliest_expiry;
-use super::{Lookaside, Map, Pace, Return};
+use super::{Lookaside, Map, Pace, Return, TraceTime};
 use crate::drive::source::Source;
 use crate::workload::arrival::Nanos;
 use crate::workload::popularity::Shift;
@@ -14,7 +14,7 @@ use crate::workload::sizes::Distribution;
 impl Lookaside {
     /// Starts the load, the schedule and the measurement windows at `now`.
     pub fn start(&mut self, pace: Pace, now: Nanos) {
-        self.pace = pace;
+        (self.pace, self.preload) = (pace, None);
         self.recorder.start(now);
         self.mark = 0;
         self.running = true;
@@ -25,15 +25,16 @@ impl Lookaside {
         self.jitter = jitter;
     }
 
-    /// Sets the factor by which a trace's TTLs are scaled until the speed of the replay has been measured.
+    /// Lets times to live follow the clock of the trace. `ttl_factor` is the expected duration of the replay,
+    /// divided by that of the trace. With `None`, they follow the clock of the servers.
     pub fn expect_pace(&mut self, ttl_factor: Option<f64>) {
-        self.trace_time.expected = ttl_factor;
+        self.trace_time = ttl_factor.map(TraceTime::new);
     }
 
-    /// The factor by which the speed of the replay changes times to live.
+    /// The factor by which the speed of the replay is expected to change times to live.
     #[must_use]
     pub fn ttl_factor(&self) -> f64 {
-        self.trace_time.factor()
+        self.trace_time.as_ref().map_or(1.0, |time| time.factor)
     }
 
     /// Stops issuing new requests.
@@ -110,8 +111,12 @@ impl Lookaside {
     /// Records that an event touched these keys. They expire in `ttl` seconds, or immediately for `None`.
     pub fn touched(&mut self, keys: &[u32], ttl: Option<u32>, now: Nanos) {
         for key in keys {
-            self.states[*key as usize].expires_at =
-                ttl.map_or(1, |ttl| earliest_expiry(now, ttl, self.early));
+            let second = match (ttl, self.trace_second()) {
+                (None, _) => 1,
+                (Some(ttl), 0) => earliest_expiry(now, ttl, self.early),
+                (Some(ttl), second) => second.saturating_add(ttl),
+            };
+            self.expire_at(*key, second);
         }
     }
 

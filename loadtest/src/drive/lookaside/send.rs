@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::ttl::draw;
-use super::{KeyState, Kind, Lookaside, NO_TTL, Ticket};
+use super::{KeyState, Kind, Lookaside, NO_TTL, Sight, Ticket};
 use crate::drive::shell::{Item, Lines};
 use crate::drive::source::{Op, Request};
 use crate::measure::miss_reason::Home;
@@ -18,6 +18,8 @@ pub(super) struct Store {
     pub settled: u32,
     pub intended: Nanos,
     pub lease: Option<u64>,
+    /// The second of the trace from which the time to live counts.
+    pub second: u32,
 }
 
 impl Lookaside {
@@ -27,7 +29,8 @@ impl Lookaside {
         };
         self.issued += 1;
         self.recorder.offered();
-        self.note(&request, now);
+        self.note(&request);
+        self.delete_expired(now, lines);
         match request.op {
             Op::Get if self.multiget > 1 => self.issue_multiget(request, intended, now, lines),
             Op::Get => {
@@ -40,9 +43,12 @@ impl Lookaside {
         true
     }
 
-    fn note(&mut self, request: &Request, now: Nanos) {
-        self.trace_time.note(request.at_ms, now);
+    fn note(&mut self, request: &Request) {
+        let stays_unfilled = self.advance(request.at_ms);
         let lone = self.is_lone(request.key);
+        if lone {
+            self.saw(request.key, Sight::Absent, 0);
+        }
         let state = &mut self.states[request.key as usize];
         if lone {
             // This key number is reused for keys that are requested only once. Incrementing its version gives
@@ -54,13 +60,14 @@ impl Lookaside {
             };
         }
         (state.value_len, state.ttl) = (request.value_len, request.ttl.unwrap_or(NO_TTL));
+        state.stays_unfilled = stays_unfilled;
     }
 
     fn get_ticket(&mut self, key: u32, intended: Nanos, now: Nanos) -> Ticket {
         let get = self.recorder.totals().gets;
         self.recorder.count(|totals| totals.gets += 1);
         self.open += 1;
-        let lone = self.is_lone(key);
+        let (lone, second) = (self.is_lone(key), self.trace_second());
         let state = &mut self.states[key as usize];
         state.gets = state.gets.saturating_add(1);
         Ticket {
@@ -78,6 +85,7 @@ impl Lookaside {
             fills: state.fills,
             ttl: 0,
             home: Home::default(),
+            second,
         }
     }
 
@@ -111,7 +119,7 @@ impl Lookaside {
             && let Some(request) = self.source.next_if(|request| request.op == Op::Get)
         {
             if self.batch.iter().all(|other| other.key != request.key) {
-                self.note(&request, now);
+                self.note(&request);
                 self.batch.push(request);
             }
         }
@@ -155,6 +163,7 @@ impl Lookaside {
             settled,
             intended,
             lease: None,
+            second: self.trace_second(),
         };
         self.send_store(&store, request.key, request.value_len, now, lines);
     }
@@ -180,7 +189,7 @@ impl Lookaside {
             NO_TTL => draw(self.ttl.as_ref(), self.jitter, &mut self.random),
             given => given,
         };
-        let ttl = self.trace_time.scale(ttl);
+        let (ttl, second) = self.lifetime(store, ttl);
         let version = store.version;
         let ticket = Ticket {
             kind: store.kind,
@@ -193,6 +202,7 @@ impl Lookaside {
             fills: 0,
             ttl,
             home: self.map.home(key),
+            second,
         };
         let (line, value_len) = (self.line(key), value_len as usize);
         self.name(key, version);
@@ -226,6 +236,7 @@ impl Lookaside {
             fills: 0,
             ttl: 0,
             home: self.map.home(key),
+            second: 0,
         };
         let line = self.line(key);
         self.name(key, version);
@@ -238,7 +249,7 @@ impl Lookaside {
     }
 
     /// Builds the key's name in `named`. A key that is requested only once gets its version as a suffix.
-    fn name(&mut self, key: u32, version: u32) {
+    pub(super) fn name(&mut self, key: u32, version: u32) {
         self.named.clear();
         self.named
             .extend_from_slice(self.keys.text(key, &mut self.scratch));

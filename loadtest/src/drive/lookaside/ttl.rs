@@ -8,63 +8,6 @@ use crate::scenario::Ttl;
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::Random;
 
-/// Number of trace rows to replay before the replay speed can be estimated.
-const ROWS_MIN: u64 = 1_000;
-const PASSED_MS_MIN: f64 = 10_000.0;
-/// The longest relative TTL, 30 days. memcached reads a larger exptime as a Unix time.
-const RELATIVE_TTL_MAX: u32 = 30 * 86_400;
-
-/// Scales a trace's TTLs to the replay speed. Otherwise nothing would expire when an hour of traffic is
-/// replayed in a minute.
-#[derive(Debug, Default)]
-pub(super) struct TraceTime {
-    /// The factor by which TTLs are scaled until the replay speed is measured. `None` if the requests have no
-    /// timestamps.
-    pub(super) expected: Option<f64>,
-    rows: u64,
-    began: Nanos,
-    last_ms: u32,
-    passed_ms: f64,
-    took_ms: f64,
-}
-
-impl TraceTime {
-    /// Records that the trace row with the timestamp `at_ms` is sent at `now`, to measure the replay speed.
-    pub(super) fn note(&mut self, at_ms: u32, now: Nanos) {
-        if self.rows == 0 {
-            (self.began, self.last_ms) = (now, at_ms);
-        }
-        self.rows += 1;
-        // When a trace repeats, its elapsed time keeps accumulating.
-        self.passed_ms += f64::from(at_ms.saturating_sub(self.last_ms));
-        self.last_ms = at_ms;
-        self.took_ms = now.saturating_sub(self.began) as f64 / 1e6;
-    }
-
-    /// The factor by which TTLs are scaled: the replay's elapsed time divided by the trace's elapsed time.
-    pub(super) fn factor(&self) -> f64 {
-        // Trust the measured speed only after enough trace time, because many traces have only whole seconds.
-        let is_measured = self.rows >= ROWS_MIN && self.passed_ms >= PASSED_MS_MIN && self.took_ms > 0.0;
-        match is_measured {
-            true => self.took_ms / self.passed_ms,
-            false => self.expected.unwrap_or(1.0),
-        }
-    }
-
-    /// Returns the scaled TTL. A nonzero TTL stays at least one second, and is not made an absolute time.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "floats saturate"
-    )]
-    pub(super) fn scale(&self, ttl: u32) -> u32 {
-        match ttl {
-            0 => 0,
-            ttl => ((f64::from(ttl) * self.factor()).round() as u32).clamp(1, RELATIVE_TTL_MAX),
-        }
-    }
-}
-
 /// Jitter that makes a TTL shorter or longer by up to this fraction.
 #[expect(
     clippy::cast_possible_truncation,
@@ -123,7 +66,7 @@ pub(super) fn earliest_expiry(now: Nanos, ttl: u32, early: f64) -> u32 {
 mod tests {
     use std::time::Duration;
 
-    use super::{TraceTime, draw, earliest_expiry, symmetric};
+    use super::{draw, earliest_expiry, symmetric};
     use crate::scenario::{Time, Ttl, TtlShare};
     use crate::workload::seed::stream;
 
@@ -160,20 +103,6 @@ mod tests {
             .count();
         assert!(long.abs_diff(3_000) < 184, "{long}");
         assert_eq!(draw(None, symmetric(0.1), &mut random), 0);
-    }
-
-    #[test]
-    fn the_ttls_of_a_trace_keep_pace_with_its_replay() {
-        // The trace has 100 rows per second and is replayed 100 times faster.
-        let mut time = TraceTime {
-            expected: Some(0.02),
-            ..TraceTime::default()
-        };
-        assert_eq!(time.scale(3_600), 72, "also those of the first rows");
-        (0..50_000_u32).for_each(|row| time.note(row * 10, u64::from(row) * 100_000));
-        assert_eq!(time.scale(3_600), 36);
-        assert_eq!(time.scale(0), 0, "never stays never");
-        assert_eq!(time.scale(5), 1);
     }
 
     #[test]

@@ -10,7 +10,7 @@
 use std::io::{self, BufRead, Read};
 
 use super::requests::{Request, Requests};
-use super::{Op, Problem};
+use super::{Op, Problem, VALUE_LEN_MAX};
 use crate::text::{Peeked, peek};
 
 const LCS_MAGIC: [u8; 8] = 0x1234_5678_9abc_def0_u64.to_le_bytes();
@@ -199,7 +199,8 @@ pub(super) fn read<R: BufRead>(
         number += 1;
         let (seconds, object, size, op, ttl) = format.record(&record);
         let key = object.to_string();
-        let value_len = u32::try_from(size.saturating_sub(key.len() as u64)).unwrap_or(u32::MAX - 1);
+        let value_len = u32::try_from(size.saturating_sub(key.len() as u64))
+            .map_or(VALUE_LEN_MAX, |len| len.min(VALUE_LEN_MAX));
         let request = Request {
             seconds,
             key: key.as_bytes(),

@@ -74,6 +74,10 @@ const NAMES: [(&str, Option<Column>); 42] = [
     ("id", None),
 ];
 
+/// Only names of up to this length, in the first columns, are taken for misspellings. The search is slow.
+const NAME_LEN_MAX: usize = 32;
+const EXAMINED_MAX: usize = 64;
+
 const OURS: &str = "time_s,key,size[,op,ttl]";
 /// The columns of Twitter's headerless trace format, by position.
 const TWITTER: [Option<Column>; 7] = [
@@ -189,8 +193,8 @@ impl Columns {
             columns.by_position.push(column);
         }
         // Ignore an unknown column, unless it looks like a misspelling of a missing one.
-        for (name, written) in names.iter().zip(fields) {
-            if name.is_empty() || known(name).is_some() {
+        for (name, written) in names.iter().zip(fields).take(EXAMINED_MAX) {
+            if name.is_empty() || name.len() > NAME_LEN_MAX || known(name).is_some() {
                 continue;
             }
             let is_missing = |column: &Column| match column {

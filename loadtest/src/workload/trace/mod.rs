@@ -28,6 +28,9 @@ const TWITTER_C52_NAME: &str = "twitter_cluster52_1m.csv.gz";
 /// Maximum number of rows read from a trace file. Each takes 20 bytes of memory.
 pub const ROWS_MAX: u64 = 100_000_000;
 
+/// The largest value that any memcached stores. A text trace with a larger size is refused.
+const VALUE_LEN_MAX: u32 = 1 << 30;
+
 /// The operation of a trace row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op {

@@ -18,6 +18,11 @@ impl Trace {
     #[must_use]
     pub fn repeated(self, rounds: u32) -> Self {
         let renewed = self.short_lived_keys();
+        self.repeated_with(rounds, &renewed)
+    }
+
+    /// Returns the trace repeated `rounds` times. The `renewed` keys get new names in each round.
+    pub(crate) fn repeated_with(self, rounds: u32, renewed: &[u32]) -> Self {
         let (mut bytes, mut ends, mut value_lens, mut scratch) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut numbers: Vec<u32> = (0..self.keys.len()).collect();
@@ -27,7 +32,7 @@ impl Trace {
             let named = if round == 0 {
                 numbers.clone()
             } else {
-                renewed.clone()
+                renewed.to_vec()
             };
             for key in named {
                 let text = self.keys.text(key, &mut scratch);

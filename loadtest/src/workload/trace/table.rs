@@ -9,7 +9,7 @@ use csv::{ByteRecord, Reader, ReaderBuilder};
 
 use super::columns::{Column, Columns};
 use super::requests::{Request, Requests};
-use super::{Line, Op, Problem, operation};
+use super::{Line, Op, Problem, VALUE_LEN_MAX, operation};
 use crate::text::{peek, utf8};
 
 /// Number of leading bytes searched for the header row. Titles and empty rows may precede it.
@@ -18,6 +18,8 @@ const ROWS_ABOVE_MAX: usize = 20;
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// Maximum row length. A longer row indicates an unclosed quote.
 const ROW_BYTES_MAX: usize = 1 << 20;
+/// The most requests that one row may stand for.
+const TIMES_MAX: u64 = 1_000_000;
 /// The value length used if a trace has no size column.
 const VALUE_LEN: u32 = 200;
 
@@ -347,6 +349,16 @@ impl Form {
             b"" => 1,
             times => self.whole(times, "op_count", "how often, such as 1")?,
         };
+        if value_len > VALUE_LEN_MAX.into() {
+            return Err(format!(
+                "a value of {value_len} bytes is more than any server stores; expected at most 1 GiB"
+            ));
+        }
+        if times > TIMES_MAX {
+            return Err(format!(
+                "op_count {times} is too large; expected at most {TIMES_MAX}"
+            ));
+        }
         let ttl = match field(Column::Ttl) {
             b"" => None,
             ttl => Some(self.whole(ttl, "ttl", "seconds such as 300, 0 for never")?),

@@ -1,6 +1,8 @@
 //! Records a run's measurements: totals, phases, one row per second of each phase, and steps of 1,000 gets that
 //! restart at every event. The caller passes in the time.
 
+mod hindsight;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -166,6 +168,7 @@ impl Recorder {
     /// Starts the first time series row at `now`.
     pub fn start(&mut self, now: Nanos) {
         self.row_start = now;
+        self.epochs[0].at = now;
     }
 
     /// Ends the recording, and adds a row for the final partial second.
@@ -198,6 +201,36 @@ impl Recorder {
 
     /// Records the cache's result for get number `get`. A miss may still be waiting for the backing store.
     pub fn get(&mut self, get: u64, end: GetEnd, now: Nanos) {
+        let step = self.step_of(get, now);
+        match end {
+            GetEnd::Error => step.failed += 1,
+            GetEnd::Hit => {
+                step.hits += 1;
+                self.row.row.hits += 1;
+                self.recent.0 += 1;
+                self.count(|totals| totals.hits += 1);
+                self.done();
+            }
+            GetEnd::Miss(reason) => {
+                step.reasons.count(reason);
+                self.row.row.misses_by_reason.count(reason);
+                self.count(|totals| totals.misses_by_reason.count(reason));
+                self.unexplained(get, now);
+            }
+        }
+    }
+
+    /// Records a miss without a reason.
+    pub(crate) fn unexplained(&mut self, get: u64, now: Nanos) {
+        self.step_of(get, now).misses += 1;
+        self.row.row.misses += 1;
+        self.recent.1 += 1;
+        self.count(|totals| totals.misses += 1);
+        self.done();
+    }
+
+    /// Returns the step of a get that ends at `now`.
+    fn step_of(&mut self, get: u64, now: Nanos) -> &mut Step {
         self.now = self.now.max(now);
         let newest = self.epochs.iter().rposition(|epoch| epoch.base <= get);
         let epoch = &mut self.epochs[newest.unwrap_or(0)];
@@ -209,33 +242,7 @@ impl Recorder {
         self.last_step = (newest.unwrap_or(0), step_at);
         let step = &mut epoch.steps[step_at];
         step.ended_at = step.ended_at.max(now);
-        match end {
-            GetEnd::Error => {
-                step.failed += 1;
-                return;
-            }
-            GetEnd::Hit => {
-                step.hits += 1;
-                self.row.row.hits += 1;
-                self.recent.0 += 1;
-            }
-            GetEnd::Miss(reason) => {
-                step.misses += 1;
-                step.reasons.count(reason);
-                self.row.row.misses += 1;
-                self.row.row.misses_by_reason.count(reason);
-                self.recent.1 += 1;
-            }
-        }
-        self.count(|totals| {
-            if let GetEnd::Miss(reason) = end {
-                totals.misses += 1;
-                totals.misses_by_reason.count(reason);
-            } else {
-                totals.hits += 1;
-            }
-        });
-        self.done();
+        step
     }
 
     /// Counts a completed set or delete of the workload.

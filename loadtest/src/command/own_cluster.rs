@@ -1,0 +1,117 @@
+//! Examines the user's router before a run: finds both of its addresses, and refuses events that would change
+//! nothing.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use admin_api::topology::Topology;
+use service::admin::Token;
+
+use super::refuse;
+use crate::access::Access;
+use crate::cluster::{Pool, changes_pool, http, procfs};
+use crate::exit::Exit;
+use crate::scenario::{ClusterSpec, Nodes, RouterSpec, Scenario};
+
+/// How long a running router may take to answer before the run.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The most other addresses of a router's process that are tried.
+const ADDRESSES_MAX: usize = 8;
+
+/// Returns the scenario with the router's address for clients, and its admin address if that can be found.
+pub(super) async fn examined(scenario: &Scenario, access: &Access) -> Result<Scenario, Exit> {
+    let mut scenario = scenario.clone();
+    let Some(RouterSpec::Running(router)) = scenario.cluster.router.clone() else {
+        return Ok(scenario);
+    };
+    let token = scenario
+        .cluster
+        .admin_token
+        .as_deref()
+        .map(Token::new)
+        .transpose();
+    let token = token.map_err(|why| refuse(&why, Exit::BadInput))?;
+    find_addresses(&mut scenario.cluster, &router, access, token.as_ref())
+        .await
+        .map_err(|why| refuse(&why, Exit::RunError))?;
+    if let Some(admin) = &scenario.cluster.admin
+        && scenario.events.iter().any(|event| changes_pool(&event.action))
+    {
+        let pool = Pool::read(&scenario.cluster, admin, token.as_ref()).await;
+        let pool = pool.map_err(|why| refuse(&why, Exit::RunError))?;
+        pool.check(&scenario, admin)
+            .map_err(|why| refuse(&why, Exit::BadInput))?;
+    }
+    Ok(scenario)
+}
+
+/// `written` is either address of the router. A router does not report the other one, but on this machine the kernel
+/// lists the sockets of its process.
+async fn find_addresses(
+    spec: &mut ClusterSpec,
+    written: &str,
+    access: &Access,
+    token: Option<&Token>,
+) -> Result<(), String> {
+    let silent = |error: io::Error| format!("no router answers at {written}: {error}");
+    let mut found = tokio::net::lookup_host(written).await.map_err(silent)?;
+    let address = found
+        .next()
+        .ok_or_else(|| silent(io::ErrorKind::NotFound.into()))?;
+    let others = || procfs::other_addresses(address).into_iter().take(ADDRESSES_MAX);
+    let Err(error) = greet(address, written, access).await else {
+        for other in others().map(|other| other.to_string()) {
+            if spec.admin.is_none() && is_admin(&other, token).await {
+                spec.admin = Some(other);
+            }
+        }
+        return Ok(());
+    };
+    if error.kind() == io::ErrorKind::ConnectionRefused || !is_admin(written, token).await {
+        return Err(silent(error));
+    }
+    for other in others() {
+        // The name of the host stays, because a certificate is checked against it.
+        let host = written.rsplit_once(':').filter(|_| other.ip() == address.ip());
+        let name = host.map_or_else(
+            || other.to_string(),
+            |(host, _)| format!("{host}:{}", other.port()),
+        );
+        if is_router(other, &name, access).await {
+            if spec.has_only_router() {
+                spec.nodes = Nodes::Running(vec![name.clone()]);
+            }
+            (spec.router, spec.admin) = (Some(RouterSpec::Running(name)), Some(written.to_owned()));
+            return Ok(());
+        }
+    }
+    Err(format!(
+        "{written} is the admin address of a router, and its address for clients was not found. Give both: \
+         --router HOST:PORT --set cluster.admin={written}"
+    ))
+}
+
+/// Checks that an address answers in memcached's protocol.
+async fn greet(address: SocketAddr, written: &str, access: &Access) -> io::Result<()> {
+    access
+        .to(address, written)
+        .connect(PATIENCE)
+        .await?
+        .version()
+        .await
+        .map(drop)
+}
+
+/// A process may hold servers too, as the playground does.
+async fn is_router(address: SocketAddr, written: &str, access: &Access) -> bool {
+    let stats = async { access.to(address, written).connect(PATIENCE).await?.stats().await };
+    stats.await.is_ok_and(|stats| stats.contains_key("num_servers"))
+}
+
+async fn is_admin(address: &str, token: Option<&Token>) -> bool {
+    let answer = http::request("GET", address, "/topology", "", token).await;
+    answer.is_ok_and(|text| {
+        serde_json::from_str::<Topology>(&text).is_ok_and(|topology| !topology.pools.is_empty())
+    })
+}

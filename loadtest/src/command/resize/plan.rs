@@ -1,0 +1,351 @@
+//! Decides what `resize` runs: the requests, the memory of the servers, and one scenario for each way to change them.
+
+use std::path::{Path, PathBuf};
+
+use cluster::HashKind;
+
+use super::ResizeArgs;
+use crate::conduct::recorded_memory_bytes;
+use crate::measure::caveat::Caveat;
+use crate::number::{bytes, count, percent, three_digits};
+use crate::program;
+use crate::record::about::About;
+use crate::record::file::Recorded;
+use crate::scenario::{self, Overrides, Scenario};
+use crate::workload::trace::{Op, Trace};
+
+const PACKAGED_TRACE: &str = "builtin:twitter-c52";
+/// The number of requests that are replayed from the packaged trace, and the most from another one.
+const PACKAGED_REQUESTS: u64 = 600_000;
+const REQUESTS_MAX: u64 = 5_000_000;
+const REQUESTS_MIN: u64 = 100;
+/// The bytes that an item may take beside its key and value, in either kind of server.
+const ITEM_OVERHEAD_BYTES: u64 = 64;
+/// The least default memory. memcached needs more, because each item size takes whole pages of 1 MiB.
+const NODE_BYTES_MIN: u64 = 16 << 20;
+const MEMCACHED_BYTES_MIN: u64 = 64 << 20;
+/// Recorded servers with more memory are replayed with this much, unless the requests need more.
+const RECORDED_BYTES_MAX: u64 = 4 << 30;
+/// A server refuses larger values.
+const VALUE_LEN_MAX: u32 = 1 << 20;
+const MEBIBYTE: u64 = 1 << 20;
+/// The answer has a note if this share of the reads asks for keys for the first time, if the servers dropped this
+/// share of their events, or if the items take this share of the memory that remains.
+const COLD_START: f64 = 0.05;
+const LOST_MAX: f64 = 0.01;
+const TIGHT: f64 = 0.9;
+/// With this share of the keys, a recording counts as complete.
+const WHOLE: f64 = 0.99;
+/// The answer begins with a warning if the hit rate differs this much from that of the recorded servers.
+const DIFFERENCE: f64 = 0.03;
+
+/// One way to change the servers.
+#[derive(Debug, Clone)]
+pub(super) struct Way {
+    pub(super) name: String,
+    pub(super) hash: HashKind,
+    is_warm: bool,
+}
+
+/// The requests and the servers of all runs.
+pub(super) struct Plan<'a> {
+    args: &'a ResizeArgs,
+    pub(super) trace: String,
+    pub(super) requests: u64,
+    pub(super) memory_bytes: u64,
+    /// The server to start instead of cache-node.
+    pub(super) program: Option<PathBuf>,
+    about: Option<About>,
+    /// Whether the trace says which reads were hits.
+    is_recording: bool,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(args: &'a ResizeArgs) -> Result<Self, String> {
+        let fewest = args.from.min(args.to);
+        if args.from == args.to {
+            return Err(format!(
+                "--from and --to are both {}, so no server changes",
+                args.to
+            ));
+        }
+        if args.copies > fewest {
+            return Err(format!(
+                "--copies {0} needs {0} or more servers in --from and in --to",
+                args.copies
+            ));
+        }
+        if let Some(program) = args.program.as_ref().filter(|program| !is_installed(program)) {
+            return Err(format!("--program {}: no such program", program.display()));
+        }
+        if args.copies > 1 && args.hash.iter().any(|hash| *hash != HashKind::Rendezvous) {
+            return Err("--copies places the keys by itself. Leave out --hash".to_owned());
+        }
+        let (path, limit) = match &args.trace {
+            Some(path) => (path.as_path(), REQUESTS_MAX),
+            None => (Path::new(PACKAGED_TRACE), PACKAGED_REQUESTS),
+        };
+        let recorded = Recorded::open(path, Some(limit)).map_err(|error| error.to_string())?;
+        let trace = &recorded.trace;
+        let requests = trace.rows.len() as u64;
+        if requests < REQUESTS_MIN {
+            return Err(format!(
+                "{}: {requests} requests are too few, expected {REQUESTS_MIN} or more",
+                trace.name
+            ));
+        }
+        if trace.rows[trace.rows.len() / 4 * 3..]
+            .iter()
+            .all(|row| row.op != Op::Get)
+        {
+            return Err(format!(
+                "{}: the last quarter has no get, so it has no hit rate",
+                trace.name
+            ));
+        }
+        // Full servers of another program evict other items.
+        let evicts = |about: &About| about.is_memcached() && about.sum(|server| server.evictions) > 0.0;
+        let recorded_program = Some(PathBuf::from("memcached")).filter(|program| {
+            recorded.about.as_ref().is_some_and(evicts) && (args.dry_run || is_installed(program))
+        });
+        let program = args.program.clone().or(recorded_program);
+        let items = args.copies * item_bytes(trace);
+        let memory_bytes = args.memory.map_or_else(
+            || usual_memory(args, program.is_none(), &recorded, items),
+            |memory| memory.0,
+        );
+        let needed = items.min(memory_bytes.saturating_mul(args.from.max(args.to)));
+        if let Some(available) = machine_bytes().filter(|available| needed > available / 2) {
+            return Err(format!(
+                "{}: the servers would need {}, and this machine has {}. Use a smaller --memory, or record fewer \
+                 keys with `{} record --keep 0.1`",
+                trace.name,
+                bytes(needed),
+                bytes(available),
+                program::name()
+            ));
+        }
+        Ok(Self {
+            args,
+            trace: path.display().to_string(),
+            requests,
+            memory_bytes,
+            program,
+            is_recording: !recorded.seen.is_empty(),
+            about: recorded.about,
+        })
+    }
+
+    /// The cold runs, and then the warm one. A hash that the user names is compared with consistent hashing.
+    pub(super) fn ways(&self) -> Vec<Way> {
+        let mut hashes: Vec<HashKind> = Vec::new();
+        let consistent = (self.args.hash.len() == 1).then_some(HashKind::Rendezvous);
+        for hash in self.args.hash.iter().copied().chain(consistent) {
+            if !hashes.contains(&hash) {
+                hashes.push(hash);
+            }
+        }
+        if hashes.is_empty() {
+            let recorded = self.about.as_ref().and_then(|about| about.hash);
+            hashes.push(
+                recorded
+                    .filter(|_| self.args.copies == 1)
+                    .unwrap_or(HashKind::Rendezvous),
+            );
+        }
+        let cold = hashes.iter().map(|&hash| Way {
+            name: if hashes.len() == 1 {
+                "cold".to_owned()
+            } else {
+                format!("cold, {hash}")
+            },
+            hash,
+            is_warm: false,
+        });
+        let warm = Way {
+            name: "warm".to_owned(),
+            hash: hashes[0],
+            is_warm: true,
+        };
+        cold.chain([warm]).collect()
+    }
+
+    /// The scenario of one run. The change comes after three quarters of the requests.
+    pub(super) fn scenario(&self, way: &Way) -> Result<Scenario, String> {
+        let Way { name, hash, is_warm } = way;
+        let ResizeArgs { from, to, copies, .. } = *self.args;
+        let quoted = |text: &str| toml::Value::from(text).to_string();
+        let program = self.program.iter();
+        let program = program.map(|path| format!(", program = {}", quoted(&path.to_string_lossy())));
+        let (steady, after) = (self.requests / 12, self.requests / 4);
+        let text = format!(
+            r#"name = "{name}"
+            description = "From {from} to {to} servers, {name}"
+            phase = [
+                {{ name = "fill", kind = "warmup", requests = {fill} }},
+                {{ name = "steady", kind = "baseline", requests = {steady} }},
+                {{ name = "after", kind = "measure", requests = {after} }},
+            ]
+            event = [{{ at = "after", do = "{action}", count = {servers} }}]
+            threshold = [{{ expr = "mismatches == 0" }}, {{ expr = "stale_reads == 0" }}]
+            load = {{ mode = "closed", connections = 8, pipeline = 32, timeout = "5s" }}
+            workload.popularity = {{ dist = "trace", file = {trace}, limit = {requests} }}
+            [cluster]
+            nodes = {from}
+            copies = {copies}
+            router = {{ warm = {is_warm} }}
+            hash = "{hash}"
+            node = {{ memory = "{mebibytes}MiB"{program} }}"#,
+            fill = self.requests - steady - after,
+            action = if to > from { "add_node" } else { "remove_node" },
+            servers = from.abs_diff(to),
+            trace = quoted(&self.trace),
+            requests = self.requests,
+            mebibytes = self.memory_bytes.div_ceil(MEBIBYTE),
+            program = String::from_iter(program),
+        );
+        // The user has not written this text, so the message stands without it.
+        let scenario = scenario::from_text("resize", &text, &Overrides::default());
+        scenario.map_err(|mistake| format!("{}: {}", mistake.message, mistake.expected))
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let trace = match self.args.trace {
+            Some(_) if self.requests == REQUESTS_MAX => format!("the beginning of {}", self.trace),
+            Some(_) => self.trace.clone(),
+            None => "a trace of Twitter".to_owned(),
+        };
+        format!(
+            "Each run {} {} requests of {trace}. Each {} has {}.",
+            if self.args.dry_run { "simulates" } else { "sends" },
+            count(self.requests),
+            self.program
+                .as_ref()
+                .map_or("server".into(), |program| program.to_string_lossy()),
+            bytes(self.memory_bytes)
+        )
+    }
+
+    /// Says so if the hit rate before the change is not that of the whole recorded cluster.
+    pub(super) fn difference(&self, before: Option<f64>) -> Option<String> {
+        let about = self.about.as_ref()?;
+        let (before, recorded) = (
+            before?,
+            about.sum(|server| server.hits) / about.sum(|server| server.gets),
+        );
+        let why = match about.share_of_keys() < WHOLE {
+            true => "The recording has only a part of the keys.",
+            false => "The hit rate changed during the recording.",
+        };
+        ((before - recorded).abs() > DIFFERENCE).then(|| {
+            Caveat::UnlikeRecording.with(&format!(
+                ": it hits {} of the reads before the change, and your servers hit {} of all reads. {why}",
+                percent(Some(before)),
+                percent(Some(recorded))
+            ))
+        })
+    }
+
+    /// Says how the runs differ from the user's servers. `never_stored` is the share of the reads before the change
+    /// that missed a key which the replay had not stored yet.
+    pub(super) fn notes(&self, never_stored: f64) -> Vec<String> {
+        let (name, mut notes) = (program::name(), Vec::new());
+        if self.args.trace.is_some() && !self.is_recording && never_stored > COLD_START {
+            notes.push(format!(
+                "The trace does not say which reads were hits, so the servers start empty. Before the change, {} of \
+                 the reads asked for a key for the first time. If your servers have these keys, a cold change loses \
+                 more. A file of `{name} record` tells.",
+                percent(Some(never_stored))
+            ));
+        }
+        let Some(about) = &self.about else {
+            return notes;
+        };
+        let servers = about.servers.len() as u64;
+        if servers != self.args.from {
+            notes.push(format!(
+                "The recording is of a cluster of {servers}, and --from is {}.",
+                self.args.from
+            ));
+        }
+        let share = about.share_of_keys();
+        if share < WHOLE {
+            notes.push(format!(
+                "The recording has {} of your keys. Your cluster loses about {} times as many hits.",
+                percent(Some(share)),
+                three_digits((10.0 / share).round() / 10.0)
+            ));
+        }
+        if about.sum(|server| server.lost) > LOST_MAX * self.requests as f64 {
+            notes.push(
+                "The servers were too busy to report all requests, so the figures are rough.".to_owned(),
+            );
+        }
+        let is_tight = about.sum(|server| server.used) * servers as f64
+            > TIGHT * about.sum(|server| server.memory + server.flash) * self.args.to as f64;
+        if is_tight || about.sum(|server| server.evictions) > 0.0 {
+            notes.push(format!(
+                "Memory limits the hit rate of these servers, and the replay shows only the first time after the \
+                 change. For the lasting effect, run `{name} forecast --recording {}`.",
+                self.trace
+            ));
+        }
+        notes
+    }
+}
+
+/// The memory of each server if the user names none: that of the recorded servers, or room for `items` bytes.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "saturating"
+)]
+fn usual_memory(args: &ResizeArgs, is_cache_node: bool, recorded: &Recorded, items: u64) -> u64 {
+    let least = if is_cache_node {
+        NODE_BYTES_MIN
+    } else {
+        MEMCACHED_BYTES_MIN
+    };
+    // Twice the items' size leaves room for an uneven spread of the keys, and for values that were overwritten.
+    let room = (2 * items / args.from.min(args.to))
+        .max(least)
+        .next_multiple_of(MEBIBYTE);
+    match recorded_memory_bytes(recorded, is_cache_node) {
+        Some(memory) => {
+            let mebibytes = ((memory / MEBIBYTE as f64).round() as u64).max(1);
+            mebibytes
+                .saturating_mul(MEBIBYTE)
+                .min(room.max(RECORDED_BYTES_MAX))
+        }
+        None => room,
+    }
+}
+
+/// The memory that this process may use, if that is known.
+fn machine_bytes() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let total = total.trim_end_matches("kB").trim().parse::<u64>().ok()? * 1024;
+    Some(service::cgroup::memory_limit_bytes().map_or(total, |limit| limit.min(total)))
+}
+
+/// Whether a program exists at this path, or under this name in a folder of `PATH`.
+fn is_installed(program: &Path) -> bool {
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    match program.components().count() {
+        1 => std::env::split_paths(&folders).any(|folder| folder.join(program).is_file()),
+        _ => program.is_file(),
+    }
+}
+
+/// The memory that all keys of a trace take, each with its longest value.
+fn item_bytes(trace: &Trace) -> u64 {
+    let (mut longest, mut scratch) = (vec![0; trace.keys.len() as usize], Vec::new());
+    for row in trace.rows.iter().filter(|row| row.value_len <= VALUE_LEN_MAX) {
+        longest[row.key as usize] = row.value_len.max(longest[row.key as usize]);
+    }
+    let item = |(key, value): (u32, u32)| {
+        trace.keys.text(key, &mut scratch).len() as u64 + u64::from(value) + ITEM_OVERHEAD_BYTES
+    };
+    (0..).zip(longest).map(item).sum()
+}
