@@ -1,19 +1,24 @@
-//! Encodes a history of metrics as bytes, in version 1 of the file format. All numbers are little-endian.
+//! Encodes a history of metrics as bytes, in version 2 of the file format. All numbers are little-endian.
 //!
 //! ```text
 //! "hearth history\n"   u32 format   3 × u64 newest step of each level
 //! u32 subjects         each: u8 kind, u8 length of the name, name, u64 newest step, 984 steps × 8 × u16
 //! u32 events           each: u64 time, u8 tone, u32 times, u8 length of the text, text
+//! u8 1 with reasons    then: u64 newest step, 984 steps × 8 × u16
+//! for each event       u8 1 with a cost, then: u8 length of the kind, kind, u64 hits lost, u32 seconds until normal
 //! u32 CRC-32 of everything before
 //! ```
+//!
+//! Version 1 has neither reasons nor costs.
 
-use crate::marks::{MARKS_MAX, Mark, TEXT_LEN_MAX, Tone};
-use crate::point::MEASURES;
-use crate::series::{Kind, LEVELS, Series, Subject};
+use crate::marks::{Cost, MARKS_MAX, Mark, TEXT_LEN_MAX, Tone};
+use crate::series::{Kind, LEVELS, Series, Step, Subject};
 use crate::{History, SUBJECTS_MAX};
 
 const MAGIC: &[u8] = b"hearth history\n";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// Stands for the seconds of an event that still lowers the hit rate.
+const NOT_NORMAL: u32 = u32::MAX;
 
 /// The error for a history file that is corrupt or has an unknown format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +41,12 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 
 fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
+}
+
+fn put_steps<S>(out: &mut Vec<u8>, series: &Series<S>) {
+    out.extend_from_slice(&series.newest.to_le_bytes());
+    let numbers = series.cells.iter().flatten();
+    numbers.for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
 }
 
 /// A cursor that reads fields from the front of a byte slice.
@@ -66,6 +77,32 @@ impl Fields<'_> {
         if count <= most { Ok(count) } else { Err(Damaged) }
     }
 
+    /// Reads a part that only version 2 can have.
+    fn optional<T>(
+        &mut self,
+        format: u32,
+        read: impl FnOnce(&mut Self) -> Result<T, Damaged>,
+    ) -> Result<Option<T>, Damaged> {
+        let is_there = format >= 2 && self.one_of(&[false, true])?;
+        is_there.then(|| read(self)).transpose()
+    }
+
+    fn steps<S: Step>(&mut self, subject: Subject) -> Result<Series<S>, Damaged> {
+        let mut series = Series::new(subject);
+        series.newest = self.u64()?;
+        for number in series.cells.iter_mut().flatten() {
+            *number = self.take().map(u16::from_le_bytes)?;
+        }
+        Ok(series)
+    }
+
+    fn cost(&mut self) -> Result<Cost, Damaged> {
+        let mut cost = Cost::nothing(&self.text()?);
+        cost.hits_lost = self.u64()?;
+        cost.normal_after_seconds = Some(self.u32()?).filter(|seconds| *seconds != NOT_NORMAL);
+        Ok(cost)
+    }
+
     fn text(&mut self) -> Result<String, Damaged> {
         let [length] = self.take()?;
         let (text, rest) = self.0.split_at_checked(usize::from(length)).ok_or(Damaged)?;
@@ -88,9 +125,7 @@ impl History {
             let kind = Kind::ALL.iter().position(|kind| *kind == series.subject.kind);
             out.push(u8::try_from(kind.unwrap_or_default()).unwrap_or_default());
             put_text(&mut out, &series.subject.name);
-            out.extend_from_slice(&series.newest.to_le_bytes());
-            let numbers = series.cells.iter().flatten();
-            numbers.for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+            put_steps(&mut out, series);
         }
         put_count(&mut out, self.marks.len());
         for mark in &self.marks {
@@ -99,6 +134,18 @@ impl History {
             out.push(u8::try_from(tone.unwrap_or_default()).unwrap_or_default());
             out.extend_from_slice(&mark.times.to_le_bytes());
             put_text(&mut out, &mark.text);
+        }
+        out.push(self.reasons.is_some().into());
+        self.reasons
+            .iter()
+            .for_each(|reasons| put_steps(&mut out, reasons));
+        for cost in &self.costs {
+            out.push(cost.is_some().into());
+            if let Some(cost) = cost {
+                put_text(&mut out, cost.kind());
+                out.extend_from_slice(&cost.hits_lost.to_le_bytes());
+                out.extend_from_slice(&cost.normal_after_seconds.unwrap_or(NOT_NORMAL).to_le_bytes());
+            }
         }
         let checksum = crc32fast::hash(&out);
         out.extend_from_slice(&checksum.to_le_bytes());
@@ -115,7 +162,8 @@ impl History {
             return Err(Damaged);
         }
         let mut fields = Fields(content.strip_prefix(MAGIC).ok_or(Damaged)?);
-        if fields.u32()? != FORMAT {
+        let format = fields.u32()?;
+        if !(1..=FORMAT).contains(&format) {
             return Err(Damaged);
         }
         let mut history = Self::default();
@@ -124,16 +172,8 @@ impl History {
         }
         for _ in 0..fields.count(SUBJECTS_MAX)? {
             let kind = fields.one_of(&Kind::ALL)?;
-            let mut series = Series::new(Subject::new(kind, &fields.text()?));
-            series.newest = fields.u64()?;
-            for number in series
-                .cells
-                .iter_mut()
-                .flat_map(|cell: &mut [u16; MEASURES]| cell)
-            {
-                *number = fields.take().map(u16::from_le_bytes)?;
-            }
-            history.series.push(series);
+            let subject = Subject::new(kind, &fields.text()?);
+            history.series.push(fields.steps(subject)?);
         }
         for _ in 0..fields.count(MARKS_MAX)? {
             let (at, tone, times) = (fields.u64()?, fields.one_of(&Tone::ALL)?, fields.u32()?);
@@ -145,6 +185,10 @@ impl History {
                 text,
                 times,
             });
+        }
+        history.reasons = fields.optional(format, |fields| fields.steps(Subject::new(Kind::All, "")))?;
+        for _ in 0..history.marks.len() {
+            history.costs.push_back(fields.optional(format, Fields::cost)?);
         }
         Ok(history)
     }

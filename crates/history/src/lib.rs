@@ -17,13 +17,16 @@ mod series;
 
 mod alerts;
 mod image;
+mod reasons;
 mod view;
 
 use std::collections::VecDeque;
 
+use miss_reason::ByReason;
+
 pub use file::{load, save};
 pub use image::Damaged;
-pub use marks::{Mark, Tone};
+pub use marks::{Cost, Mark, MarkId, Tone};
 pub use point::{Counted, Measure, Point};
 pub use series::{Kind, Subject};
 pub use view::{Range, View};
@@ -41,7 +44,13 @@ pub struct History {
     series: Vec<Series>,
     /// The number of the newest time step at each resolution: its Unix time divided by the length of a step.
     last: [u64; LEVELS.len()],
+    /// The misses of all clients by reason, once some were recorded.
+    reasons: Option<Series<Option<ByReason>>>,
     marks: VecDeque<Mark>,
+    /// The cost of each of `marks`.
+    costs: VecDeque<Option<Cost>>,
+    /// How many events have made room for newer ones in this process.
+    dropped_marks: u64,
 }
 
 impl History {
@@ -88,59 +97,56 @@ impl History {
         Some(index)
     }
 
-    /// Advances to the time step that contains `now`. Completed steps of each level are averaged into the
-    /// next coarser level.
+    /// Records the misses per second by reason, for the time step of the last [`record`](Self::record).
+    pub fn record_reasons(&mut self, per_second: ByReason) {
+        let reasons = self
+            .reasons
+            .get_or_insert_with(|| Series::new(Subject::new(Kind::All, "")));
+        reasons.put(0, self.last[0], &Some(per_second));
+    }
+
+    /// Advances to the time step that contains `now`.
     fn advance(&mut self, now: u64) {
         let target = LEVELS.map(|level| now / level.seconds);
-        if target[0] < self.last[0] {
-            // The clock was set back, so clear the steps that are now in the future.
-            for (index, level) in LEVELS.iter().enumerate() {
-                let ahead = (target[index] + 1..=self.last[index]).take(level.steps);
-                let steps: Vec<u64> = ahead.collect();
-                self.series
-                    .iter_mut()
-                    .for_each(|series| series.clear(index, &steps));
-            }
-            self.series
-                .iter_mut()
-                .for_each(|series| series.newest = series.newest.min(target[0]));
-            self.last = target;
-            return;
+        for series in &mut self.series {
+            series.advance(&self.last, &target);
         }
-        for (index, new) in target.iter().enumerate().skip(1) {
-            let complete = self.last[index];
-            if *new > complete {
-                for series in &mut self.series {
-                    let merged = series.merged(index, complete, self.last[index - 1]);
-                    series.put(index, complete, &merged);
-                }
-            }
-        }
-        for (index, level) in LEVELS.iter().enumerate() {
-            let new: Vec<u64> = (self.last[index] + 1..=target[index])
-                .rev()
-                .take(level.steps)
-                .collect();
-            self.series
-                .iter_mut()
-                .for_each(|series| series.clear(index, &new));
+        if let Some(reasons) = &mut self.reasons {
+            reasons.advance(&self.last, &target);
         }
         self.last = target;
     }
 
     /// Records an event. Frequent repeats of an event increase its count instead of adding entries.
     pub fn mark(&mut self, at: u64, tone: Tone, text: impl Into<String>) {
-        let mut text = text.into();
+        self.add_mark(at, tone, text.into());
+    }
+
+    /// Like [`mark`](Self::mark), for an event that can cost hits. `kind` is a short word for what has happened.
+    pub fn mark_with_cost(&mut self, at: u64, tone: Tone, text: impl Into<String>, kind: &str) -> MarkId {
+        let place = self.add_mark(at, tone, text.into());
+        self.costs[place].get_or_insert_with(|| Cost::nothing(kind));
+        MarkId(self.dropped_marks + place as u64)
+    }
+
+    /// Returns the place of the event's entry.
+    fn add_mark(&mut self, at: u64, tone: Tone, mut text: String) -> usize {
         text.truncate(text.floor_char_boundary(TEXT_LEN_MAX));
-        let recent = self.marks.iter_mut().rev();
-        let recent = recent.take_while(|mark| mark.at.saturating_add(REPEAT_SECONDS) >= at);
-        let mut same: Vec<&mut Mark> = recent.filter(|mark| mark.text == text).collect();
+        let recent = self.marks.iter().enumerate().rev();
+        let recent = recent.take_while(|(_, mark)| mark.at.saturating_add(REPEAT_SECONDS) >= at);
+        let same = Vec::from_iter(
+            recent
+                .filter(|(_, mark)| mark.text == text)
+                .map(|(place, _)| place),
+        );
         if same.len() >= REPEATS_MAX {
-            same[0].times = same[0].times.saturating_add(1);
-            return;
+            self.marks[same[0]].times = self.marks[same[0]].times.saturating_add(1);
+            return same[0];
         }
         if self.marks.len() == MARKS_MAX {
             self.marks.pop_front();
+            self.costs.pop_front();
+            self.dropped_marks += 1;
         }
         self.marks.push_back(Mark {
             at,
@@ -148,6 +154,19 @@ impl History {
             text,
             times: 1,
         });
+        self.costs.push_back(None);
+        self.marks.len() - 1
+    }
+
+    /// An event and its cost, to update that. `None` if newer events have taken its place.
+    pub fn cost_mut(&mut self, mark: MarkId) -> Option<(&Mark, &mut Cost)> {
+        let place = usize::try_from(mark.0.checked_sub(self.dropped_marks)?).ok()?;
+        Some((self.marks.get(place)?, self.costs.get_mut(place)?.as_mut()?))
+    }
+
+    /// The events with their costs, oldest first.
+    pub fn marks_with_costs(&self) -> impl Iterator<Item = (&Mark, Option<&Cost>)> {
+        self.marks.iter().zip(self.costs.iter().map(Option::as_ref))
     }
 
     /// The events, oldest first.

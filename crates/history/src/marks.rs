@@ -41,3 +41,37 @@ pub struct Mark {
     /// The number of occurrences that this entry stands for.
     pub times: u32,
 }
+
+/// Names an event of a history, until its process ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MarkId(pub(crate) u64);
+
+/// The maximum length of an event's kind, in bytes.
+const KIND_LEN_MAX: usize = 24;
+
+/// What an event has cost so far.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cost {
+    kind: String,
+    /// The misses that would have been hits without the event.
+    pub hits_lost: u64,
+    /// How long the event has lowered the hit rate, once that has ended.
+    pub normal_after_seconds: Option<u32>,
+}
+
+impl Cost {
+    pub(crate) fn nothing(kind: &str) -> Self {
+        Self {
+            kind: kind[..kind.floor_char_boundary(KIND_LEN_MAX)].to_owned(),
+            hits_lost: 0,
+            normal_after_seconds: None,
+        }
+    }
+
+    /// The word for what has happened. Only its first 24 bytes are kept.
+    #[must_use]
+    pub fn kind(&self) -> &str {
+        &self.kind
+    }
+}

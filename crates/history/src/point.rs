@@ -110,7 +110,7 @@ impl Point {
     clippy::cast_sign_loss,
     reason = "floats saturate, and the exponent is limited"
 )]
-fn pack(value: f64) -> u16 {
+pub(crate) fn pack(value: f64) -> u16 {
     if !value.is_finite() {
         return UNKNOWN;
     }
@@ -126,7 +126,7 @@ fn pack(value: f64) -> u16 {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "it has 12 significant bits")]
-fn unpack(code: u16) -> Option<f64> {
+pub(crate) fn unpack(code: u16) -> Option<f64> {
     let (exponent, mantissa) = (u32::from(code) >> MANTISSA_BITS, u64::from(code) % MANTISSA);
     match (code, exponent) {
         (UNKNOWN, _) => None,

@@ -1,5 +1,7 @@
 //! The time series of one subject, at three resolutions.
 
+use std::marker::PhantomData;
+
 use serde::Serialize;
 
 use crate::point::{MEASURES, Point, UNKNOWN};
@@ -72,22 +74,52 @@ impl Subject {
     }
 }
 
+/// The figures of one time step.
+pub(crate) trait Step: Sized {
+    fn pack(&self) -> [u16; MEASURES];
+    fn unpack(packed: &[u16; MEASURES]) -> Self;
+    /// Averages several time steps into one.
+    fn mean(steps: &[Self]) -> Self;
+}
+
+impl Step for Point {
+    fn pack(&self) -> [u16; MEASURES] {
+        self.pack()
+    }
+
+    fn unpack(packed: &[u16; MEASURES]) -> Self {
+        Self::unpack(packed)
+    }
+
+    fn mean(steps: &[Self]) -> Self {
+        Self::mean(steps)
+    }
+}
+
 /// The time series of one subject. Each resolution is a ring buffer, indexed by step number modulo its
 /// length.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Series {
+#[derive(Debug, Clone)]
+pub(crate) struct Series<S = Point> {
     pub(crate) subject: Subject,
     /// The newest step with data, at the finest resolution.
     pub(crate) newest: u64,
     pub(crate) cells: Box<[[u16; MEASURES]]>,
+    step: PhantomData<S>,
 }
 
-impl Series {
+impl<S> PartialEq for Series<S> {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.subject, self.newest, &self.cells) == (&other.subject, other.newest, &other.cells)
+    }
+}
+
+impl<S: Step> Series<S> {
     pub(crate) fn new(subject: Subject) -> Self {
         Self {
             subject,
             newest: 0,
             cells: vec![[UNKNOWN; MEASURES]; STEPS].into(),
+            step: PhantomData,
         }
     }
 
@@ -97,20 +129,20 @@ impl Series {
         before + usize::try_from(step % steps).unwrap_or_default()
     }
 
-    pub(crate) fn put(&mut self, level: usize, step: u64, point: &Point) {
+    pub(crate) fn put(&mut self, level: usize, step: u64, point: &S) {
         if level == 0 {
             self.newest = step;
         }
         self.cells[Self::cell(level, step)] = point.pack();
     }
 
-    pub(crate) fn get(&self, level: usize, step: u64) -> Point {
-        Point::unpack(&self.cells[Self::cell(level, step)])
+    pub(crate) fn get(&self, level: usize, step: u64) -> S {
+        S::unpack(&self.cells[Self::cell(level, step)])
     }
 
-    pub(crate) fn clear(&mut self, level: usize, steps: &[u64]) {
+    fn clear(&mut self, level: usize, steps: impl Iterator<Item = u64>) {
         for step in steps {
-            self.cells[Self::cell(level, *step)] = [UNKNOWN; MEASURES];
+            self.cells[Self::cell(level, step)] = [UNKNOWN; MEASURES];
         }
     }
 
@@ -121,24 +153,52 @@ impl Series {
 
     /// Computes one step of `level` by averaging the finer level's steps that are still stored. `last` is the
     /// finer level's newest step.
-    pub(crate) fn merged(&self, level: usize, step: u64, last: u64) -> Point {
+    fn merged(&self, level: usize, step: u64, last: u64) -> S {
         let parts = LEVELS[level].seconds / LEVELS[level - 1].seconds;
         let finer = step * parts..(step + 1) * parts;
         let kept = |part: &u64| *part <= last && *part + LEVELS[level - 1].steps as u64 > last;
-        let points: Vec<Point> = finer.filter(kept).map(|part| self.get(level - 1, part)).collect();
-        Point::mean(&points)
+        let points: Vec<S> = finer.filter(kept).map(|part| self.get(level - 1, part)).collect();
+        S::mean(&points)
     }
-}
 
-impl Series {
     /// Computes the current, incomplete step of a level from the finer steps recorded so far.
-    pub(crate) fn partial(&self, level: usize, last: &[u64; LEVELS.len()]) -> Point {
+    fn partial(&self, level: usize, last: &[u64; LEVELS.len()]) -> S {
         let parts = LEVELS[level].seconds / LEVELS[level - 1].seconds;
         let first = last[level] * parts;
         let points = (first..=last[level - 1]).map(|part| match level > 1 && part == last[level - 1] {
             true => self.partial(level - 1, last),
             false => self.get(level - 1, part),
         });
-        Point::mean(&points.collect::<Vec<_>>())
+        S::mean(&points.collect::<Vec<_>>())
+    }
+
+    /// The steps `first` to `last[level]` of a level.
+    pub(crate) fn steps(&self, level: usize, first: u64, last: &[u64; LEVELS.len()]) -> Vec<S> {
+        let step = |step| match level > 0 && step == last[level] {
+            // The newest time step is still incomplete, so compute it from the finer steps recorded so far.
+            true => self.partial(level, last),
+            false => self.get(level, step),
+        };
+        (first..=last[level]).map(step).collect()
+    }
+
+    /// Moves from the steps `last` to the steps `target`. Completed steps of each level are averaged into the next
+    /// coarser level.
+    pub(crate) fn advance(&mut self, last: &[u64; LEVELS.len()], target: &[u64; LEVELS.len()]) {
+        if target[0] < last[0] {
+            // The clock was set back, so clear the steps that are now in the future.
+            for (index, level) in LEVELS.iter().enumerate() {
+                self.clear(index, (target[index] + 1..=last[index]).take(level.steps));
+            }
+            self.newest = self.newest.min(target[0]);
+            return;
+        }
+        for index in (1..LEVELS.len()).filter(|index| target[*index] > last[*index]) {
+            let merged = self.merged(index, last[index], last[index - 1]);
+            self.put(index, last[index], &merged);
+        }
+        for (index, level) in LEVELS.iter().enumerate() {
+            self.clear(index, (last[index] + 1..=target[index]).rev().take(level.steps));
+        }
     }
 }

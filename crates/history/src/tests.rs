@@ -1,3 +1,5 @@
+use miss_reason::{ByReason, Reason};
+
 use crate::{Counted, History, Kind, Measure, Point, Range, SUBJECTS_MAX, Subject, Tone};
 
 const START: u64 = 1_766_584_800;
@@ -73,8 +75,12 @@ fn memory_has_a_limit_and_servers_that_left_make_room() {
     history.record(START + 130, many(1000));
     assert!(history.series.iter().all(|series| series.subject.name.len() == 4));
     for number in 0..5000 {
-        history.mark(START + number, Tone::Bad, format!("{number}{}", "é".repeat(200)));
+        let text = format!("{number}{}", "é".repeat(200));
+        history.mark_with_cost(START + number, Tone::Bad, &text, &text);
     }
+    history.record_reasons(ByReason::default());
+    let longest = |series: &mut crate::Series| series.subject.name = "n".repeat(255);
+    history.series.iter_mut().for_each(longest);
     assert!(history.to_bytes().len() < 1 << 20, "{}", history.to_bytes().len());
 }
 
@@ -92,6 +98,38 @@ fn an_event_that_occurs_again_and_again_is_counted() {
         .collect();
     assert_eq!(found[..6], [(0, 1), (0, 1), (5, 1), (5, 1), (30, 3), (30, 3)]);
     assert_eq!(found[6..], [(2000, 1), (2000, 1)]);
+}
+
+#[test]
+fn reasons_are_kept_for_a_week() {
+    let mut history = History::default();
+    for step in 0..6 * 8640 {
+        history.record(START + 10 * step, []);
+        let main = if step < 8640 {
+            Reason::Expired
+        } else {
+            Reason::Evicted
+        };
+        history.record_reasons(ByReason::from_fn(|reason| if reason == main { 3.0 } else { 0.0 }));
+    }
+    let view = serde_json::to_value(history.view(Range::Week)).unwrap();
+    let steps_with = |reason: Reason| {
+        let rates = view["reasons"][reason as usize]["misses_per_second"]
+            .as_array()
+            .unwrap();
+        rates.iter().filter(|rate| **rate == 3.0).count()
+    };
+    assert_eq!([Reason::Expired, Reason::Evicted].map(steps_with), [48, 5 * 48]);
+}
+
+#[test]
+fn a_cost_stays_with_its_event_while_older_ones_make_room() {
+    let mut history = History::default();
+    let first = history.mark_with_cost(START, Tone::Warn, "first", "flush");
+    let second = history.mark_with_cost(START, Tone::Warn, "second", "flush");
+    (0..255).for_each(|number| history.mark(START, Tone::Plain, number.to_string()));
+    assert_eq!(history.cost_mut(first), None);
+    assert_eq!(history.cost_mut(second).unwrap().0.text, "second");
 }
 
 #[test]
@@ -126,6 +164,10 @@ fn a_file_gives_back_the_same_history_or_none() {
         ],
     );
     history.mark(START, Tone::Warn, "a configuration with an error");
+    let restart = history.mark_with_cost(START, Tone::Warn, "b restarted empty", "restart");
+    let (_, cost) = history.cost_mut(restart).unwrap();
+    (cost.hits_lost, cost.normal_after_seconds) = (12_400, Some(180));
+    history.record_reasons(ByReason::from_fn(|_| 2.0));
     crate::save(folder.path(), &history).unwrap();
     crate::save(folder.path(), &history).unwrap();
     assert_eq!(crate::load(folder.path()).unwrap(), Some(history.clone()));
@@ -134,6 +176,23 @@ fn a_file_gives_back_the_same_history_or_none() {
     bytes[100] ^= 1;
     std::fs::write(&file, &bytes).unwrap();
     assert!(crate::load(folder.path()).is_err());
+}
+
+#[test]
+fn a_file_of_format_1_opens_whole() {
+    let bytes = include_bytes!("../../../tests/stored/history-1/history");
+    let history = History::from_bytes(bytes).unwrap();
+    // Format 2 has the same fields after its number, and then its own.
+    let (from, to) = (b"hearth history\n".len() + 4, bytes.len() - 4);
+    assert_eq!(history.to_bytes()[from..to], bytes[from..to]);
+    let view = serde_json::to_value(history.view(Range::Hour)).unwrap();
+    assert!(
+        view["series"][0]["hit_rate"]
+            .as_array()
+            .unwrap()
+            .contains(&0.5.into())
+    );
+    assert!(history.marks_with_costs().map(|(_, cost)| cost).eq([None, None]));
 }
 
 proptest::proptest! {

@@ -1,5 +1,6 @@
 //! The JSON view of a time range, for the status pages and `GET /history`.
 
+use miss_reason::Reason;
 use serde::{Deserialize, Serialize};
 
 use crate::History;
@@ -30,6 +31,15 @@ pub struct View {
     steps: usize,
     marks: Vec<Mark>,
     series: Vec<Figures>,
+    reasons: [OfReason; Reason::COUNT],
+}
+
+/// The misses of all clients that have one reason.
+#[derive(Debug, Serialize)]
+struct OfReason {
+    reason: Reason,
+    words: &'static str,
+    misses_per_second: Vec<Option<f64>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -85,15 +95,18 @@ impl View {
         let (level, last) = (LEVELS[index], history.last[index]);
         let first = (last + 1).saturating_sub(level.steps as u64);
         let first_unix = first * level.seconds;
-        let series = history.series.iter().map(|series| {
-            let point = |step| match index > 0 && step == last {
-                // The newest time step is still incomplete, so compute it from the finer steps recorded so far.
-                true => series.partial(index, &history.last),
-                false => series.get(index, step),
-            };
-            let points: Vec<Point> = (first..=last).map(point).collect();
-            Figures::new(series, &points)
-        });
+        let series = history.series.iter();
+        let series = series.map(|series| Figures::new(series, &series.steps(index, first, &history.last)));
+        let reasons = history.reasons.as_ref();
+        let reasons = reasons.map_or_else(Vec::new, |reasons| reasons.steps(index, first, &history.last));
+        let of_reason = |reason: Reason| {
+            let rate = |step: usize| Some(rounded((*reasons.get(step)?)?[reason], 1e3));
+            OfReason {
+                reason,
+                words: reason.words(),
+                misses_per_second: (0..level.steps).map(rate).collect(),
+            }
+        };
         Self {
             range,
             first_unix,
@@ -106,6 +119,7 @@ impl View {
                 .cloned()
                 .collect(),
             series: series.collect(),
+            reasons: Reason::ALL.map(of_reason),
         }
     }
 }

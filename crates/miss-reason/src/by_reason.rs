@@ -45,11 +45,20 @@ impl ByReason {
     #[must_use]
     pub fn sentence(&self) -> Option<String> {
         let (reason, share) = self.main()?;
+        // A crash causes both of these, one after the other. Apart, each could be smaller than an everyday reason.
+        let crashed = (self[Reason::Unavailable] + self[Reason::NodeCold]) / self.total();
+        if crashed > share && share < 0.5 {
+            let help = "bring the server back if it is still down, and copies help next time";
+            let percent = 100.0 * crashed;
+            return Some(format!(
+                "{percent:.0} % of the misses are keys of a server that did not answer or has restarted: {help}."
+            ));
+        }
         let rest = match reason {
             Reason::Compulsory => "are keys that were not stored yet: only storing them earlier helps",
             Reason::Expired => "are items that have expired: longer times to live help",
             Reason::Evicted => "are items that were evicted for lack of memory: more memory helps",
-            Reason::Invalidated => "are items that were deleted or flushed: deleting fewer keys helps",
+            Reason::Invalidated => "are items that were deleted or flushed: fewer deletes and flushes help",
             Reason::NodeCold => {
                 "are items that a server has lost in a restart: the cache refills by itself, and copies or --persist help next time"
             }
@@ -120,6 +129,16 @@ mod tests {
             assert!(sentence.starts_with("75 % "), "{sentence}");
             assert_eq!(sentence.contains("memory"), main == Reason::Evicted, "{sentence}");
         }
+    }
+
+    #[test]
+    fn both_halves_of_a_crash_count_together() {
+        let misses: ByReason = from_value(json!({"expired": 4, "unavailable": 3, "node_cold": 3})).unwrap();
+        let sentence = misses.sentence().unwrap();
+        assert!(
+            sentence.starts_with("60 % ") && sentence.contains("restarted"),
+            "{sentence}"
+        );
     }
 
     #[test]

@@ -9,9 +9,20 @@
 //! assert_eq!(classify(Evidence::NONE), Reason::Unknown);
 //! ```
 
+mod note;
 mod reason;
+mod tally;
 
 mod by_reason;
+mod sample;
 
 pub use by_reason::ByReason;
 pub use reason::{Evidence, Reason, classify};
+
+/// The sample of keys that the router and `cache-node` keep. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::note::{Finding, KeyHash, Note, State, Tick};
+    pub use crate::sample::{Cover, PLACES, Sample};
+    pub use crate::tally::Tally;
+}

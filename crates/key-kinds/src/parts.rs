@@ -1,0 +1,62 @@
+//! Divides one key into parts, and tells words from identifiers by their looks.
+
+/// The bytes that end a part, beside the delimiter.
+const fn is_separator(byte: u8) -> bool {
+    matches!(byte, b':' | b'/' | b'_' | b'-' | b'.' | b'|' | b'#' | b'@')
+}
+
+/// A longer part is an identifier.
+const WORD_LEN_MAX: usize = 40;
+
+/// The end of the part that begins at `from`, with its separator. `None` for the last part of a key.
+pub(crate) fn part_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> {
+    let ends = |byte: &u8| *byte == delimiter || is_separator(*byte);
+    Some(from + key[from..].iter().position(ends)? + 1)
+}
+
+/// Whether a part is a number, a hash or a random text. `v2`, `oauth2` and `sha256` are words.
+fn is_identifier(part: &[u8]) -> bool {
+    let digits = part.iter().filter(|byte| byte.is_ascii_digit()).count();
+    let turns = || {
+        let pairs = part.windows(2);
+        pairs
+            .filter(|pair| pair[0].is_ascii_digit() != pair[1].is_ascii_digit())
+            .count()
+    };
+    let is_hex = || part.iter().all(u8::is_ascii_hexdigit);
+    match digits {
+        _ if part.len() > WORD_LEN_MAX => true,
+        0 => part.len() >= 8 && is_hex(),
+        1..=3 => digits == part.len() || part.len() >= 4 && is_hex() || turns() >= 3,
+        _ => true,
+    }
+}
+
+/// The length of the word in a part such as `user17`.
+fn word_before_number(part: &[u8]) -> Option<usize> {
+    let (word, number) = part.split_at(part.iter().position(|byte| !byte.is_ascii_alphabetic())?);
+    let is_word = word.len() >= 3 && !word.iter().all(u8::is_ascii_hexdigit);
+    (is_word && number.iter().all(u8::is_ascii_digit)).then_some(word.len())
+}
+
+/// The end of the name that begins at `from`: the next delimiter, or without one the next separator. The name ends
+/// earlier before an identifier. `None` if it would have no word.
+pub(crate) fn name_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> {
+    let (mut start, mut named) = (from, None);
+    loop {
+        let end = part_end(key, start, delimiter);
+        let part = &key[start..end.map_or(key.len(), |end| end - 1)];
+        // An empty part or a version, as in Django's `:1:`, says nothing about the kind.
+        let is_blank = matches!(part, [] | [b'0'..=b'9']) && named.is_none();
+        match end {
+            Some(end) if is_blank => start = end,
+            Some(end) if !is_identifier(part) => {
+                if key[end - 1] == delimiter || !key[end..].contains(&delimiter) {
+                    return Some(end);
+                }
+                (start, named) = (end, Some(end));
+            }
+            _ => return named.or_else(|| Some(start + word_before_number(part)?)),
+        }
+    }
+}

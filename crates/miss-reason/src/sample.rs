@@ -1,0 +1,360 @@
+//! Notes about a sample of keys, in fixed memory and without locks.
+//!
+//! The sample begins with all keys. Each time that its table is full, it goes up one *level* and keeps half of them.
+//! A few popular keys can cause many of the misses, and would then be in the sample or not by chance. So a second,
+//! small table has the keys that were written last, whatever their hash.
+//!
+//! Threads that write the same place at once can lose a note. That changes an estimate by one miss.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+use crate::note::{Finding, KeyHash, Note, SPARE_BITS, State, Tick};
+
+/// The places for sampled keys: 2 MiB. The table counts as full at about 80,000 keys.
+pub const PLACES: usize = 1 << 17;
+/// The places for keys that were written last: 128 KiB.
+const RECENT_PLACES: usize = 1 << 13;
+/// A key lies in one of this many places after its first.
+const WINDOW: usize = 32;
+/// The smallest sample has one key in 16 million.
+const LEVEL_MAX: u32 = 24;
+/// A full table forgets a key that nothing has happened to for this long, before it goes up a level.
+const REACH_SECONDS: u32 = 86_400;
+
+#[derive(Debug, Default)]
+struct Place {
+    /// The key's hash, with its last [`Finding`] in the spare bits. Zero if the place was never used.
+    key: AtomicU64,
+    note: AtomicU64,
+}
+
+impl Place {
+    #[inline(always)]
+    fn has(&self, hash: KeyHash) -> bool {
+        self.key.load(Relaxed) ^ hash.0 <= SPARE_BITS
+    }
+
+    fn note(&self) -> Note {
+        Note::from_bits(self.note.load(Relaxed))
+    }
+
+    fn take(&self, hash: KeyHash, note: u64) {
+        self.note.store(note, Relaxed);
+        self.key.store(hash.0, Relaxed);
+    }
+
+    fn is_outdated(&self, now: Tick) -> bool {
+        self.note().at.plus(REACH_SECONDS) < now
+    }
+}
+
+/// How the sample covers one key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cover {
+    /// All keys like this one have notes.
+    Whole,
+    /// The key stands for this many keys.
+    OneIn(u32),
+    /// The sample cannot know the key.
+    Outside,
+}
+
+/// Notes about a sample of keys.
+#[derive(Debug)]
+pub struct Sample {
+    /// The largest hash that gets a note.
+    noted_max: AtomicU64,
+    /// The level whose keys have had notes for long enough. It is above that of `noted_max` after the sample has grown.
+    level: AtomicU32,
+    grown_at: AtomicU32,
+    places: Box<[Place; PLACES]>,
+    recent: Box<[Place; RECENT_PLACES]>,
+}
+
+fn table<const N: usize>() -> Box<[Place; N]> {
+    let places: Box<[Place]> = std::iter::repeat_with(Place::default).take(N).collect();
+    places.try_into().expect("it has N places")
+}
+
+/// The first place of a key, before it is cut to a table's size. The level uses the hash's other end.
+#[inline(always)]
+#[expect(clippy::cast_possible_truncation, reason = "a part of the hash")]
+const fn home(hash: KeyHash) -> usize {
+    hash.0 as usize >> 4
+}
+
+impl Default for Sample {
+    fn default() -> Self {
+        Self {
+            noted_max: AtomicU64::new(u64::MAX),
+            level: AtomicU32::new(0),
+            grown_at: AtomicU32::new(0),
+            places: table(),
+            recent: table(),
+        }
+    }
+}
+
+impl Sample {
+    /// The sample has one key in 2 to the power of this.
+    #[inline]
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.level.load(Relaxed)
+    }
+
+    /// Goes up to `level`, if the sample is below it.
+    pub fn shrink_to(&self, level: u32) {
+        let level = level.min(LEVEL_MAX);
+        if self.level.fetch_max(level, Relaxed) == 0 && level > 0 {
+            // Writes do not update these places at level 0.
+            self.recent.iter().for_each(|place| place.key.store(0, Relaxed));
+        }
+        self.noted_max.fetch_min(u64::MAX >> level, Relaxed);
+    }
+
+    /// Replaces the note of a key.
+    #[inline(always)]
+    pub fn write(&self, hash: KeyHash, note: Note) {
+        let first = &self.places[home(hash) % PLACES];
+        match self.level() == 0 && first.has(hash) {
+            true => first.note.store(note.bits(), Relaxed),
+            false => self.write_elsewhere(hash, note.bits()),
+        }
+    }
+
+    #[inline(never)]
+    fn write_elsewhere(&self, hash: KeyHash, note: u64) {
+        if self.level() > 0 {
+            let recent = self.recent(hash);
+            match recent.has(hash) {
+                true => recent.note.store(note, Relaxed),
+                false => recent.take(hash, note),
+            }
+        }
+        if hash.0 > self.noted_max.load(Relaxed) {
+            return;
+        }
+        for place in self.window(hash) {
+            match place.key.load(Relaxed) {
+                key if key ^ hash.0 <= SPARE_BITS => return place.note.store(note, Relaxed),
+                0 if self.level() == 0 => return place.take(hash, note),
+                0 => break,
+                _ => {}
+            }
+        }
+        self.add(hash, note);
+    }
+
+    /// Gives a new key the place of one that has left the sample, or else of an outdated one.
+    #[cold]
+    fn add(&self, hash: KeyHash, note: u64) {
+        let now = Note::from_bits(note).at;
+        loop {
+            let noted_max = self.noted_max.load(Relaxed);
+            let is_free = |place: &&Place| !(1..=noted_max).contains(&place.key.load(Relaxed));
+            let free = self.window(hash).find(is_free);
+            match free.or_else(|| self.window(hash).find(|place| place.is_outdated(now))) {
+                _ if hash.0 > noted_max => return,
+                Some(place) => return place.take(hash, note),
+                None if noted_max.leading_zeros() >= LEVEL_MAX => return,
+                None => self.shrink_to(noted_max.leading_zeros() + 1),
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn window(&self, hash: KeyHash) -> impl Iterator<Item = &Place> {
+        (0..WINDOW).map(move |step| &self.places[(home(hash) + step) % PLACES])
+    }
+
+    #[inline(always)]
+    fn recent(&self, hash: KeyHash) -> &Place {
+        &self.recent[home(hash) % RECENT_PLACES]
+    }
+
+    #[inline]
+    fn place(&self, hash: KeyHash) -> Option<&Place> {
+        if hash.0 > self.noted_max.load(Relaxed) {
+            return Some(self.recent(hash)).filter(|place| place.has(hash));
+        }
+        let mut used = self.window(hash).take_while(|place| place.key.load(Relaxed) != 0);
+        used.find(|place| place.has(hash))
+    }
+
+    /// How the sample covers a key.
+    #[inline]
+    #[must_use]
+    pub fn cover(&self, hash: KeyHash) -> Cover {
+        match self.level() {
+            0 => Cover::Whole,
+            _ if self.recent(hash).has(hash) => Cover::Whole,
+            level if hash.is_in(level) => Cover::OneIn(1 << level),
+            _ => Cover::Outside,
+        }
+    }
+
+    /// The note of a key, if it has one.
+    #[inline]
+    #[must_use]
+    pub fn read(&self, hash: KeyHash) -> Option<Note> {
+        self.place(hash).map(Place::note)
+    }
+
+    /// Notes the delete of a key, without knowing whether it had an item.
+    pub fn delete(&self, hash: KeyHash, at: Tick) {
+        let state = match self.read(hash).map(|note| note.state) {
+            None if self.cover(hash) == Cover::Outside => State::Deleted,
+            None | Some(State::DeletedUnseen | State::Absent) => State::DeletedUnseen,
+            Some(State::Stored { .. } | State::Found | State::Deleted) => State::Deleted,
+        };
+        self.write(hash, Note { at, state });
+    }
+
+    /// Calls `examine` with the note of a key that has missed, and keeps the result beyond later writes.
+    #[inline]
+    pub fn missed(&self, hash: KeyHash, examine: impl FnOnce(Note) -> Finding) -> Finding {
+        let Some(place) = self.place(hash) else {
+            return Finding::Nothing;
+        };
+        let finding = examine(place.note());
+        place.key.store(hash.0 | finding as u64, Relaxed);
+        finding
+    }
+
+    /// What was found at the last miss of a key.
+    #[must_use]
+    pub fn finding(&self, hash: KeyHash) -> Finding {
+        let key = self.place(hash).map_or(0, |place| place.key.load(Relaxed));
+        Finding::from_number(key & SPARE_BITS)
+    }
+
+    /// The sampled keys of `level` whose notes are not older than `since`, from the place `first` on. Each comes with
+    /// its place.
+    pub fn changes(
+        &self,
+        since: Tick,
+        level: u32,
+        first: usize,
+    ) -> impl Iterator<Item = (usize, KeyHash, Note)> {
+        let most = self.noted_max.load(Relaxed).min(u64::MAX >> level.min(LEVEL_MAX));
+        let places = self.places.iter().enumerate().skip(first);
+        let changed = places.filter(move |(_, place)| place.note.load(Relaxed) >= u64::from(since.0) << 32);
+        changed.filter_map(move |(number, place)| {
+            let key = place.key.load(Relaxed);
+            (1..=most)
+                .contains(&key)
+                .then(|| (number, KeyHash::from_bits(key), place.note()))
+        })
+    }
+
+    /// Lets a sample grow again after a flood of keys has passed. Call it about once in an hour.
+    pub fn grow(&self, now: Tick) {
+        let noted = self.noted_max.load(Relaxed).leading_zeros();
+        if noted < self.level() {
+            // Keys that have just joined the sample would all look as if they were never stored.
+            if Tick(self.grown_at.load(Relaxed)).plus(REACH_SECONDS) <= now {
+                self.level.store(noted, Relaxed);
+            }
+        } else if noted > 0 {
+            let keys = self.changes(now.minus(REACH_SECONDS), noted, 0).count();
+            let spare_levels = (PLACES / 4 / keys.max(1)).max(1).ilog2();
+            let noted_max = u64::MAX >> noted.saturating_sub(spare_levels);
+            for place in self.places.iter().filter(|_| spare_levels > 0) {
+                // A key that has left the sample has missed writes since. Its place stays marked as used.
+                if place.key.load(Relaxed).leading_zeros() < noted {
+                    place.take(KeyHash::from_bits(u64::MAX), 0);
+                }
+            }
+            self.noted_max.store(noted_max, Relaxed);
+            self.grown_at.store(now.0, Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cover, Finding, KeyHash, Note, REACH_SECONDS, Sample, State, Tick};
+
+    fn key(number: u32) -> KeyHash {
+        KeyHash::of(format!("user:{number}").as_bytes())
+    }
+
+    fn stored(at: Tick) -> Note {
+        let state = State::Stored { expires: Tick::NEVER };
+        Note { at, state }
+    }
+
+    /// The number of these keys that the sample estimates to have a note.
+    fn estimate(sample: &Sample, keys: std::ops::Range<u32>) -> u32 {
+        let known = keys.map(key).filter(|hash| sample.read(*hash).is_some());
+        let weights = known.map(|hash| match sample.cover(hash) {
+            Cover::Whole => 1,
+            Cover::OneIn(keys) => keys,
+            Cover::Outside => 0,
+        });
+        weights.sum()
+    }
+
+    #[test]
+    fn few_keys_are_all_known_and_many_are_estimated() {
+        let sample = Sample::default();
+        (0..50_000).for_each(|number| sample.write(key(number), stored(Tick::START)));
+        assert_eq!((sample.level(), estimate(&sample, 0..60_000)), (0, 50_000));
+        (50_000..500_000).for_each(|number| sample.write(key(number), stored(Tick::START)));
+        assert!((2..=4).contains(&sample.level()), "{}", sample.level());
+        assert!(estimate(&sample, 0..600_000).abs_diff(500_000) < 10_000);
+    }
+
+    #[test]
+    fn numbered_keys_of_any_length_fit_as_well_as_random_ones() {
+        for digits in [5, 12, 16, 24, 32, 50] {
+            let sample = Sample::default();
+            for number in 0..50_000 {
+                sample.write(
+                    KeyHash::of(format!("{number:0digits$}").as_bytes()),
+                    stored(Tick::START),
+                );
+            }
+            assert_eq!(sample.level(), 0, "{digits} digits");
+        }
+    }
+
+    #[test]
+    fn a_key_that_is_written_often_is_covered_whatever_its_hash() {
+        let sample = Sample::default();
+        sample.shrink_to(20);
+        assert_eq!(sample.cover(key(1)), Cover::Outside);
+        sample.delete(key(1), Tick::START);
+        assert_eq!(sample.cover(key(1)), Cover::Whole);
+        assert_eq!(sample.read(key(1)).unwrap().state, State::Deleted);
+    }
+
+    #[test]
+    fn a_finding_outlasts_the_store_that_follows_its_miss() {
+        let sample = Sample::default();
+        assert_eq!(sample.missed(key(1), |_| Finding::Expired), Finding::Nothing);
+        sample.write(key(1), stored(Tick::START));
+        sample.missed(key(1), |_| Finding::Expired);
+        sample.write(key(1), stored(Tick::START.plus(5)));
+        assert_eq!(sample.finding(key(1)), Finding::Expired);
+        let changed = |since| sample.changes(Tick::START.plus(since), 0, 0).count();
+        assert_eq!((changed(5), changed(6)), (1, 0));
+    }
+
+    #[test]
+    fn after_a_flood_of_keys_the_sample_grows_again_and_knows_nothing_outdated() {
+        let sample = Sample::default();
+        (0..400_000).for_each(|number| sample.write(key(number), stored(Tick::START)));
+        let days = |count| Tick::START.plus(count * (REACH_SECONDS + 1));
+        let level = sample.level();
+        sample.grow(days(1));
+        let returned = (0..1000).map(key).filter(|hash| !hash.is_in(level));
+        assert_eq!(returned.filter_map(|hash| sample.read(hash)).count(), 0);
+        (0..1000).for_each(|number| sample.write(key(number), stored(days(1))));
+        assert_eq!(sample.level(), level);
+        sample.grow(days(2));
+        assert_eq!((sample.level(), estimate(&sample, 0..1000)), (0, 1000));
+    }
+}
