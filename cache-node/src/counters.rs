@@ -1,6 +1,7 @@
 //! Per-worker counters, named as in memcached's `stats`. Each set has one writer, so an increment is a plain
 //! addition. Any thread may read and sum them.
 
+use miss_reason::internal::Finding;
 pub(crate) use service::counter::Counter;
 
 macro_rules! counters {
@@ -8,7 +9,11 @@ macro_rules! counters {
         /// One worker's counters. Aligned so that two workers never share a cache line.
         #[derive(Debug, Default)]
         #[repr(align(128))]
-        pub(crate) struct Counters { $($(#[$doc])* pub(crate) $name: Counter,)* }
+        pub(crate) struct Counters {
+            $($(#[$doc])* pub(crate) $name: Counter,)*
+            /// Estimates the misses with each [`Finding`].
+            pub(crate) findings: [Counter; Finding::ALL.len()],
+        }
 
         /// A snapshot of the counters, summed over all workers.
         #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +38,8 @@ counters! {
     cmd_get,
     get_hits,
     get_misses,
+    /// Misses of keys that are outside the sample for the reasons of misses.
+    unsampled_misses,
     /// Storage commands that reached the store.
     cmd_set,
     cmd_flush,

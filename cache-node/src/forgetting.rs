@@ -45,12 +45,12 @@ enum Position {
 
 impl Forgetting {
     /// Hides the selected items. Returns the number of the order, or `None` if too many are waiting.
-    pub(crate) fn begin(&self, store: &Store, keys: Selector) -> Option<u64> {
+    pub(crate) fn begin(&self, store: &Store, keys: &Arc<Selector>) -> Option<u64> {
         let mut ordered = self.ordered.lock();
         if *ordered - self.done() >= ORDERS_MAX {
             return None;
         }
-        store.begin_forgetting(&Arc::new(keys));
+        store.begin_forgetting(keys);
         *ordered += 1;
         self.has_work.notify_one();
         Some(*ordered)

@@ -23,6 +23,7 @@ mod fetches;
 mod flash_tier;
 mod forgetting;
 mod log;
+mod miss_reasons;
 mod persist;
 mod reuse;
 mod tls;

@@ -24,6 +24,7 @@ use crate::flash_tier;
 use crate::folders::{self, FolderError, Identity, Moment, Opened};
 use crate::forgetting::Forgetting;
 use crate::latency::Latency;
+use crate::miss_reasons::MissReasons;
 use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
 use crate::reuse::{Forecast, Period, Reuse};
@@ -76,6 +77,7 @@ pub(crate) struct Node {
     pub(crate) prefixes: Prefixes,
     /// Samples how soon keys are read again, to forecast the hit rate at other memory limits.
     pub(crate) reuse: Reuse,
+    pub(crate) miss_reasons: MissReasons,
     /// Set by `lru_crawler enable` and `disable`, and reported in `stats settings`.
     pub(crate) crawler_enabled: AtomicBool,
     /// The level last set by the `verbosity` command.
@@ -218,6 +220,7 @@ impl Node {
         store.report_evictions_to(&(Arc::clone(&watchers) as Arc<dyn EvictionListener>));
         let workers = (0..config.threads).map(|_| WorkerState::default()).collect();
         let node = Self {
+            miss_reasons: MissReasons::new(store.seconds(now)),
             store,
             flash,
             folder: persist,
@@ -240,7 +243,8 @@ impl Node {
             memory_limit_bytes: AtomicU64::new(config.memory_limit_bytes),
             watchers,
             prefixes: Prefixes::new(config.detail_enabled, config.prefix_delimiter),
-            reuse: Reuse::new(config.admin.is_some(), config.memory_limit_bytes),
+            reuse: Reuse::new(config.admin.is_some(), config.memory_limit_bytes)
+                .with_delimiter(config.prefix_delimiter),
             crawler_enabled: AtomicBool::new(config.crawler_enabled),
             verbosity: AtomicU8::new(config.verbosity),
             idle_kicks: AtomicU64::new(0),
@@ -329,8 +333,11 @@ impl Node {
     pub(crate) fn forecast(&self, period: Period, factors: &[f64]) -> Option<Forecast> {
         let memory = self.memory_limit_bytes.load(Ordering::Relaxed).max(1) as f64;
         let on_flash = self.flash.as_ref().map_or(0, |flash| flash.figures().used_bytes) as f64;
+        // More memory brings back only evicted items.
+        let has_evicted = self.flash.is_some() || self.store.counters().evicted > 0;
         let factors: Vec<f64> = factors
             .iter()
+            .map(|factor| if has_evicted { *factor } else { factor.min(1.0) })
             .map(|factor| (factor * memory + on_flash) / (memory + on_flash))
             .collect();
         self.reuse.forecast(period, &factors)
@@ -361,6 +368,7 @@ impl Node {
     pub(crate) fn refresh_clock(&self) {
         let now = self.clock.now();
         let before = self.now.swap(now.0, Ordering::Relaxed);
+        self.miss_reasons.tidy(self.store.seconds(now));
         if let Some(drives) = &self.flash {
             let time = self.store.flash_time(self.store.seconds(now));
             drives.iter().for_each(|drive| drive.tick(time));

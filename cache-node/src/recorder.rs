@@ -1,9 +1,11 @@
 //! Samples the counters every ten seconds for the dashboard's charts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
+use miss_reason::internal::{Finding, Tally};
+use miss_reason::{ByReason, Reason};
 use parking_lot::{Mutex, MutexGuard};
 use service::amount;
 use service::history::{self, Counted, History, Kind, Measure, Point, Subject, Tone};
@@ -11,10 +13,13 @@ use tracing::warn;
 
 use crate::counters::Totals;
 use crate::latency::{Sampled, quantile, sampled};
+use crate::miss_reasons::reason;
 use crate::node::Node;
 
 /// Seconds between saves of the dashboard history. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
+/// The sentence about the main reason for misses covers this long.
+const RECENT_SECONDS: u64 = 60;
 /// Number of eviction age samples kept: one hour's worth.
 const AGES_MAX: usize = 360;
 
@@ -31,6 +36,12 @@ pub(crate) struct Recorded {
     pub(crate) history: History,
     /// Idle times of evicted items, in seconds.
     pub(crate) ages: VecDeque<u64>,
+    /// The misses since the start, by reason.
+    pub(crate) misses: Tally<Reason>,
+    /// The workers' counts of findings that `misses` includes.
+    findings: [u64; Finding::ALL.len()],
+    /// The sums of `misses` in the last minute, with their times.
+    recent: VecDeque<(u64, ByReason)>,
     before: Option<Before>,
     saved_at: u64,
 }
@@ -43,6 +54,8 @@ struct Before {
     evicted: u64,
     latency: Sampled,
     limit_bytes: u64,
+    misses: ByReason,
+    deletes_by_prefix: u64,
 }
 
 fn counted(totals: &Totals) -> Counted {
@@ -106,6 +119,7 @@ impl Recorder {
         if !recorded.history.is_due(now) {
             return;
         }
+        recorded.explain_misses(node);
         let store = node.store.counters();
         let current = Before {
             at: now,
@@ -113,7 +127,11 @@ impl Recorder {
             evicted: store.evicted,
             latency: sampled(node.workers.iter().map(|worker| &worker.latency)),
             limit_bytes: node.memory_limit_bytes.load(Ordering::Relaxed),
+            misses: recorded.misses(),
+            deletes_by_prefix: node.miss_reasons.deletes_by_prefix(),
         };
+        recorded.recent.retain(|(at, _)| now <= at + RECENT_SECONDS);
+        recorded.recent.push_back((now, current.misses));
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let (used, items, limit) = (
             store.used_bytes as f64,
@@ -150,6 +168,37 @@ impl Recorder {
 }
 
 impl Recorded {
+    /// Gives a reason to each miss since the last call.
+    pub(crate) fn explain_misses(&mut self, node: &Node) {
+        let (total, evicted) = (node.totals().get_misses, node.store.counters().evicted);
+        let mut weights = BTreeMap::new();
+        for (finding, before) in Finding::ALL.into_iter().zip(&mut self.findings) {
+            let workers = node.workers.iter();
+            let count = workers
+                .map(|worker| worker.counters.findings[finding as usize].get())
+                .sum();
+            #[expect(clippy::cast_precision_loss, reason = "an estimate")]
+            let weight = (count - std::mem::replace(before, count)) as f64;
+            *weights.entry(reason(finding, evicted)).or_default() += weight;
+        }
+        self.misses.divide(total, &weights);
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "for rates and shares")]
+    fn misses(&self) -> ByReason {
+        let mut misses = ByReason::default();
+        self.misses
+            .iter()
+            .for_each(|(reason, count)| misses[*reason] = count as f64);
+        misses
+    }
+
+    /// The misses of about the last minute.
+    pub(crate) fn recent_misses(&self) -> ByReason {
+        let (now, before) = (self.misses(), self.recent.front().map(|(_, misses)| *misses));
+        ByReason::from_fn(|reason| now[reason] - before.unwrap_or_default()[reason])
+    }
+
     fn take(&mut self, before: &Before, now: &Before, used_bytes: f64, idle_seconds: u64) {
         #[expect(clippy::cast_precision_loss, reason = "a rate")]
         let seconds = now.at.saturating_sub(before.at).max(1) as f64;
@@ -165,6 +214,8 @@ impl Recorded {
             .with(Measure::Slow, latency(0.99));
         self.history
             .record(now.at, [(Subject::new(Kind::All, ""), point)]);
+        let reasons = ByReason::from_fn(|reason| (now.misses[reason] - before.misses[reason]) / seconds);
+        self.history.record_reasons(reasons);
         if evicted > 0 {
             self.ages.truncate(AGES_MAX - 1);
             self.ages.push_front(idle_seconds);
@@ -178,6 +229,11 @@ impl Recorded {
             now.totals.cmd_flush > before.totals.cmd_flush,
             Tone::Warn,
             "A client emptied the server (flush_all)",
+        );
+        mark(
+            now.deletes_by_prefix > before.deletes_by_prefix,
+            Tone::Warn,
+            "A router deleted keys by prefix",
         );
         let limit = format!("New memory limit: {}", amount::bytes_text(now.limit_bytes));
         mark(now.limit_bytes != before.limit_bytes, Tone::Plain, &limit);

@@ -439,7 +439,7 @@ fn dashboards_have_the_status_page_charts_in_order_and_annotations() {
         .split("</h2>")
         .filter_map(|part| part.rsplit_once("<h2")?.1.split_once('>'));
     let of_page: Vec<&str> = titles.map(|(_, title)| title).collect();
-    assert_eq!(of_page.len(), 7, "{of_page:?}");
+    assert_eq!(of_page.len(), 8, "{of_page:?}");
     for (name, dashboard) in dashboards() {
         let charts = list(&dashboard, "panels")
             .iter()

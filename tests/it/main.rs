@@ -51,6 +51,7 @@ mod loadtest_cli;
 mod loadtest_forecast;
 mod malformed_input;
 mod manual;
+mod miss_reasons;
 mod missed_writes;
 mod models;
 mod narrow_doubt;

@@ -105,7 +105,7 @@ fn a_server_that_is_still_sending_is_not_given_up() {
     });
     assert_eq!(
         server.connections(),
-        2,
-        "one for the kind of server, and one for all requests"
+        3,
+        "one for the kind of server, one for the page's statistics, and one for all requests"
     );
 }

@@ -22,7 +22,7 @@ use tests::{
 
 use crate::browser;
 
-/// A long timeout, because the charts advance every ten seconds and the router polls server memory every 30
+/// A long timeout, because the charts advance every ten seconds and the router asks for forecasts every 30
 /// seconds.
 const PATIENCE: Duration = Duration::from_secs(120);
 const KEYS: usize = 60;
@@ -142,6 +142,10 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         for words in [
             "n1 does not answer",
             "the clients of this router",
+            "Why reads miss",
+            "Server unavailable",
+            "bring the server back",
+            "hits lost so far",
             "<td data-head=\"Keys that begin with\">user:",
         ] {
             assert!(page.contains(words), "{words}: {page}");
@@ -173,7 +177,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     }
     servers[0].kill();
     servers[0] = Process::restart_node(servers[0].addr());
-    wait_for_event(admin, "n0 was restarted");
+    wait_for_event(admin, "n0 restarted empty");
     drop(reader);
     router.signal(Signal::TERM);
     assert!(router.wait(PATIENCE).success());

@@ -10,13 +10,13 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use service::admin::{self, Access, pages};
 
 use crate::contents::MemoryReport;
 use crate::metrics;
 use crate::node::Node;
-use crate::recorder::Recorder;
+use crate::recorder::{Recorded, Recorder};
 
 /// A cached memory report with the Unix time at which it was built.
 type Dated = (u64, Arc<MemoryReport>);
@@ -46,7 +46,12 @@ pub(crate) async fn serve(
         )
         .route(
             "/status",
-            get(async |State(admin): State<Admin>| pages::json(StatusCode::OK, &page::status(&admin.node))),
+            get(async |State(admin): State<Admin>| {
+                pages::json(
+                    StatusCode::OK,
+                    &page::status(&admin.node, &admin.misses().recent_misses()),
+                )
+            }),
         )
         .route(
             "/contents",
@@ -59,6 +64,7 @@ pub(crate) async fn serve(
             get(async |State(admin): State<Admin>| {
                 let mut page = metrics::exposition(&admin.node);
                 metrics::memory::write(&mut page, &admin.contents());
+                metrics::misses::write(&mut page, &admin.misses().misses);
                 page
             }),
         )
@@ -84,6 +90,13 @@ async fn readiness(State(admin): State<Admin>) -> impl IntoResponse {
 const CONTENTS_SECONDS: u64 = 5;
 
 impl Admin {
+    /// The recorded figures, with a reason for all misses up to now.
+    fn misses(&self) -> MutexGuard<'_, Recorded> {
+        let mut recorded = self.recorder.read();
+        recorded.explain_misses(&self.node);
+        recorded
+    }
+
     fn contents(&self) -> Arc<MemoryReport> {
         let (now, mut kept) = (self.node.now().0, self.contents.lock());
         match &*kept {

@@ -17,6 +17,7 @@ const drawStatus = (status) => {
   put("state", word);
   byId("state").className = `state ${tone}`;
   document.title = `${word} · ${name}`;
+  sayWhy(status.miss_sentence);
   const items = (number) => `${amount(number)} ${number === 1 ? "item" : "items"}`;
   const flash = status.flash ? `; ${items(status.flash.items)} on flash` : "";
   put("memory-note", `of ${amount(status.memory_limit_bytes, "bytes")}, ${items(status.items)}${flash}`);

@@ -21,7 +21,7 @@ use crate::net::{self, Bound};
 use crate::node::Node;
 pub use crate::node::NodeError;
 pub use crate::persist::PersistError;
-/// Returns a key's prefix, by which the node's dashboard groups keys.
+/// Returns the first part of a key, by which recordings group keys.
 pub use crate::prefixes::group as key_prefix;
 /// The node's item store, usable without the server. Forecasts run their simulations on it.
 pub use crate::store::{Change, NewItem, Read, Store, StoreConfig};

@@ -96,6 +96,13 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
         }
         Err(error) => return (cx.failed(error), 0),
     };
+    if outcome.status == Status::Done {
+        let made = initial.map(|(_, expires)| expires);
+        let expires = if outcome.found.is_some() { touch } else { made };
+        expires
+            .into_iter()
+            .for_each(|expires| cx.stored(request.key, expires));
+    }
     let counters = cx.counters;
     let counter = match (request.verb, outcome.status, outcome.found) {
         (ArithVerb::Incr, Status::Done, Some(_)) => &counters.incr_hits,

@@ -57,6 +57,14 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
         Err(error) => return cx.failed(error),
     };
     cx.sample(lookup, Touch::Delete);
+    // A router removes its empty claims with a condition. That deletes no value.
+    let had_value = outcome.found.is_some_and(|found| found.len > 0);
+    let keeps_item = request.invalidate || request.remove_value;
+    if request.is_plain() || outcome.status == Status::Done && had_value && !keeps_item {
+        cx.node
+            .miss_reasons
+            .deleted(request.key, cx.at, outcome.found.is_some());
+    }
     match outcome.status {
         Status::Done if request.invalidate => {}
         Status::Done => cx.counters.delete_hits.add(1),
@@ -122,6 +130,7 @@ fn change(request: &Delete<'_>, expires: Option<Option<Seconds>>, old_cas: u64) 
 /// Deletes an item whose replacement could not be stored.
 pub(crate) fn forget(cx: &Context<'_>, key: &[u8]) {
     let lookup = cx.store().lookup(key);
+    cx.node.miss_reasons.refused(key, cx.at);
     // The result is ignored: a delete allocates no memory, so it cannot fail.
     let _deleted = cx
         .store()

@@ -20,6 +20,9 @@ pub(crate) fn get(cx: &Context<'_>, key: &[u8], read: Read, visit: impl FnOnce(&
         Err(failure) => return cx.failed(failure),
     };
     cx.sample(lookup, Touch::Get);
+    if found.is_none() {
+        cx.missed(key);
+    }
     count_gets(cx, 1, u64::from(found.is_some()));
     Outcome::of_read(found)
 }
@@ -59,8 +62,10 @@ pub(crate) fn touch(
     match done {
         Ok(done) => {
             let counter = if done.result.is_some() {
+                cx.stored(key, expires);
                 &cx.counters.touch_hits
             } else {
+                cx.node.miss_reasons.examine(key, cx.at);
                 &cx.counters.touch_misses
             };
             counter.add(1);
@@ -132,7 +137,10 @@ pub(crate) fn lease(
             cx.counters.touch_hits.add(1);
         }
         Status::Done => count_gets(cx, 1, 1),
-        Status::NotFound => count_gets(cx, 1, 0),
+        Status::NotFound => {
+            cx.missed(request.key);
+            count_gets(cx, 1, 0);
+        }
         _no_memory => {}
     }
     outcome
@@ -201,10 +209,20 @@ fn lease_with_update(
         (Change::Patch(patch), Outcome::of_read(Some(Found::of(&item))))
     });
     match done {
-        Ok(done) => Outcome {
-            cas: done.cas,
-            ..done.result
-        },
+        Ok(done) => {
+            let expires = if done.result.found.is_some() {
+                touch
+            } else {
+                vivify
+            };
+            expires
+                .into_iter()
+                .for_each(|expires| cx.stored(request.key, expires));
+            Outcome {
+                cas: done.cas,
+                ..done.result
+            }
+        }
         Err(error) => cx.failed(error),
     }
 }

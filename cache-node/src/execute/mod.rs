@@ -25,7 +25,6 @@ use crate::clients::ReplyLimit;
 use crate::counters::Counters;
 use crate::fetches::Fetches;
 use crate::node::Node;
-use crate::prefixes::group;
 use crate::reuse::{Held, Touch};
 use crate::store::{Item, Lookup, Read, Seconds, Store, StoreError, Upload};
 
@@ -160,8 +159,25 @@ impl Context<'_> {
                 expires: item.expires,
             })
         });
-        let prefix = group(lookup.key, self.node.config.prefix_delimiter);
-        self.node.reuse.note(lookup.hash, prefix, touch, held, self.at);
+        let (reuse, key) = (&self.node.reuse, lookup.key);
+        if held.is_none() {
+            reuse.forget_if(lookup.hash, |used| {
+                self.node.miss_reasons.was_removed(key, used, self.at)
+            });
+        }
+        reuse.note(lookup.hash, key, touch, held, self.at);
+    }
+
+    /// Finds out why a get of `key` has missed.
+    #[inline]
+    pub(crate) fn missed(&self, key: &[u8]) {
+        self.node.miss_reasons.missed(key, self.at, self.counters);
+    }
+
+    /// Notes that `key` has an item with this expiry, for the reasons of later misses.
+    #[inline(always)]
+    fn stored(&self, key: &[u8], expires: Option<Seconds>) {
+        self.node.miss_reasons.stored(key, self.at, expires);
     }
 
     /// Converts an exptime to store time. A result at or before now means already expired.
@@ -233,6 +249,7 @@ pub(crate) fn flush_all(cx: &Context<'_>, delay: Option<Exptime>) -> bool {
     };
     cx.store().flush(at, cx.at);
     cx.node.reuse.flushed();
+    cx.node.miss_reasons.flushed(cx.at, at);
     true
 }
 

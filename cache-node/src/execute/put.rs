@@ -114,6 +114,18 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         }
     };
     cx.sample(lookup, Touch::Put);
+    match outcome.found {
+        _ if outcome.status != Status::Done => {}
+        // A router's claim is no value. It takes the place of one when a key with copies is deleted.
+        found if request.flags == protocol::CLAIM_FLAGS => {
+            if found.is_some_and(|found| found.len > 0) {
+                cx.node.miss_reasons.deleted(request.key, cx.at, true);
+            }
+        }
+        // The key's note still holds. Threads that store a popular key then do not compete for it.
+        Some(found) if found.expires == expires || request.extends() => {}
+        _ => cx.stored(request.key, expires),
+    }
     cx.counters.cmd_set.add(1);
     if request.compare.is_some() && matches!(request.mode, SetMode::Set | SetMode::Replace) {
         let counter = match outcome.status {

@@ -4,6 +4,7 @@
 mod exporter;
 mod gossip;
 pub(crate) mod memory;
+pub(crate) mod misses;
 mod own;
 
 use std::time::Duration;

@@ -15,6 +15,7 @@ mod curve;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use key_kinds::Kinds;
 use parking_lot::Mutex;
 
 use self::curve::{Curve, Reread, Standing};
@@ -95,6 +96,7 @@ struct Sampled {
     hour: Window,
     /// The sampled gets of about the last minute, in two time windows: the current one and the previous one.
     minute: [Window; 2],
+    kinds: Kinds,
     prefixes: Vec<(Box<[u8]>, Curve)>,
     refreshed_at: u64,
     decayed_at: u64,
@@ -105,6 +107,7 @@ struct Sampled {
 struct Tracked {
     /// The tree position of the key's last access.
     place: usize,
+    used: Seconds,
     item: Held,
     standing: Standing,
     /// The key has missed, and no client has stored it since.
@@ -172,10 +175,29 @@ impl Reuse {
                 pending: Curve::new(),
                 hour: Window::new(),
                 minute: [Window::new(), Window::new()],
+                kinds: Kinds::new(b':'),
                 prefixes: Vec::new(),
                 refreshed_at: 0,
                 decayed_at: 0,
             }),
+        }
+    }
+
+    /// Sets the byte that ends a part of a key.
+    pub(crate) fn with_delimiter(mut self, delimiter: u8) -> Self {
+        self.sampled.get_mut().kinds = Kinds::new(delimiter);
+        self
+    }
+
+    /// Forgets a key whose item `was_removed` since the time of its last use. More memory would not bring that back.
+    pub(crate) fn forget_if(&self, hash: u64, was_removed: impl FnOnce(Seconds) -> bool) {
+        let mut sampled = self.sampled.lock();
+        if sampled
+            .keys
+            .get(&hash)
+            .is_some_and(|known| was_removed(known.used))
+        {
+            sampled.forget(hash);
         }
     }
 
@@ -185,8 +207,8 @@ impl Reuse {
         hash >> 32 < u64::from(self.bound.0.load(Ordering::Relaxed))
     }
 
-    /// Records a request for a sampled key. `prefix` is its [`group`](crate::prefixes::group).
-    pub(crate) fn note(&self, hash: u64, prefix: &[u8], touch: Touch, held: Option<Held>, now: Seconds) {
+    /// Records a request for a sampled key.
+    pub(crate) fn note(&self, hash: u64, key: &[u8], touch: Touch, held: Option<Held>, now: Seconds) {
         let mut sampled = self.sampled.lock();
         let share = f64::from(self.bound.0.load(Ordering::Relaxed).max(1)) / f64::from(u32::MAX);
         // More memory would not bring back an item that has expired or was deleted.
@@ -200,7 +222,7 @@ impl Reuse {
                 standing: known.standing,
             });
             sampled.pending.count(1.0 / share, held.is_some(), reread);
-            if let Some(curve) = sampled.curve(prefix) {
+            if let Some(curve) = sampled.curve(key) {
                 curve.count(1.0 / share, held.is_some(), reread);
             }
         }
@@ -214,6 +236,7 @@ impl Reuse {
             };
             let tracked = Tracked {
                 place: 0,
+                used: now,
                 item,
                 standing,
                 is_missing: held.is_none(),
@@ -310,9 +333,14 @@ impl Reuse {
 }
 
 impl Sampled {
-    /// Returns the reuse distance histogram of a key prefix. When the table is full, a new prefix replaces
+    /// Returns the reuse distance histogram of a key's kind. When the table is full, a new prefix replaces
     /// the rarest one.
-    fn curve(&mut self, prefix: &[u8]) -> Option<&mut Curve> {
+    fn curve(&mut self, key: &[u8]) -> Option<&mut Curve> {
+        if self.kinds.note(key) {
+            self.prefixes
+                .retain(|(prefix, _)| !self.kinds.is_outdated(prefix));
+        }
+        let prefix = self.kinds.name(key);
         if prefix.is_empty() || prefix.len() > PREFIX_LEN_MAX {
             return None;
         }
@@ -510,6 +538,8 @@ mod tests {
         assert!(with_more_memory(&|_, _| {}, Some(NOW)) < 0.01, "expired");
         let delete = |reuse: &Reuse, key| reuse.note(key, b"", Touch::Delete, None, NOW);
         assert!(with_more_memory(&delete, None) < 0.01, "deleted");
+        let by_prefix = |reuse: &Reuse, key| reuse.forget_if(key, |used| used == Seconds(1));
+        assert!(with_more_memory(&by_prefix, None) < 0.01, "deleted by prefix");
     }
 
     #[test]

@@ -7,11 +7,13 @@ mod flash;
 mod forecast;
 mod general;
 mod lines;
+mod sample;
 mod settings;
 
 use bytes::BytesMut;
 
 pub(crate) use connections::{connections, tcp_name};
+pub(crate) use sample::sample;
 
 use crate::node::Node;
 

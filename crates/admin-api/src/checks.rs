@@ -97,6 +97,8 @@ pub struct Report {
     pub hits_per_second: f64,
     pub misses_per_second: f64,
     pub errors_per_second: f64,
+    /// The misses per second by reason. A router of an earlier release reports none.
+    pub miss_reasons: miss_reason::ByReason,
     pub unready: Option<String>,
     pub unready_code: Option<Unready>,
     /// Why the configuration file was refused.

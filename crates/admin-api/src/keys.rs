@@ -118,6 +118,9 @@ pub struct Share {
     pub name: String,
     pub requests_per_second: f64,
     pub bytes_per_second: f64,
+    /// The misses of a prefix per second, by reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub miss_reasons: Option<miss_reason::ByReason>,
     #[serde(flatten)]
     pub more: crate::More,
 }

@@ -76,8 +76,47 @@ pub enum EventKind {
     ColdChange,
     /// A failing server was taken out of its pool's ring, or put back.
     Ejection,
+    /// The routes have changed, so keys may have moved to other pools.
+    Configuration,
     /// A kind of a later release.
     #[default]
     #[serde(other)]
     Other,
+}
+
+impl EventKind {
+    /// All kinds of this release.
+    pub const ALL: &[Self] = &[
+        Self::Outage,
+        Self::Restart,
+        Self::Flush,
+        Self::DeleteByPrefix,
+        Self::WarmChange,
+        Self::ColdChange,
+        Self::Ejection,
+        Self::Configuration,
+    ];
+
+    /// The name in metrics and JSON.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Outage => "outage",
+            Self::Restart => "restart",
+            Self::Flush => "flush",
+            Self::DeleteByPrefix => "delete_by_prefix",
+            Self::WarmChange => "warm_change",
+            Self::ColdChange => "cold_change",
+            Self::Ejection => "ejection",
+            Self::Configuration => "configuration",
+            Self::Other => "other",
+        }
+    }
+
+    /// The kind with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        let known = Self::ALL.iter().find(|kind| kind.name() == name);
+        known.copied().unwrap_or_default()
+    }
 }

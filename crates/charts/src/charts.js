@@ -14,6 +14,8 @@
      spans    [{ from, to, text }]: shaded times, such as a change of servers
      from, to ends of the time axis. The default is the first and the last time
      low, high  fixed ends of the value axis
+     stacked  true: the series are parts of a whole, and are drawn as areas on top of one another
+     empty    the text in a chart without values. The default is "No figures yet"
      compact  true: axes, but no legend and no texts at the marks, for a chart in a card
      small    true: only the lines, for a chart in a table
      group    charts with the same group name share their cursor and their switched-off lines
@@ -132,6 +134,16 @@ const chart = (() => {
   };
   const timeText = (spec, at, withDate) => (spec.counts ? `${grouped(at)} ${spec.counts}` : moment(at, spec.clock, withDate));
 
+  /* The same lines, each lifted by those before it. `base` has the values that it stands on. */
+  const stack = (lines) => {
+    let sums = [];
+    return lines.map(([line, i]) => {
+      const base = line.values.map((_, j) => sums[j] ?? 0);
+      sums = line.values.map((value, j) => base[j] + (value ?? 0));
+      return [{ ...line, base, values: line.values.map((value, j) => (value === null || value === undefined ? null : sums[j])) }, i];
+    });
+  };
+
   const nearestTo = (times, at) => {
     let low = 0, high = times.length - 1;
     while (high - low > 1) { const middle = (low + high) >> 1; if (times[middle] < at) low = middle; else high = middle; }
@@ -160,11 +172,11 @@ const chart = (() => {
     const everywhere = (work) => [self, ...group().peers].filter((one, i, all) => all.indexOf(one) === i && one.box.isConnected).forEach(work);
 
     const drawLegend = () => {
-      const { series, small, compact } = self.spec, hidden = group().hidden, keys = JSON.stringify([small, compact, series.map((line) => [line.name, line.tone, line.dashed])]);
+      const { series, small, compact, stacked } = self.spec, hidden = group().hidden, keys = JSON.stringify([small, compact, series.map((line) => [line.name, line.tone, line.dashed])]);
       if (keys !== self.keys) {
         self.keys = keys;
         legend.replaceChildren();
-        legend.hidden = small || compact || series.length < 2;
+        legend.hidden = small || compact || series.length < (stacked ? 1 : 2);
         const button = (text, name, act) => {
           const made = legend.appendChild(make("button", text, name));
           made.type = "button";
@@ -176,7 +188,7 @@ const chart = (() => {
           made.append(sample(line, i), line.name);
           made.dataset.line = "";
         });
-        if (series.length > 3) button("Hide all", "all", () => {
+        if (series.length > 3 && !stacked) button("Hide all", "all", () => {
           const keys = self.spec.series.map(keyOf), hidden = group().hidden;
           if (keys.some((key) => hidden.has(key))) hidden.clear(); else keys.forEach((key) => hidden.add(key));
         });
@@ -186,7 +198,7 @@ const chart = (() => {
       if (all) all.textContent = series.some((line) => hidden.has(keyOf(line))) ? "Show all" : "Hide all";
     };
 
-    /* Finds room for the texts of marks, in three rows above the chart. No line crosses a text: when the next marks are near, a
+    /* Finds room for the texts of marks, in three rows above the chart. No line crosses a text: when other marks are near, a
        text goes to an upper row. A text that is wider than the room on both sides is shortened.
        Failures and warnings choose first. A text that finds no row is only in the values at the cursor. Returns [mark, text, row]. */
     const placeMarks = (marks, x, width) => {
@@ -197,8 +209,9 @@ const chart = (() => {
         for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length)}…`;
         const size = text.getComputedTextLength() + 8;
         const near = marks.slice(marks.indexOf(mark) + 1).filter((other) => x(other.at) < place + size).length;
-        const rows = [[0, 1, 2], [1, 2, 0], [2, 1, 0]][Math.min(near, 2)];
-        const spots = [...rows.map((row) => ({ row, place, from: place, to: place + size })), ...[0, 1, 2].map((row) => ({ row, place, from: place - size, to: place }))];
+        const before = marks.slice(0, marks.indexOf(mark)).filter((other) => x(other.at) > place - size).length;
+        const [rows, leftRows] = [near, before].map((count) => [[0, 1, 2], [1, 2, 0], [2, 1, 0]][Math.min(count, 2)]);
+        const spots = [...rows.map((row) => ({ row, place, from: place, to: place + size })), ...leftRows.map((row) => ({ row, place, from: place - size, to: place }))];
         const crosses = (line, words) => line.row >= words.row && line.place > words.from && line.place < words.to;
         const collide = (one, other) => crosses(one, other) || crosses(other, one) || (one.row === other.row && one.from < other.to && other.from < one.to);
         const spot = spots.find((one) => one.from >= 0 && one.to <= width && !taken.some((other) => collide(one, other)));
@@ -219,7 +232,8 @@ const chart = (() => {
       svg.setAttribute("viewBox", `0 0 ${width} ${height}`);
       const from = spec.from ?? times[0] ?? 0, to = Math.max(spec.to ?? times[times.length - 1] ?? 1, from + 1e-9);
       const inside = (at) => at >= from && at <= to;
-      const numbers = lines.flatMap(([line]) => line.values.filter((value, i) => value !== null && value !== undefined && inside(times[i])));
+      const drawn = spec.stacked ? stack(lines) : lines;
+      const numbers = drawn.flatMap(([line]) => line.values.filter((value, i) => value !== null && value !== undefined && inside(times[i])));
       const axis = valueAxis(spec, numbers, small ? 2 : Math.max(2, Math.min(5, Math.floor(height / 55))));
       const marks = (spec.marks || []).filter((mark) => inside(mark.at)).sort((a, b) => a.at - b.at);
       const left = small ? 0 : 10 + 6.3 * Math.max(...axis.labels.map(([, name]) => name.length)), right = small ? 0 : 6;
@@ -241,7 +255,7 @@ const chart = (() => {
         const place = x(at), half = 3.2 * name.length;
         if (place + half <= width && place - half >= left - 20) part(svg, "text", { x: place, y: height - 5, "text-anchor": "middle" }, name);
       }
-      for (const [line, i] of lines) {
+      for (const [line, i] of drawn) {
         const runs = [];
         let open = null;
         times.forEach((at, j) => {
@@ -249,8 +263,13 @@ const chart = (() => {
           if (value === null || value === undefined || !inside(at)) { open = null; return; }
           if (!open) runs.push(open = []);
           open.push(`${x(at).toFixed(1)} ${y(value).toFixed(1)}`);
+          if (line.base) (open.base ??= []).unshift(`${x(at).toFixed(1)} ${y(line.base[j]).toFixed(1)}`);
         });
         const tone = lineClass(line, i), floor = height - below;
+        if (line.base) {
+          for (const run of runs) part(svg, "path", { class: `layer ${tone}${run.length === 1 ? " single" : ""}`, d: `M${run.join("L")}L${run.base.join("L")}Z` });
+          continue;
+        }
         if (lines.length === 1 || line.filled) for (const run of runs) {
           const [first, last] = [run[0], run[run.length - 1]].map((point) => point.split(" ")[0]);
           part(svg, "path", { class: `area ${tone}`, d: `M${first} ${floor}L${run.join("L")}L${last} ${floor}Z` });
@@ -262,7 +281,7 @@ const chart = (() => {
         part(line, "title", {}, mark.text);
         if (text) text.setAttribute("y", above - 7 - 13 * row);
       }
-      if (!numbers.length && !small) part(svg, "text", { x: width / 2, y: height / 2, "text-anchor": "middle" }, spec.series.length && !lines.length ? "All lines are switched off" : "No figures yet");
+      if (!numbers.length && !small) part(svg, "text", { x: width / 2, y: height / 2, "text-anchor": "middle" }, spec.series.length && !lines.length ? "All lines are switched off" : spec.empty || "No figures yet");
       cursor = part(svg, "line", { class: "cursor", y1: above, y2: height - below, visibility: "hidden" });
       drawTable(lines, marks);
       plot.setAttribute("aria-label", `${spec.label}. The arrow keys read the values.`);
@@ -337,6 +356,7 @@ const chart = (() => {
       /* The table around a small chart has its figures. */
       plot.tabIndex = spec.small ? -1 : 0;
       box.classList.toggle("small", Boolean(spec.small));
+      box.classList.toggle("stacked", Boolean(spec.stacked));
       box.classList.toggle("compact", Boolean(spec.compact));
       group().peers.add(self);
       for (const line of self.spec.series) {

@@ -454,7 +454,10 @@ impl Ledger {
                 sequence: state.add(account, EVERYTHING),
                 id: 0,
             },
-            Scope::Matching(patterns) => state.add_key_set(account, KeySet::Matching(patterns)),
+            Scope::Matching(patterns) => {
+                state.recent_patterns.note(&patterns, clock::now());
+                state.add_key_set(account, KeySet::Matching(patterns))
+            }
             Scope::NotOwned(rings) => state.add_key_set(account, KeySet::NotOwned(rings)),
         };
         state.wait(ack, vec![need], self.patience(), OnDiskError::Fail);
@@ -694,6 +697,12 @@ impl Ledger {
     /// A counter that grows with each flush (`All`) and each delete by pattern (`Matching`) of any router.
     pub fn flushes(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.state.lock().flushes)
+    }
+
+    /// Takes the last deletes by pattern of any router, each with the time at which this router learned of it.
+    #[doc(hidden)]
+    pub fn take_recent_patterns(&self) -> Vec<(Vec<Pattern>, std::time::Instant)> {
+        self.state.lock().recent_patterns.take()
     }
 
     /// The keys that were written to failover pools.

@@ -84,6 +84,9 @@ pub(crate) struct Change {
     /// Only show which share of the keys would move, and whether the servers have room
     #[arg(long)]
     pub dry_run: bool,
+    /// Move the keys without their items. Each of these keys is then missed once
+    #[arg(long)]
+    pub cold: bool,
     /// Do not ask
     #[arg(short, long)]
     pub yes: bool,
@@ -159,9 +162,9 @@ pub struct Top {
     /// Print one screen and end. This is the default if the output is no terminal
     #[arg(long)]
     pub(crate) once: bool,
-    /// Rows in each table
-    #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=20))]
-    pub(crate) rows: u8,
+    /// Rows in each table [default: 4, or 3 on a screen that is refreshed]
+    #[arg(short = 'n', long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=20))]
+    pub(crate) rows: Option<u8>,
     #[command(flatten)]
     pub(crate) target: Target,
 }

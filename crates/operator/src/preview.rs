@@ -33,6 +33,17 @@ pub(crate) fn text(preview: &Preview) -> String {
     Vec::from_iter(preview.pools.iter().map(of_pool)).join("\n")
 }
 
+/// The text for a change that copies no items.
+pub(crate) fn cold_text(preview: &Preview) -> String {
+    let mut preview = preview.clone();
+    preview.pools.iter_mut().for_each(|pool| pool.copy_s = None);
+    text(&preview)
+        + &paragraph(
+            "Warning: ",
+            "The items are not copied. Each key that moves is missed once.",
+        )
+}
+
 fn of_pool(pool: &Pool) -> String {
     let size = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), bytes);
     let row = |server: &Server| {

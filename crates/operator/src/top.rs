@@ -61,7 +61,7 @@ pub(crate) fn text(cluster: &Cluster, rows: usize) -> String {
         let total = listed.max(of_prefixes);
         let line = |row: &&Row| {
             [
-                format!("  {}", if fits(row) { name(row) } else { String::new() }),
+                first_cell(row),
                 percent(figure(row) / total),
                 count(whole(row.requests_per_second)),
                 bytes(whole(row.bytes_per_second)),
@@ -78,17 +78,61 @@ pub(crate) fn text(cluster: &Cluster, rows: usize) -> String {
             ];
             sorted.truncate(rows);
             let table = table(headings, &Vec::from_iter(sorted.iter().map(line)));
-            let rows = [None].into_iter().chain(sorted.iter().map(Some));
-            for (line, row) in table.lines().zip(rows) {
-                // A long name gets a line of its own. A shortened one could not be pasted.
-                out.extend(
-                    row.filter(|row| !fits(row))
-                        .map(|row| format!("  {}\n", name(row))),
-                );
-                out += line;
-                out.push('\n');
-            }
+            out += &with_long_names(&table, sorted.into_iter());
         }
+    }
+    out + &misses(prefixes, rows)
+}
+
+/// The table of the prefixes that miss most, each with its main reason.
+fn misses(prefixes: &[Row], rows: usize) -> String {
+    let missing = prefixes.iter().filter_map(|row| {
+        let misses = row.miss_reasons?;
+        Some((row, misses.total(), misses.main()?))
+    });
+    let mut missing = Vec::from_iter(missing);
+    missing.sort_by(|one, other| other.1.total_cmp(&one.1));
+    missing.truncate(rows);
+    let lines = missing.iter().map(|(row, misses, (reason, share))| {
+        let misses = if *misses < 1.0 {
+            "<1".to_owned()
+        } else {
+            count(whole(*misses))
+        };
+        [
+            first_cell(row),
+            misses,
+            format!("{}, {:.0} %", reason.words(), 100.0 * share),
+        ]
+    });
+    let headings = [
+        &format!("{:NAME_COLUMNS$}", "PREFIXES BY MISSES"),
+        ">MISSES/S",
+        "MAIN REASON",
+    ];
+    match missing.is_empty() {
+        true => String::new(),
+        false => with_long_names(
+            &table(headings, &Vec::from_iter(lines)),
+            missing.iter().map(|(row, ..)| *row),
+        ),
+    }
+}
+
+fn first_cell(row: &Row) -> String {
+    format!("  {}", if fits(row) { name(row) } else { String::new() })
+}
+
+/// Gives each long name a line of its own above its row. A shortened one could not be pasted.
+fn with_long_names<'r>(table: &str, rows: impl Iterator<Item = &'r Row>) -> String {
+    let mut out = String::new();
+    for (line, row) in table.lines().zip([None].into_iter().chain(rows.map(Some))) {
+        out.extend(
+            row.filter(|row| !fits(row))
+                .map(|row| format!("  {}\n", name(row))),
+        );
+        out += line;
+        out.push('\n');
     }
     out
 }
@@ -118,6 +162,25 @@ mod tests {
         ] {
             assert!(text.contains(fact), "{fact}: {text}");
         }
+    }
+
+    #[test]
+    fn each_prefix_that_misses_has_its_main_reason() {
+        let prefixes = json!([
+            {"name": "user:", "requests_per_second": 9.0, "miss_reasons": {"invalidated": 0.2}},
+            {"name": "page:", "requests_per_second": 5.0, "miss_reasons": {"evicted": 3e6, "expired": 1e6}},
+            {"name": "cart:", "requests_per_second": 5.0},
+        ]);
+        let text = text(
+            &from_value(json!({"traffic": {"prefixes": prefixes}})).unwrap(),
+            4,
+        );
+        let table = text.split_once("MAIN REASON\n").unwrap().1;
+        let words = Vec::from_iter(table.split_whitespace()).join(" ");
+        assert_eq!(
+            words,
+            "page: 4,000,000 evicted for memory, 75 % user: <1 deleted or flushed, 100 %"
+        );
     }
 
     #[test]

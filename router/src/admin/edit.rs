@@ -15,7 +15,7 @@ use servers::server::NamedAddress;
 use super::body::Posted;
 use super::change::{default_pool, expect_server, note_on_reach};
 use super::{Admin, Answer, Refusal, answer, bad, new_address, preview};
-use crate::control::{Latest, ListChange};
+use crate::control::{KeyMigration, Latest, ListChange};
 use crate::route::config::definition::{Definition, ServerList};
 use crate::route::tree::Config;
 
@@ -35,6 +35,8 @@ struct Request {
     /// Deletes the items that new servers hold.
     #[serde(default)]
     force: bool,
+    #[serde(default)]
+    how: KeyMigration,
     #[serde(default)]
     dry_run: bool,
 }
@@ -74,6 +76,7 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     let before = checked(admin, latest.definition.clone()).await?;
     let lists = match edit {
         Edit::Add => with_added(admin, &latest, &before, &request)?,
+        Edit::Remove if request.how == KeyMigration::Drop => without_removed(&latest, &before, &request)?,
         Edit::Remove => BTreeMap::new(),
         Edit::Replace => with_replaced(admin, &latest, &before, &request)?,
     };
@@ -118,14 +121,15 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         }
         return Ok(answer(StatusCode::OK, &build!(Preview { pools, notes })));
     }
-    for name in removed {
+    for name in removed.filter(|_| request.how == KeyMigration::Copy) {
         admin.control.leave(name.clone()).await?;
     }
     for (pool, list) in lists {
         let change = ListChange {
             pool,
             list,
-            force: request.force,
+            force: request.force || edit == Edit::Remove,
+            how: request.how,
             ..ListChange::default()
         };
         admin.control.request(change).await?;
@@ -202,6 +206,31 @@ fn with_added(
         add_to(&mut list, entry, request.weight).map_err(bad)?;
     }
     Ok(BTreeMap::from([(pool, list)]))
+}
+
+/// The lists without the removed servers. A server that leaves by itself would hand over its items.
+fn without_removed(
+    latest: &Latest,
+    before: &Config,
+    request: &Request,
+) -> Result<BTreeMap<String, ServerList>, Refusal> {
+    let names = request.servers.iter();
+    let definition = names.fold(latest.definition.clone(), |definition, name| {
+        definition.without_server(name)
+    });
+    let pools = before
+        .servers()
+        .filter(|(_, server)| request.servers.contains(&server.name));
+    // A pool that inherits its servers follows the pool that lists them.
+    let pools = pools.filter(|(pool, _)| latest.definition.servers(pool).is_some());
+    let lists = pools.map(|(pool, _)| {
+        list_of(latest, pool)?;
+        Ok((
+            pool.to_owned(),
+            definition.weighted_servers(pool).unwrap_or_default(),
+        ))
+    });
+    lists.collect()
 }
 
 fn with_replaced(

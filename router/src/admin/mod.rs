@@ -97,6 +97,8 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/traffic", get(page::routers::own))
         .route("/cluster", get(page::routers::cluster))
         .route("/cluster/history", get(page::routers::history))
+        .route("/misses", get(page::routers::own_misses))
+        .route("/cluster/misses", get(page::routers::misses))
         .route("/checks", get(checks::of_router))
         .route("/cluster/checks", get(checks::of_cluster))
         .route("/status", get(page::status))
@@ -144,12 +146,14 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 34] = [
+const PATHS: [&str; 36] = [
     "/",
     "/history",
     "/traffic",
     "/cluster",
     "/cluster/history",
+    "/misses",
+    "/cluster/misses",
     "/checks",
     "/cluster/checks",
     "/status",
@@ -191,6 +195,8 @@ async fn readyz(State(admin): State<Admin>) -> Response {
 async fn page(State(admin): State<Admin>, recorder: Extension<Arc<page::Recorder>>) -> Exposition {
     let mut page = metrics::page(&admin.shared);
     metrics::servers_needed(&mut page, &recorder.servers_needed(&admin.shared));
+    let explained = recorder.explained();
+    metrics::misses(&mut page, &admin.shared, explained.pools(), &explained.events);
     page
 }
 

@@ -4,13 +4,15 @@
 
 pub(crate) mod closed;
 pub(crate) mod hot_keys;
+pub(crate) mod misses;
 pub(crate) mod prefixes;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
+use misses::MissLog;
 use parking_lot::Mutex;
 use prefixes::{ByPrefix, Prefixes};
 use servers::health::ServerState;
@@ -260,7 +262,11 @@ pub(crate) struct Registry {
     workers: Mutex<Vec<Arc<WorkerCounters>>>,
     hot_keys: Mutex<Vec<Arc<Mutex<TopKeys>>>>,
     pub by_prefix: Arc<Mutex<Prefixes>>,
+    /// It is set if the router has an admin server, which finds the reasons.
+    pub misses: OnceLock<MissLog>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
+    /// The errors of the connections that were forgotten.
+    former_errors: ByError,
     /// The sums of the workers' counters at the last `stats reset`.
     at_reset: Mutex<WorkerCounters>,
 }
@@ -346,11 +352,24 @@ impl Registry {
     pub(crate) fn forget(&self, (worker, lane): (usize, usize), destination: &Server) {
         let mut destinations = self.destinations.lock();
         if let Some(known) = destinations.get_mut(&destination.name) {
-            known.retain(|counted| !counted.is(worker, lane, destination));
+            for gone in known.extract_if(.., |counted| counted.is(worker, lane, destination)) {
+                let errors = self.former_errors.0.iter().zip(&gone.counters.errors.0);
+                errors.for_each(|(sum, count)| sum.add(count.get()));
+            }
             if known.is_empty() {
                 destinations.remove(&destination.name);
             }
         }
+    }
+
+    /// How often a request has failed with `error` at any server, also at one that has left.
+    pub(crate) fn errors_at_servers(&self, error: UpstreamError) -> u64 {
+        let destinations = self.destinations.lock();
+        let counts = destinations
+            .values()
+            .flatten()
+            .map(|counted| counted.counters.errors.get(error));
+        counts.sum::<u64>() + self.former_errors.get(error)
     }
 
     /// Returns the sum of one counter over all workers.
@@ -388,6 +407,11 @@ impl Registry {
             .iter()
             .map(|(name, counted)| (name.clone(), counted.clone()))
             .collect()
+    }
+
+    /// The counters of each worker connection to one server.
+    pub(crate) fn connections_to(&self, name: &str) -> Vec<ConnectionCounters> {
+        self.destinations.lock().get(name).cloned().unwrap_or_default()
     }
 
     /// Returns a server's combined state over all workers. The server is down if any worker has marked it

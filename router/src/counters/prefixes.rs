@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cache_node::embedded::key_prefix;
+use key_kinds::Kinds;
 
 /// The most prefixes that are counted by name.
 const NAMED_MAX: usize = 32;
@@ -49,8 +49,9 @@ impl PrefixCounts {
 /// Counts by prefix. The empty prefix stands for all keys that are not counted by name.
 pub(crate) type ByPrefix = BTreeMap<Box<[u8]>, PrefixCounts>;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Prefixes {
+    kinds: Kinds,
     named: ByPrefix,
     others: PrefixCounts,
     /// The samples of each prefix in this round, and their sum.
@@ -58,9 +59,24 @@ pub(crate) struct Prefixes {
     samples: u32,
 }
 
+impl Default for Prefixes {
+    fn default() -> Self {
+        Self {
+            kinds: Kinds::new(b':'),
+            named: ByPrefix::new(),
+            others: PrefixCounts::default(),
+            round: BTreeMap::new(),
+            samples: 0,
+        }
+    }
+}
+
 impl Prefixes {
     pub(crate) fn count(&mut self, key: &[u8], sampled: Sampled) {
-        let prefix = key_prefix(key, b':');
+        if self.kinds.note(key) {
+            self.drop_outdated();
+        }
+        let prefix = self.kinds.name(key);
         if !prefix.is_empty() {
             match self.round.get_mut(prefix) {
                 Some(count) => *count += 1,
@@ -75,6 +91,28 @@ impl Prefixes {
         self.samples += 1;
         if self.samples == ROUND {
             self.end_round();
+        }
+    }
+
+    /// Learns the kinds of keys anew. With light traffic, the samples alone would take long to cause that.
+    pub(crate) fn learn(&mut self) {
+        if self.kinds.learn() {
+            self.drop_outdated();
+        }
+    }
+
+    fn drop_outdated(&mut self) {
+        self.named.retain(|prefix, _| !self.kinds.is_outdated(prefix));
+        self.round.retain(|prefix, _| !self.kinds.is_outdated(prefix));
+    }
+
+    /// The prefix under which `key` is counted.
+    pub(crate) fn prefix_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        let prefix = self.kinds.name(key);
+        if self.named.contains_key(prefix) {
+            prefix
+        } else {
+            &[]
         }
     }
 
@@ -128,6 +166,17 @@ mod tests {
         let all = prefixes.all();
         assert_eq!(all[&b"user:"[..]], counts(3, 1, 1, 120));
         assert_eq!(all[&b""[..]], counts(1, 0, 1, 0));
+    }
+
+    #[test]
+    fn a_prefix_that_all_keys_share_gives_way_to_longer_ones() {
+        let mut prefixes = Prefixes::default();
+        for number in 0..100 {
+            let kind = ["user", "page"][number % 2];
+            prefixes.count(format!("shop:{kind}:{number}").as_bytes(), Sampled::Miss);
+        }
+        let names = Vec::from_iter(prefixes.all().into_keys());
+        assert_eq!(names.join(&b' '), b" shop:page: shop:user:");
     }
 
     #[test]

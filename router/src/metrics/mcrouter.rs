@@ -21,6 +21,12 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
             shared.registry.sum(|worker| worker.replies.get(kind)),
         )
     });
+    let (failed, requests) = (
+        stats::results::failed(&shared.registry),
+        stats::results::requests(&shared.registry),
+    );
+    let results = [&results[..], &failed].concat();
+    let rate = |&(name, count): &(&'static str, u64)| (name, count as f64 / up);
     let is = |wanted: &[ServerState], name: &str| wanted.contains(&shared.registry.state(name));
     let count = |wanted: &[ServerState]| servers.groups.iter().filter(|(name, _)| is(wanted, name)).count();
     let only = |wanted: ServerState| {
@@ -34,6 +40,7 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         .iter()
         .flat_map(|(_, counted)| counted.clone())
         .collect();
+    let replies = |kind| servers.sum(|c| c.counters.replies.get(kind));
     let status = shared.status.lock().clone();
     metrics! { page;
         gauge "mcrouter_up" = 1, "Always 1 while the router runs";
@@ -41,9 +48,17 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         counter "mcrouter_command_count" by "cmd" = commands, "Requests of clients, by command";
         gauge "mcrouter_commands" by "cmd" = commands.map(|(name, count)| (name, count as f64 / up)),
             "Requests of clients per second, by command. Average since the start";
-        counter "mcrouter_result_count" by "reply" = results, "Replies to clients, by result";
-        gauge "mcrouter_results" by "reply" = results.map(|(name, count)| (name, count as f64 / up)),
-            "Replies to clients per second, by result. Average since the start";
+        counter "mcrouter_result_count" by "reply" = results.iter().copied(),
+            "Replies to clients by result, and requests that have failed at a server. The result `error` is the sum of all errors";
+        gauge "mcrouter_results" by "reply" = results.iter().map(rate),
+            "Replies and failed requests per second, by result. Average since the start";
+        counter "mcrouter_result_all_count" by "reply" = failed, "Requests that have failed at a server, by result";
+        gauge "mcrouter_result_all" by "reply" = failed.iter().map(rate),
+            "Requests per second that have failed at a server, by result. Average since the start";
+        counter "mcrouter_request_count" by "type" = requests,
+            "Requests of clients that were sent on, that were answered, and that have ended in success or in an error";
+        gauge "mcrouter_request" by "type" = requests.iter().map(rate),
+            "Requests of clients per second that were sent on, answered, successful or failed. Average since the start";
         counter "mcrouter_asynclog_requests" = shared.invalidations.enqueued(),
             "Deletes that a server missed. The router sends them when the server is back";
         counter "mcrouter_result_failover" by "reply" =
@@ -74,6 +89,12 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
             "Misses of this server";
         gauge "mcrouter_server_memcached_stored_count" by "server" =
             servers.sum(|c| c.counters.replies.get(Kind::Stored)), "Values stored on this server";
+        gauge "mcrouter_server_memcached_not_stored_count" by "server" = replies(Kind::NotStored),
+            "Values that this server did not store because of their condition";
+        gauge "mcrouter_server_memcached_exists_count" by "server" = replies(Kind::Exists),
+            "Stores that this server refused because the item had another cas unique";
+        gauge "mcrouter_server_memcached_deleted_count" by "server" = replies(Kind::Deleted), "Items deleted on this server";
+        gauge "mcrouter_server_memcached_touched_count" by "server" = replies(Kind::Touched), "Items touched on this server";
         gauge "mcrouter_server_memcached_timeout_count" by "server" =
             servers.sum(|c| c.counters.errors.get(UpstreamError::Timeout)), "Requests that this server did not answer in time";
         gauge "mcrouter_server_memcached_connect_timeout_count" by "server" =

@@ -10,6 +10,7 @@ mod gossip;
 mod invalidations;
 mod latency;
 mod mcrouter;
+mod misses;
 mod pools;
 mod prefixes;
 mod process;
@@ -20,6 +21,7 @@ use service::exposition::Exposition;
 use crate::counters::ConnectionCounters;
 use crate::shared::Shared;
 use by::By;
+pub(crate) use misses::misses;
 pub(crate) use pools::servers_needed;
 
 /// Renamed metrics, as pairs of old and new name. `/metrics` reports both names.

@@ -83,6 +83,9 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         membership,
         file,
     } = checked.assemble(&options, ledger, disk, coordinator, (name, addresses))?;
+    if admin.is_some() {
+        shared.registry.misses.get_or_init(Default::default);
+    }
     let (config, vital) = (shared.config.load_full(), Vital::default());
     let ledger = ledger::start(&shared.invalidations, membership, &vital)?;
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;

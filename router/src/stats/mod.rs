@@ -1,6 +1,7 @@
 //! Replies to `stats`, with memcached's and mcrouter's names where they apply to a router.
 
 pub(crate) mod process;
+pub(crate) mod results;
 pub(crate) mod zones;
 
 use std::time::Duration;
@@ -92,7 +93,26 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     let failed = shared.registry.since_reset(|worker| worker.failures.total());
     tell! { stats; "result_error_count" = refusals.iter().sum::<u64>() + failed; }
     stats.extend(errors(shared));
+    for_exporter(&mut stats, shared);
     stats
+}
+
+/// Adds the results and requests that mcrouter_exporter reads, unless `stats` has a figure of that name.
+#[expect(clippy::cast_precision_loss, reason = "a rate")]
+fn for_exporter(stats: &mut Stats, shared: &Shared) {
+    let seconds = shared.settings.started.elapsed().as_secs_f64().max(1.0);
+    let failed = results::failed(&shared.registry).into_iter();
+    let failed =
+        failed.flat_map(|(result, count)| ["", "_all"].map(|all| (format!("result_{result}{all}"), count)));
+    let requests =
+        results::requests(&shared.registry).map(|(kind, count)| (format!("request_{kind}"), count));
+    for (name, count) in failed.chain(requests) {
+        let counter = format!("{name}_count");
+        stats.push((name, format!("{:.3}", count as f64 / seconds)));
+        if stats.iter().all(|(known, _)| *known != counter) {
+            stats.push((counter, count.to_string()));
+        }
+    }
 }
 
 /// Builds the reply to `stats cmd-error`: the number of failed requests for each kind of error.

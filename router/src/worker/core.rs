@@ -29,6 +29,7 @@ use crate::wire::arena::Arena;
 use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
+use crate::worker::sessions::follower::Follower;
 use crate::worker::sessions::multiget_keys::Batch;
 use crate::worker::sessions::samples::Tally;
 
@@ -117,6 +118,8 @@ impl Core {
         let tally = Tally {
             prefixes: Arc::clone(&shared.registry.by_prefix),
             keys: worker.hot_keys.shared(),
+            follower: Follower::new(&shared.registry, &counters),
+            is_line_whole: false,
         };
         let mut core = Self {
             sessions: Sessions::new(counters, tally, &shared.invalidations, &ack_queue),

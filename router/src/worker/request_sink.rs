@@ -482,11 +482,13 @@ impl Core {
     /// Delivers one reply. `hits` is the number of values in it.
     #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
-        if hits > 1 && !matches!(entry.tag.to, ReplyTo::Superseded) {
-            // Several hits in one reply mean a multiget whose keys all went to one server. Count the hits
-            // after the first here.
-            self.sessions.counters.get_hits.add(hits as u64 - 1);
-            self.sessions.usual_value.learn(body.len() / hits);
+        if entry.tag.keys > 1 && !matches!(entry.tag.to, ReplyTo::Superseded) {
+            if matches!(kind, Kind::Hit | Kind::Miss) {
+                self.sessions.count_line(entry.tag.keys.into(), hits);
+            }
+            if hits > 1 {
+                self.sessions.usual_value.learn(body.len() / hits);
+            }
         }
         let reply = ReplyRef::Encoded { kind, bytes: body };
         walk::deliver(self, &target(entry, &[]), reply);
@@ -694,6 +696,9 @@ impl Core {
                     core.line_failed((id, part), (error, gets));
                 } else {
                     let gets = entry.tag.op.failure_at(&server);
+                    if gets == FailureReply::Miss && matches!(to, ReplyTo::Client { .. }) {
+                        core.sessions.count_line(entry.tag.keys.into(), 0);
+                    }
                     walk::deliver(core, &target(entry, note), ReplyRef::Failed { error, gets });
                 }
             }

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 
 use tests::cluster::{Cluster, Layout};
 use tests::process::Program;
+use tests::scrape;
 
 use crate::cli_and_metrics::EXPORTER_STATS;
 
 /// The names that mcrouter_exporter requires in `stats all`. It treats other missing counters as 0.
 const MCROUTER_STATS: &str = "version cmd_get_count cmd_set_count cmd_delete_count dev_null_requests duration_us \
     proxy_reqs_processing proxy_reqs_waiting config_failures config_last_attempt config_last_success num_servers_up \
-    num_servers_down num_servers_new num_servers_closed ps_rss";
+    num_servers_down num_servers_new num_servers_closed ps_rss request_sent request_error_count result_tko \
+    result_tko_count result_data_timeout_all_count";
 
 #[track_caller]
 fn all_numbers(stats: &BTreeMap<String, String>, names: &str) {
@@ -50,4 +52,28 @@ fn exporters_of_memcached_and_mcrouter_read_a_router() {
             );
         }
     }
+}
+
+#[test]
+fn failed_requests_show_in_the_series_of_mcrouter_exporter() {
+    let mut cluster = Cluster::routed(
+        Layout::Sharded,
+        Program::CacheNode,
+        2,
+        &["--server-timeout", "30s"],
+    );
+    let mut client = cluster.client();
+    cluster.servers[0].kill();
+    let replies = (0..100).map(|key| client.try_set(&format!("k{key}"), 0, b"v").expect("a reply"));
+    let failed = replies.filter(|reply| !reply.starts_with("STORED")).count() as f64;
+    let metrics = scrape::metrics(cluster.router().admin());
+    let result = |reply: &str| metrics[&format!("mcrouter_result_count{{reply=\"{reply}\"}}")];
+    let requests = ["sent", "replied", "success", "error"];
+    let requests = requests.map(|kind| metrics[&format!("mcrouter_request_count{{type=\"{kind}\"}}")]);
+    assert!(failed > 0.0);
+    assert_eq!(
+        (result("error"), result("tko") + result("connect_error")),
+        (failed, failed)
+    );
+    assert_eq!(requests, [100.0, 100.0, 100.0 - failed, failed]);
 }

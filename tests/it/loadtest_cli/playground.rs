@@ -37,9 +37,19 @@ fn the_commands_that_the_playground_prints_work_and_ctrl_c_ends_everything() {
     command.env("TMPDIR", scratch.path()).env_remove("CARGO");
     let mut playground = Playground(command.stdout(Stdio::piped()).spawn().expect("it starts"));
     let lines = BufReader::new(playground.0.stdout.take().expect("a pipe")).lines();
-    let commands = lines.filter_map(|line| Some(line.ok()?.strip_prefix("  loadtest ")?.to_owned()));
-    let commands: Vec<String> = commands.take(4).collect();
-    assert_eq!(commands.len(), 4, "{commands:?}");
+    let commands = lines.filter_map(|line| {
+        let line = line.ok()?;
+        Some(
+            line.strip_prefix("  loadtest ")
+                .or(line.strip_prefix("  kill -9 "))?
+                .to_owned(),
+        )
+    });
+    let mut commands: Vec<String> = commands.take(6).collect();
+    assert_eq!(commands.len(), 6, "{commands:?}");
+    let crashing = Pid::from_raw(commands.remove(2).parse().expect("a process id")).expect("a process");
+    // `status` comes first.
+    commands[..3].rotate_right(1);
     let run = |command: &str| run_to_end(Program::Loadtest, &Vec::from_iter(command.split(' ')));
     eventually(
         Duration::from_secs(60),
@@ -55,19 +65,31 @@ fn the_commands_that_the_playground_prints_work_and_ctrl_c_ends_everything() {
             other => Err(format!("{other:?}")),
         },
     );
-    for command in &commands[1..] {
-        let (code, stdout, stderr) = run(command);
-        assert_eq!(code, Some(0), "{command}: {stdout}{stderr}");
-    }
     let admin = commands[0]
         .rsplit(' ')
         .next()
         .and_then(|admin| admin.parse().ok());
+    let await_event = |words: &str| {
+        eventually(Duration::from_secs(60), words, || {
+            let (_, events) = scrape::get(admin.expect("an address"), "/misses");
+            events.contains(words).then_some(()).ok_or(events)
+        });
+    };
+    for (command, event) in commands[1..]
+        .iter()
+        .zip(["warm_change", "cold_change", "", "a left"])
+    {
+        let (code, stdout, stderr) = run(command);
+        assert_eq!(code, Some(0), "{command}: {stdout}{stderr}");
+        await_event(event);
+    }
     let connections = scrape::metrics(admin.expect("an address"))["router_client_connections_total"];
     assert!(
         connections < 20.0,
         "the traffic keeps its connection: {connections}"
     );
+    rustix::process::kill_process(crashing, Signal::KILL).expect("the signal is sent");
+    await_event("b restarted empty");
     let started = children_of(playground.0.id());
     assert_eq!(started.len(), 6, "five servers and a router");
     rustix::process::kill_process(Pid::from_child(&playground.0), Signal::INT).expect("the signal is sent");

@@ -66,6 +66,7 @@ fn stats(cx: &Context<'_>, args: &[u8], out: &mut BytesMut) -> Option<Next> {
             cachedump(cx, words.next(), words.next(), out);
             return None;
         }
+        group @ (b"findings" | b"sample") if stats::sample(cx.node, group, words.clone(), out) => {}
         group if stats::group(cx.node, group, out) => {}
         _unknown => {
             out.extend_from_slice(reply::ERROR);

@@ -235,6 +235,8 @@ impl<'b> Replies<'b, '_> {
         if let Some(item) = item {
             self.hits += 1;
             value(self.cx, self.out, self.lookups[index].key, &item, self.with_cas);
+        } else {
+            self.cx.missed(self.lookups[index].key);
         }
         if let [done, ends @ ..] = self.ends
             && done.keys == index + 1

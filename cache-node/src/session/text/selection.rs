@@ -18,6 +18,8 @@ use crate::session::stream::{Selected, StreamRequest};
 
 /// The longest selection. A ring of 1,000 servers takes about 100 KiB.
 const BYTES_MAX: usize = 4 << 20;
+/// The longest selection that is kept after its order, to explain later misses.
+const KEPT_BYTES_MAX: usize = 16 << 10;
 /// The most connections that send or use a selection at one time.
 const CONNECTIONS_MAX: usize = 32;
 
@@ -62,6 +64,10 @@ impl Command {
     }
 
     pub(super) fn execute(self, node: &Node, state: &mut State, out: &mut BytesMut) -> Next {
+        let is_short = state
+            .pieces
+            .as_ref()
+            .is_some_and(|pieces| pieces.json.len() <= KEPT_BYTES_MAX);
         let done = match self {
             Self::List | Self::Forget if !node.takes_selections() => {
                 state.pieces = None;
@@ -77,8 +83,13 @@ impl Command {
                 state.to_list = Some(Selected::new(keys, ticket));
                 Next::ReplyStream(StreamRequest::Selected)
             }),
-            Self::Forget => selector(state.pieces.take()).and_then(|(keys, _ticket)| {
-                let order = node.forgetting.begin(&node.store, keys).ok_or(Refusal::Busy)?;
+            Self::Forget => selection(state.pieces.take()).and_then(|(keys, _ticket)| {
+                let is_delete = is_short && is_by_patterns(&keys);
+                let keys = Arc::new(keys.selector().map_err(|why| invalid(&why))?);
+                let order = node.forgetting.begin(&node.store, &keys).ok_or(Refusal::Busy)?;
+                if is_delete {
+                    node.miss_reasons.matched(node.store.seconds(node.now()), keys);
+                }
                 out.extend_from_slice(format!("OK {order}\r\n").as_bytes());
                 Ok(Next::Again)
             }),
@@ -121,12 +132,30 @@ impl Pieces {
     }
 }
 
-fn selector(pieces: Option<Pieces>) -> Result<(Selector, Arc<()>), Refusal> {
-    let invalid = |why: &dyn ToString| Refusal::Invalid(why.to_string().chars().take(200).collect());
+fn invalid(why: &dyn ToString) -> Refusal {
+    Refusal::Invalid(why.to_string().chars().take(200).collect())
+}
+
+fn selection(pieces: Option<Pieces>) -> Result<(Selection, Arc<()>), Refusal> {
     let pieces = pieces.ok_or_else(|| invalid(&"send hearth select first"))?;
     if let Some(refusal) = pieces.refusal {
         return Err(refusal);
     }
-    let selection: Selection = serde_json::from_slice(&pieces.json).map_err(|why| invalid(&why))?;
-    Ok((selection.selector().map_err(|why| invalid(&why))?, pieces.ticket))
+    let selection = serde_json::from_slice(&pieces.json).map_err(|why| invalid(&why))?;
+    Ok((selection, pieces.ticket))
+}
+
+fn selector(pieces: Option<Pieces>) -> Result<(Selector, Arc<()>), Refusal> {
+    let (selection, ticket) = selection(pieces)?;
+    Ok((selection.selector().map_err(|why| invalid(&why))?, ticket))
+}
+
+/// Whether a selection has only patterns, as that of a delete by prefix. One with a ring removes keys that have moved.
+fn is_by_patterns(selection: &Selection) -> bool {
+    match selection {
+        Selection::All(sets) | Selection::Any(sets) => sets.iter().all(is_by_patterns),
+        Selection::Not(set) => is_by_patterns(set),
+        Selection::Matching(_) => true,
+        _ => false,
+    }
 }

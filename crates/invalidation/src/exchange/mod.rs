@@ -285,6 +285,10 @@ impl Exchange {
                     "another router has pending deletes for this server: no reads from it until they are applied"
                 );
             }
+            let is_new = |(id, _): &(&u64, _)| !foreign.notice.matching.contains_key(id);
+            for (_, patterns) in notice.matching.iter().filter(is_new) {
+                state.recent_patterns.note(patterns, now);
+            }
             if foreign.update(notice.clone(), now) {
                 state.flushes.fetch_add(1, Ordering::AcqRel);
             }

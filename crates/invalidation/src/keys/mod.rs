@@ -4,4 +4,5 @@ mod packed;
 
 pub(crate) mod backlog;
 pub mod own_items;
+pub(crate) mod recent_patterns;
 pub(crate) mod scope;

@@ -14,6 +14,7 @@ use servers::server::{Address, unpinned};
 use tokio::sync::Notify;
 
 use crate::keys::backlog::EVERYTHING;
+use crate::keys::recent_patterns::RecentPatterns;
 use crate::notices::statement::{Report, Text};
 use crate::pending::accepted::Accepted;
 use crate::pending::account::{Account, KeySet, KeySetEntry, Owner};
@@ -191,6 +192,7 @@ pub(crate) struct LedgerState {
     /// Counts the flushes and the deletes by pattern. The router's own caches drop their values when the count
     /// changes.
     pub flushes: Arc<AtomicU64>,
+    pub recent_patterns: RecentPatterns,
     /// The number of requests that failed because their pending deletes could not be saved and announced to the
     /// other routers in time.
     pub overdue: u64,
@@ -224,6 +226,7 @@ impl LedgerState {
             standing: None,
             wakers: Arc::default(),
             flushes: Arc::default(),
+            recent_patterns: RecentPatterns::default(),
             overdue: 0,
             enqueued: 0,
             waiters: Vec::new(),

@@ -82,17 +82,28 @@ fn edit(
     absent: Vec<String>,
 ) -> Result<(), Failure> {
     body["dry_run"] = json!(true);
+    // A router of an earlier release refuses this field.
+    if args.cold {
+        body["how"] = json!("cold");
+    }
+    let shown = |preview: &Preview| {
+        if args.cold {
+            preview::cold_text(preview)
+        } else {
+            preview::text(preview)
+        }
+    };
     if args.dry_run {
         let answer = session.post(path, &body)?;
         session.result(
             &answer,
-            &(preview::text(&read(&answer)?) + "This was a dry run. Nothing was changed.\n"),
+            &(shown(&read(&answer)?) + "This was a dry run. Nothing was changed.\n"),
         );
         return Ok(());
     }
     let (previewed, preview) = await_new_servers(session, path, &body)?;
-    session.inform(&preview::text(&preview));
-    if !args.yes && preview::needs_consent(&preview) {
+    session.inform(&shown(&preview));
+    if !args.yes && (args.cold || preview::needs_consent(&preview)) {
         session.ask("Make this change?")?;
     }
     (body["dry_run"], body["force"]) = (json!(false), json!(preview::empties_a_server(&preview)));
@@ -132,7 +143,9 @@ fn edit(
     result["preview"] = previewed["pools"].clone();
     result["may_switch_off"] = json!(Vec::from_iter(free.iter().map(|(_, address)| address)));
     result["notes"] = json!(notes);
-    expect_no_losses(&losses, &result)?;
+    if !args.cold {
+        expect_no_losses(&losses, &result)?;
+    }
     session.result(&result, &text);
     Ok(())
 }

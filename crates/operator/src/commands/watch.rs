@@ -32,6 +32,7 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
     };
     let (problems, notes) = (status::problems(&cluster), status::notes(&cluster));
     answer["hit_rate"] = json!(status::hit_rate(&cluster));
+    answer["why_reads_miss"] = json!(status::why_reads_miss(&cluster));
     let verdict = status::Verdict::of(&cluster, &problems);
     answer["ok"] = json!(verdict == status::Verdict::Well);
     (answer["problems"], answer["notes"]) = (json!(problems), json!(notes));
@@ -40,10 +41,13 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
 }
 
 pub(super) fn top(session: &Session, args: &args::Top) -> Result<(), Failure> {
-    let screen = |answer: &_| Ok(top::text(&read(answer)?, args.rows.into()));
+    let is_once = args.once || session.is_json || !io::stdout().is_terminal();
+    // Five tables of three rows fit on a screen of 24 lines.
+    let rows = args.rows.unwrap_or(if is_once { 4 } else { 3 });
+    let screen = |answer: &_| Ok(top::text(&read(answer)?, rows.into()));
     let answer = session.get("/cluster")?;
     let mut text = screen(&answer)?;
-    if args.once || session.is_json || !io::stdout().is_terminal() {
+    if is_once {
         session.result(&answer, &text);
         return Ok(());
     }

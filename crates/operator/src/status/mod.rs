@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server, Unused};
 use overview::hit_rate_at;
-pub(crate) use overview::{Cluster, hit_rate};
+pub(crate) use overview::{Cluster, hit_rate, why_reads_miss};
 pub(crate) use problems::{Problem, notes, problems};
 
 use crate::progress::{Bar, steps};
@@ -65,6 +65,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     };
     let rate = hit_rate(cluster).map_or_else(|| "no gets".to_owned(), percent);
     out += &format!("Hit rate  {rate} in the last minute\n");
+    out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
         let copies = match change.copies.get(&pool.name) {
             Some(copies) => format!("{} of {} copies are full", copies.full, copies.wanted),

@@ -2,6 +2,7 @@
 
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Report, Router, Unused};
+use miss_reason::ByReason;
 
 /// For this long after its start, a router may still be learning the state of the cluster.
 const STARTING_SECONDS: u64 = 15;
@@ -20,6 +21,15 @@ pub(crate) fn hit_rate_at<'r>(reports: impl Iterator<Item = &'r Report>) -> Opti
 /// The hit rate of all clients.
 pub(crate) fn hit_rate(cluster: &Overview) -> Option<f64> {
     hit_rate_at(cluster.reports().map(|(_, report)| report))
+}
+
+/// The sentence about the main reason for the misses of all clients. `None` without misses.
+pub(crate) fn why_reads_miss(cluster: &Overview) -> Option<String> {
+    let mut misses = ByReason::default();
+    cluster
+        .reports()
+        .for_each(|(_, report)| misses += report.miss_reasons);
+    misses.sentence()
 }
 
 pub(crate) const fn has_just_started(report: &Report) -> bool {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
 
 use super::{cannot_listen, refuse};
 use crate::clock;
@@ -22,6 +23,9 @@ const IN_POOL: usize = 3;
 const ADMIN: &str = "127.0.0.1:9311";
 /// How often the playground checks that its router still runs.
 const WATCH_EVERY: Duration = Duration::from_millis(250);
+
+/// A server that has ended is started again after this long, as a supervisor would do.
+const RESTART_AFTER: Duration = Duration::from_secs(10);
 
 /// The arguments of `hearth playground`.
 #[derive(Debug, Clone, clap::Args)]
@@ -111,15 +115,12 @@ async fn play(args: &PlaygroundArgs, folder: &Path, processes: &mut Vec<Process>
         .await;
         started.map_err(|error| error.to_string())
     };
+    let start_server = async |name: &str, port: u16| {
+        let options = ["-p", &port.to_string(), "-m", "64", "--admin", "127.0.0.1:0"];
+        start("cache-node", name, &options).await
+    };
     for name in SERVERS {
-        processes.push(
-            start(
-                "cache-node",
-                name,
-                &["-p", "0", "-m", "64", "--admin", "127.0.0.1:0"],
-            )
-            .await?,
-        );
+        processes.push(start_server(name, 0).await?);
     }
     let servers: Vec<SocketAddr> = processes.iter().map(|process| process.address).collect();
     let (port, admin, state) = (
@@ -139,7 +140,7 @@ async fn play(args: &PlaygroundArgs, folder: &Path, processes: &mut Vec<Process>
         &state.to_string_lossy(),
     ];
     processes.push(start("router", "router", &options).await?);
-    let router = processes.last_mut().expect("just added");
+    let (router, nodes) = processes.split_last_mut().expect("just added");
     let (clients, admin) = (router.address, router.admin.unwrap_or(args.admin));
     // The commands must not reach the router that the environment names.
     let is_default = admin.to_string() == ADMIN && std::env::var_os("HEARTH_ROUTER").is_none();
@@ -148,10 +149,24 @@ async fn play(args: &PlaygroundArgs, folder: &Path, processes: &mut Vec<Process>
     } else {
         format!(" --router {admin}")
     };
-    service::print(&welcome(clients, admin, &servers, &option)).map_err(|error| error.to_string())?;
+    let welcome = welcome((clients, admin), &servers, nodes[1].pid, &option);
+    service::print(&welcome).map_err(|error| error.to_string())?;
     let watch = async {
+        let mut ended_at = [None; SERVERS.len()];
         while router.is_running() {
             tokio::time::sleep(WATCH_EVERY).await;
+            for ((name, node), ended_at) in SERVERS.iter().zip(&mut *nodes).zip(&mut ended_at) {
+                if node.is_running() || ended_at.get_or_insert_with(Instant::now).elapsed() < RESTART_AFTER {
+                    continue;
+                }
+                *ended_at = None;
+                // The user may have started a server of their own at this port. The playground then tries again later.
+                if let Ok(started) = start_server(name, node.address.port()).await {
+                    *node = started;
+                    let _is_unread =
+                        service::print(&format!("{name} runs again, as process {}.\n", node.pid));
+                }
+            }
         }
     };
     tokio::select! {
@@ -168,8 +183,13 @@ fn named(servers: &[SocketAddr]) -> Vec<String> {
         .collect()
 }
 
-/// The addresses, and the commands to try. `option` names the router in them.
-fn welcome(clients: SocketAddr, admin: SocketAddr, servers: &[SocketAddr], option: &str) -> String {
+/// The addresses, and the commands to try. `pid` is that of the server `b`, and `option` names the router.
+fn welcome(
+    (clients, admin): (SocketAddr, SocketAddr),
+    servers: &[SocketAddr],
+    pid: u32,
+    option: &str,
+) -> String {
     let (named, program) = (named(servers), super::typed_name());
     format!(
         "\
@@ -180,16 +200,25 @@ A cluster with light traffic runs on this machine. Ctrl-C ends it.
   servers  {}
   spare    {}
 
-Try these in another terminal, and watch the hit rate on the page:
+Open the page, and run these commands in another terminal, about a minute apart.
+The chart \"Why reads miss\" shows how many hits each of them costs.
 
-  {program} status{option}
+A server joins warm, with the items of its keys:
   {program} add {}{option}
-  {program} replace b={} --yes{option}
+A server joins cold, as with plain consistent hashing:
+  {program} add {} --cold --yes{option}
+The server b crashes. The playground starts it again after {} seconds:
+  kill -9 {pid}
+
+Then try these:
+  {program} status{option}
+  {program} top --once{option}
   {program} remove a --yes{option}
 ",
         named[..IN_POOL].join(" "),
         named[IN_POOL..].join(" "),
         named[IN_POOL],
-        servers[IN_POOL + 1],
+        named[IN_POOL + 1],
+        RESTART_AFTER.as_secs(),
     )
 }

@@ -1,10 +1,10 @@
-//! The light traffic of the playground: a look-aside client of an imaginary shop.
+//! The light traffic of the playground: a look-aside client of an imaginary shop. Its misses have several reasons.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use client::{ReplyFormat, ReplyKind};
+use client::{Connection, ReplyFormat, ReplyKind};
 use rand::RngExt as _;
 use rand_distr::Zipf;
 use tokio::time::MissedTickBehavior;
@@ -12,46 +12,115 @@ use tokio::time::MissedTickBehavior;
 use crate::cluster;
 use crate::workload::seed::{Random, stream};
 
-/// The prefix of each kind of item, its number of keys and the length of its values.
-const KINDS: [(&str, f64, usize); 3] = [
-    ("user", 1_000.0, 200),
-    ("product", 2_000.0, 1_500),
-    ("page", 200.0, 12_000),
+/// One kind of item of the shop.
+struct Kind {
+    prefix: &'static str,
+    keys: u32,
+    value_len: usize,
+    /// 0 for items that stay.
+    ttl_seconds: u32,
+    gets_per_turn: usize,
+    /// The chance in each turn that an item changes, so that its key is deleted.
+    changes: f64,
+}
+
+/// Users change and pages expire. Products stay, so they miss only after an event.
+const KINDS: [Kind; 3] = [
+    Kind {
+        prefix: "user",
+        keys: 1500,
+        value_len: 200,
+        ttl_seconds: 0,
+        gets_per_turn: 9,
+        changes: 0.3,
+    },
+    Kind {
+        prefix: "product",
+        keys: 1500,
+        value_len: 1500,
+        ttl_seconds: 0,
+        gets_per_turn: 11,
+        changes: 0.0,
+    },
+    Kind {
+        prefix: "page",
+        keys: 200,
+        value_len: 12_000,
+        ttl_seconds: 30,
+        gets_per_turn: 4,
+        changes: 0.0,
+    },
 ];
-/// With these two, the client reads 300 keys a second.
-const GETS_PER_TURN: usize = 15;
+/// The chance in each turn that somebody searches for something new, and how long the result is kept.
+const SEARCHES: f64 = 0.2;
+const SEARCH_TTL_SECONDS: u32 = 60;
+/// With this, the client reads almost 500 keys a second.
 const TURN: Duration = Duration::from_millis(50);
-const TTL_SECONDS: u32 = 600;
+const SKEW: f64 = 0.7;
 
 /// Sends requests until the future is dropped. After an error, it connects again.
 pub(super) async fn send(router: SocketAddr) {
-    let mut random = stream(1, "playground", 0);
+    let (mut random, mut is_filled) = (stream(1, "playground", 0), false);
     loop {
         // Users may stop servers to see what happens, so errors are expected.
-        let _error = read_and_fill(router, &mut random).await;
+        let _error = browse(router, &mut random, &mut is_filled).await;
         tokio::time::sleep(TURN).await;
     }
 }
 
-async fn read_and_fill(router: SocketAddr, random: &mut Random) -> io::Result<()> {
+async fn browse(router: SocketAddr, random: &mut Random, is_filled: &mut bool) -> io::Result<()> {
     let mut connection = cluster::connect(router).await?;
+    // The shop has run for a while, so its cache begins warm.
+    for kind in KINDS.iter().filter(|_| !*is_filled) {
+        for rank in 1..=kind.keys {
+            let ttl_seconds = kind.ttl_seconds.min(1 + rank % kind.ttl_seconds.max(1));
+            store(
+                &mut connection,
+                &format!("{}:{rank}", kind.prefix),
+                ttl_seconds,
+                kind.value_len,
+            )
+            .await?;
+        }
+    }
+    *is_filled = true;
     let mut turns = tokio::time::interval(TURN);
     turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         turns.tick().await;
-        for _ in 0..GETS_PER_TURN {
-            let (prefix, keys, value_len) = KINDS[random.random_range(0..KINDS.len())];
-            let rank = random.sample(Zipf::new(keys, 1.0).expect("a positive number of keys"));
-            connection.queue_spelled(
-                format!("mg {prefix}:{rank} v\r\n").as_bytes(),
-                ReplyFormat::MetaGet,
-            );
-            if connection.reply().await?.kind == ReplyKind::Miss {
-                let value = "x".repeat(value_len);
-                let set = format!("set {prefix}:{rank} 0 {TTL_SECONDS} {value_len}\r\n{value}\r\n");
-                connection.queue_spelled(set.as_bytes(), ReplyFormat::Store);
+        for kind in &KINDS {
+            let ranks = Zipf::new(kind.keys.into(), SKEW).expect("a positive number of keys");
+            for _ in 0..kind.gets_per_turn {
+                let key = format!("{}:{}", kind.prefix, random.sample::<f64, _>(ranks));
+                read(&mut connection, &key, kind.ttl_seconds, kind.value_len).await?;
+            }
+            if random.random_bool(kind.changes) {
+                let delete = format!("delete {}:{}\r\n", kind.prefix, random.sample::<f64, _>(ranks));
+                connection.queue_spelled(delete.as_bytes(), ReplyFormat::Delete);
                 connection.reply().await?;
             }
         }
+        if random.random_bool(SEARCHES) {
+            let key = format!("search:{:016x}", random.random::<u64>());
+            read(&mut connection, &key, SEARCH_TTL_SECONDS, 500).await?;
+        }
     }
+}
+
+/// Gets a key, and stores it after a miss.
+async fn read(connection: &mut Connection, key: &str, ttl_seconds: u32, value_len: usize) -> io::Result<()> {
+    connection.queue_spelled(format!("mg {key} v\r\n").as_bytes(), ReplyFormat::MetaGet);
+    match connection.reply().await?.kind {
+        ReplyKind::Miss => store(connection, key, ttl_seconds, value_len).await,
+        _ => Ok(()),
+    }
+}
+
+async fn store(connection: &mut Connection, key: &str, ttl_seconds: u32, value_len: usize) -> io::Result<()> {
+    let set = format!(
+        "set {key} 0 {ttl_seconds} {value_len}\r\n{}\r\n",
+        "x".repeat(value_len)
+    );
+    connection.queue_spelled(set.as_bytes(), ReplyFormat::Store);
+    connection.reply().await.map(drop)
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use servers::health::ServerState;
 use service::history::Tone;
 
 /// A snapshot of the router state that matters to operators.
@@ -12,6 +13,8 @@ pub(super) struct Snapshot {
     pub(super) epoch: u64,
     /// Addresses of servers by pool and name.
     pub(super) pools: Arc<BTreeMap<String, BTreeMap<String, String>>>,
+    /// The servers that are ejected from their rings, as pool and name.
+    pub(super) ejected: Arc<BTreeSet<(String, String)>>,
     pub(super) servers: BTreeMap<String, ServerSnapshot>,
     /// A hash of the configuration without the servers of its pools.
     pub(super) config: u64,
@@ -29,16 +32,58 @@ pub(super) struct ServerSnapshot {
     pub(super) is_down: bool,
     /// How often the server was marked TKO.
     pub(super) failures: u64,
-    /// The server's start time in Unix seconds, if known.
-    pub(super) started: Option<u64>,
 }
 
-/// Tolerance in seconds for a server's start time, which is derived from its uptime.
-const START_SLACK: u64 = 5;
+pub(super) const fn is_down(state: ServerState) -> bool {
+    matches!(state, ServerState::SoftTko | ServerState::HardTko)
+}
+
+/// Something to mark on the charts.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Event {
+    pub tone: Tone,
+    pub text: String,
+    pub cause: Cause,
+}
+
+/// How an event can cost hits.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Cause {
+    None,
+    /// The server with this name gets no requests from now on, got none for a moment, or gets them again.
+    Down(String),
+    Blip(String),
+    Up(String),
+    /// This pool has other servers.
+    Servers(String),
+    /// A server was ejected from the ring of this pool, or has returned to it.
+    Ejection(String),
+    Routes,
+}
+
+impl Cause {
+    pub(super) fn server(&self) -> Option<&str> {
+        match self {
+            Self::Down(name) | Self::Blip(name) | Self::Up(name) => Some(name),
+            Self::None | Self::Servers(_) | Self::Ejection(_) | Self::Routes => None,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Events(Vec<Event>);
+
+impl Events {
+    fn add(&mut self, tone: Tone, text: impl Into<String>, cause: Cause) {
+        let text = text.into();
+        self.0.push(Event { tone, text, cause });
+    }
+}
+
 /// If a change affects more servers than this, its event gives their number instead of their names.
 const NAMED_MAX: usize = 3;
 
-fn listed(names: &[&str]) -> String {
+pub(super) fn listed(names: &[&str]) -> String {
     match names {
         [] => String::new(),
         [only] => (*only).to_owned(),
@@ -49,59 +94,83 @@ fn listed(names: &[&str]) -> String {
 
 /// Compares two snapshots of the router's state, and returns the events to mark on the status page's charts,
 /// such as a new configuration.
-pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Vec<(Tone, String)> {
-    let mut events = Vec::new();
+pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event> {
+    let mut events = Events::default();
     let has_new_servers = servers_changed(before, now, &mut events);
     if now.config != before.config {
-        events.push((Tone::Plain, "New configuration".to_owned()));
+        events.add(Tone::Plain, "New configuration", Cause::Routes);
     }
     if now.refused_configs > before.refused_configs {
-        events.push((
-            Tone::Warn,
-            "A new configuration has an error: the old one stays in use".to_owned(),
-        ));
+        let text = "A new configuration has an error: the old one stays in use";
+        events.add(Tone::Warn, text, Cause::None);
     }
     if before.is_changing && !now.is_changing {
-        events.push((Tone::Good, "The change of servers is complete".to_owned()));
+        events.add(Tone::Good, "The change of servers is complete", Cause::None);
     } else if now.is_changing && !before.is_changing && !has_new_servers {
-        events.push((Tone::Plain, "A change of servers began".to_owned()));
+        events.add(Tone::Plain, "A change of servers began", Cause::None);
     }
     for why in now.delays.difference(&before.delays) {
-        events.push((Tone::Warn, format!("A change of servers waits: {why}")));
+        events.add(
+            Tone::Warn,
+            format!("A change of servers waits: {why}"),
+            Cause::None,
+        );
     }
-    for server in now.drained.difference(&before.drained) {
-        events.push((Tone::Warn, format!("{server} was taken out of use")));
+    for name in now.drained.difference(&before.drained) {
+        events.add(
+            Tone::Warn,
+            format!("{name} was taken out of use"),
+            Cause::Down(name.clone()),
+        );
     }
-    for server in before.drained.difference(&now.drained) {
-        events.push((Tone::Good, format!("{server} is in use again")));
+    for name in before.drained.difference(&now.drained) {
+        events.add(
+            Tone::Good,
+            format!("{name} is in use again"),
+            Cause::Up(name.clone()),
+        );
     }
     for (name, server) in &now.servers {
         let Some(old) = before.servers.get(name) else {
             continue;
         };
-        match (old.is_down, server.is_down) {
-            (false, true) => events.push((Tone::Bad, format!("{name} does not answer"))),
-            (true, false) => events.push((Tone::Good, format!("{name} answers again"))),
+        let (tone, what, cause): (_, _, fn(String) -> Cause) = match (old.is_down, server.is_down) {
+            (false, true) => (Tone::Bad, "does not answer", Cause::Down),
+            (true, false) => (Tone::Good, "answers again", Cause::Up),
             (false, false) if server.failures > old.failures => {
-                events.push((Tone::Bad, format!("{name} did not answer for a moment")));
+                (Tone::Bad, "did not answer for a moment", Cause::Blip)
             }
-            _ => {}
-        }
-        if let (Some(old), Some(new)) = (old.started, server.started)
-            && new > old + START_SLACK
-        {
-            events.push((Tone::Warn, format!("{name} was restarted")));
-        }
+            _ => continue,
+        };
+        events.add(tone, format!("{name} {what}"), cause(name.clone()));
     }
-    events
+    for (pool, name) in now.ejected.difference(&before.ejected) {
+        events.add(
+            Tone::Warn,
+            format!("{name} was ejected from the ring"),
+            Cause::Ejection(pool.clone()),
+        );
+    }
+    for (pool, name) in before
+        .ejected
+        .difference(&now.ejected)
+        .filter(|(_, name)| now.servers.contains_key(name))
+    {
+        events.add(
+            Tone::Good,
+            format!("{name} is back in the ring"),
+            Cause::Ejection(pool.clone()),
+        );
+    }
+    events.0
 }
 
-fn servers_changed(before: &Snapshot, now: &Snapshot, events: &mut Vec<(Tone, String)>) -> bool {
+fn servers_changed(before: &Snapshot, now: &Snapshot, events: &mut Events) -> bool {
     let several = now.pools.len() > 1;
-    let first = events.len();
+    let first = events.0.len();
     for (pool, servers) in &*now.pools {
         let Some(old) = before.pools.get(pool) else {
-            events.push((Tone::Plain, format!("New pool {pool}")));
+            events.add(Tone::Plain, format!("New pool {pool}"), Cause::None);
             continue;
         };
         let place = if several {
@@ -119,21 +188,33 @@ fn servers_changed(before: &Snapshot, now: &Snapshot, events: &mut Vec<(Tone, St
         };
         let (joined, left) = (names(servers, old), names(old, servers));
         if !joined.is_empty() {
-            events.push((Tone::Good, format!("{joined} joined{place}")));
+            events.add(
+                Tone::Good,
+                format!("{joined} joined{place}"),
+                Cause::Servers(pool.clone()),
+            );
         }
         if !left.is_empty() {
-            events.push((Tone::Plain, format!("{left} left{place}")));
+            events.add(
+                Tone::Plain,
+                format!("{left} left{place}"),
+                Cause::Servers(pool.clone()),
+            );
         }
         for (name, address) in servers {
             if old.get(name).is_some_and(|old| old != address) {
-                events.push((Tone::Good, format!("{name} was replaced by {address}")));
+                events.add(
+                    Tone::Good,
+                    format!("{name} was replaced by {address}"),
+                    Cause::Servers(pool.clone()),
+                );
             }
         }
     }
     for pool in before.pools.keys().filter(|pool| !now.pools.contains_key(*pool)) {
-        events.push((Tone::Plain, format!("Pool {pool} was removed")));
+        events.add(Tone::Plain, format!("Pool {pool} was removed"), Cause::None);
     }
-    events.len() > first
+    events.0.len() > first
 }
 
 #[cfg(test)]
@@ -157,7 +238,7 @@ mod tests {
 
     #[track_caller]
     fn check(before: &Snapshot, now: &Snapshot, expected: &[&str]) {
-        let texts: Vec<String> = between(before, now).into_iter().map(|(_, text)| text).collect();
+        let texts: Vec<String> = between(before, now).into_iter().map(|event| event.text).collect();
         assert_eq!(texts, expected);
     }
 
@@ -192,22 +273,20 @@ mod tests {
         let down = with(ServerSnapshot {
             is_down: true,
             failures: 1,
-            started: Some(100),
         });
         let up = with(ServerSnapshot {
             failures: 1,
-            started: Some(103),
             ..ServerSnapshot::default()
         });
-        let restarted = with(ServerSnapshot {
-            failures: 1,
-            started: Some(200),
-            ..ServerSnapshot::default()
-        });
+        let ejected = Snapshot {
+            ejected: Arc::new([("main".to_owned(), "a".to_owned())].into()),
+            ..down.clone()
+        };
         check(&before, &down, &["a does not answer"]);
         check(&down, &up, &["a answers again"]);
         check(&before, &up, &["a did not answer for a moment"]);
-        check(&up, &restarted, &["a was restarted"]);
+        check(&down, &ejected, &["a was ejected from the ring"]);
+        check(&ejected, &up, &["a answers again", "a is back in the ring"]);
     }
 
     #[test]

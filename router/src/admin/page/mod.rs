@@ -2,11 +2,14 @@
 
 mod events;
 mod forecast;
+mod misses;
 mod needed;
+mod poll;
 mod recorder;
 pub(super) mod routers;
 mod summed_history;
 mod traffic;
+mod watch;
 
 use std::sync::{Arc, LazyLock};
 
@@ -29,6 +32,7 @@ use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
+use events::is_down;
 use forecast::Keys;
 
 /// Serves the HTML of the router's status page.
@@ -146,11 +150,12 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
             let over =
                 |of: &dyn Fn(&ConnectionCounters) -> u64| here.iter().map(|counted| of(counted)).sum::<u64>();
             let latency = stats::totals(&here);
-            let memory = recorder.memory(&server.name);
+            let state = shared.registry.state(&server.name);
+            let memory = recorder.memory(&server.name).filter(|_| !is_down(state));
             json!({
                 "name": server.name,
                 "address": server.address.to_string(),
-                "state": shared.registry.state(&server.name).name(),
+                "state": state.name(),
                 "lacks": lacks(&server.name, &limited),
                 "zone": view.pool.zones.get(index),
                 "share": share,

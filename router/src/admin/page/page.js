@@ -106,9 +106,13 @@ const drawLines = (hour) => {
 };
 
 /* What another amount of memory would change for a pool. */
-const memoryOf = ({ name, memory }) => {
+const memoryOf = ({ name, memory, servers }) => {
   const card = make("section", null, "card"), head = card.appendChild(make("div", null, "head"));
   head.append(make("h2", `What would more or less memory change for pool ${name}?`));
+  if (servers.some(isDown)) {
+    card.append(make("p", "There is no estimate while a server does not answer.", "dim"));
+    return card;
+  }
   if (memory.missing) {
     card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “loadtest forecast --servers A,B,C” to estimate it from the traffic.", "dim"));
     return card;
@@ -125,7 +129,9 @@ const drawPools = (status, current) => {
     const card = make("section", null, "card scroll"), head = card.appendChild(make("div", null, "head"));
     head.append(make("h2", `Pool ${pool.name}`), make("span", placementOf(pool, status), "dim"));
     const rows = pool.servers.map((server) => {
-      const now = current("server", server.name), name = make("span", server.zone ? `${server.name} @${server.zone}` : server.name);
+      /* A server that does not answer has only its errors. Its other figures are from before. */
+      const known = current("server", server.name), now = (field) => (isDown(server) && field !== "errors_per_second" ? null : known(field));
+      const name = make("span", server.zone ? `${server.name} @${server.zone}` : server.name);
       const isFilling = status.change.copies[pool.name]?.filling.includes(server.name) && !isDown(server);
       if (server.name !== server.address) name.title = server.address;
       const memory = server.memory_limit_bytes ? `${amount(server.memory_bytes, "bytes")} of ${amount(server.memory_limit_bytes, "bytes")}` : "–";
@@ -154,6 +160,7 @@ const routerState = (router) => {
 const drawCluster = (cluster) => {
   const [tone, scope] = scopeOf(cluster), { coordinator, routers, traffic } = cluster;
   put("scope", scope);
+  sayWhy(cluster.miss_sentence);
   byId("scope").className = tone;
   byId("cluster").hidden = !coordinator;
   put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}` : "");
@@ -161,10 +168,10 @@ const drawCluster = (cluster) => {
     i ? router.name : `${router.name} (this one)`, routerState(router), amount(router.hit_rate ?? null, "percent"), amount(router.requests_per_second ?? null, "per second"),
     amount(router.errors_per_second ?? null, "per second"), amount(router.clients ?? null), router.missing ? "–" : lasting(router.uptime_seconds),
   ]), ["", "text"]));
-  byId("prefixes").replaceChildren(traffic.prefixes.length ? blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic"], traffic.prefixes.slice(0, 12).map((one) => {
+  byId("prefixes").replaceChildren(traffic.prefixes.length ? blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic", "Main reason for misses"], traffic.prefixes.slice(0, 12).map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
-    return [one.name || "other keys", percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`];
-  })) : make("p", "There were too few requests in the last minute.", "dim"));
+    return [one.name || "other keys", percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
+  }), ["", "", "", "", "", "text reason"]) : make("p", "There were too few requests in the last minute.", "dim"));
   const hot = traffic.keys.slice(0, 8).map((key) => [key.name, barOf(key.requests_per_second / traffic.keys[0].requests_per_second), percent(key.requests_per_second, traffic.requests_per_second)]);
   byId("hot").replaceChildren(hot.length ? tableOf(["Key", "", "Requests"], hot, ["", "bars"]) : make("p", "No key stands out.", "dim"));
 };
@@ -235,4 +242,4 @@ dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, serve
   current = now;
   if (last) drawPools(last, current);
   drawLines(hour);
-}, "cluster/history");
+}, "cluster/history", "cluster/misses");

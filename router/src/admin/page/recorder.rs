@@ -1,61 +1,54 @@
-//! Reads the router's counters every ten seconds, and the statistics of its servers every half minute, for the charts.
+//! Reads the router's counters every ten seconds for the charts, and keeps what the servers report.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher as _, Hasher as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::transition::Phase;
+use admin_api::misses::Misses;
+use miss_reason::ByReason;
 use parking_lot::{Mutex, MutexGuard};
-use serde_json::Value;
 use servers::clock;
-use servers::health::ServerState;
-use servers::plain::connection;
-use servers::server::Server;
+use servers::server::Address;
 use service::histogram::Totals;
 use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
-use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
-use super::events::{ServerSnapshot, Snapshot, between};
 use super::forecast;
+use super::misses::report::{self, Explained};
+use super::misses::servers::Visit;
+use super::misses::{Explainer, News};
 use super::needed::{self, Needed, Traffic};
 use super::traffic::{self, Reading, Readings};
+use super::watch::Watcher;
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 
-/// How often the router checks for events.
+/// How often the router checks whether a step of the charts has ended.
 const TICK: Duration = Duration::from_secs(1);
-/// Seconds between `stats` requests to the servers.
-const ASK_SECONDS: u64 = 30;
-/// Seconds before retrying a server that does not support `stats`.
-const ASK_AGAIN_SECONDS: u64 = 600;
-/// Maximum number of servers that are queried for statistics at the same time.
-const ASKED_AT_ONCE: usize = 16;
-/// Timeout for a server's `stats` reply.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The shortest time over which a server's evictions are counted.
+const MEMORY_SECONDS: u64 = 10;
+/// Seconds between two questions for the servers' forecasts.
+const FORECAST_SECONDS: u64 = 30;
 /// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
 
 /// A server's memory statistics.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct ServerMemory {
-    at: u64,
     pub(super) used_bytes: u64,
     pub(super) limit_bytes: u64,
     pub(super) items: u64,
-    evictions: u64,
-    pub(super) evictions_per_second: f64,
-    /// The server's gets and misses since its start, and their rates since the poll before.
-    gets: u64,
-    misses: u64,
+    /// A time, the server's evictions up to then, and their rate before.
+    evictions: (u64, u64),
+    evictions_per_second: f64,
+    /// The time of the last forecast, the server's gets and misses up to then, and their rates before.
+    gets: (u64, u64, u64),
     traffic: Traffic,
-    started: u64,
 }
 
 /// The chart history, and the latest statistics fetched from the servers.
@@ -65,6 +58,8 @@ pub(crate) struct Recorder {
     folder: Option<PathBuf>,
     history: Mutex<History>,
     readings: Mutex<Readings>,
+    /// Lock it after `history`.
+    explained: Mutex<Explained>,
     memory: Mutex<HashMap<String, ServerMemory>>,
     /// Each server's forecast of misses with more or less memory.
     estimates: Mutex<HashMap<String, forecast::Answer>>,
@@ -77,6 +72,7 @@ pub(crate) struct Recorder {
 struct Before {
     at: u64,
     counted: HashMap<Subject, (Counted, Totals)>,
+    reasons: ByReason,
 }
 
 impl Recorder {
@@ -96,6 +92,7 @@ impl Recorder {
             folder,
             history: Mutex::new(history),
             readings: Mutex::default(),
+            explained: Mutex::default(),
             memory: Mutex::default(),
             estimates: Mutex::default(),
             needed: Mutex::default(),
@@ -107,7 +104,7 @@ impl Recorder {
         };
         recorder.readings.lock().add(at_start);
         tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder)), Arc::clone(shared)));
-        tokio::spawn(ask_servers(Arc::clone(&recorder), Arc::clone(shared)));
+        tokio::spawn(watch(Arc::clone(&recorder), Arc::clone(shared)));
         recorder
     }
 
@@ -118,7 +115,18 @@ impl Recorder {
     /// What clients have requested from this router in the last minute.
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
         let hot_keys = shared.registry.recent_keys();
-        self.readings.lock().until(&reading(shared), &hot_keys)
+        let reasons = self.explained.lock().recent();
+        self.readings.lock().until(&reading(shared), &hot_keys, &reasons)
+    }
+
+    pub(crate) fn explained(&self) -> MutexGuard<'_, Explained> {
+        self.explained.lock()
+    }
+
+    /// Why the gets of this router miss, and what each event has cost.
+    pub(super) fn misses(&self) -> Misses {
+        let history = self.history.lock();
+        self.explained.lock().report(&history, clock::unix().as_secs())
     }
 
     pub(super) fn memory(&self, server: &str) -> Option<ServerMemory> {
@@ -201,20 +209,14 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     let SavedAtEnd(recorder) = &recorder;
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut snapshot, mut before) = (None, Before::default());
+    let mut before = Before::default();
     let mut saved_at = clock::unix().as_secs();
     loop {
         tick.tick().await;
         let now = clock::unix().as_secs();
-        let new = recorder.snapshot(&shared, snapshot.as_ref());
-        if let Some(old) = snapshot.replace(new.clone()) {
-            let mut history = recorder.history.lock();
-            between(&old, &new)
-                .into_iter()
-                .for_each(|(tone, text)| history.mark(now, tone, text));
-        }
         if recorder.history.lock().is_due(now) {
             recorder.sample(&shared, now, &mut before);
+            shared.registry.by_prefix.lock().learn();
         }
         if now >= saved_at + SAVE_SECONDS {
             saved_at = now;
@@ -223,81 +225,7 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     }
 }
 
-/// Hashes the configuration without its pools' server lists, which can change independently.
-fn fingerprint(source: &Value) -> u64 {
-    let mut source = source.clone();
-    if let Some(pools) = source.get_mut("pools").and_then(Value::as_object_mut) {
-        for pool in pools.values_mut().filter_map(Value::as_object_mut) {
-            pool.remove("servers");
-        }
-    }
-    let mut hasher = ahash::RandomState::with_seeds(1, 2, 3, 4).build_hasher();
-    hasher.write(source.to_string().as_bytes());
-    hasher.finish()
-}
-
-/// Addresses of servers by pool and name.
-fn addresses(config: &Config) -> BTreeMap<String, BTreeMap<String, String>> {
-    let pools = config.pools.iter().map(|view| {
-        let servers = view.pool.servers.iter();
-        let servers = servers.map(|server| (server.name.clone(), server.address.to_string()));
-        (view.pool.name.clone(), servers.collect())
-    });
-    pools.collect()
-}
-
 impl Recorder {
-    fn snapshot(&self, shared: &Shared, before: Option<&Snapshot>) -> Snapshot {
-        let config = shared.config.load();
-        let status = shared.status.lock().clone();
-        // A new connection shows a restart at once. The poll is for idle routers, and for servers that are not greeted.
-        let greeted = shared.pending().into_iter();
-        let greeted: HashMap<_, _> = greeted
-            .map(|status| (status.server, status.started_unix))
-            .collect();
-        let memory = self.memory.lock();
-        let server = |name: &str| ServerSnapshot {
-            is_down: matches!(
-                shared.registry.state(name),
-                ServerState::SoftTko | ServerState::HardTko
-            ),
-            failures: 0,
-            started: memory
-                .get(name)
-                .map(|memory| memory.started)
-                .max(greeted.get(name).copied().flatten()),
-        };
-        // Hash the configuration only when its version changes, because that is too costly to do every second
-        // for a large one.
-        let (pools, fingerprint) = match before.filter(|before| before.epoch == config.epoch) {
-            Some(before) => (Arc::clone(&before.pools), before.config),
-            None => (
-                Arc::new(addresses(&config)),
-                fingerprint(&config.definition.to_json()),
-            ),
-        };
-        let mut servers: BTreeMap<String, ServerSnapshot> = pools
-            .values()
-            .flat_map(BTreeMap::keys)
-            .map(|name| (name.clone(), server(name)))
-            .collect();
-        for (name, counted) in shared.registry.destinations() {
-            if let Some(server) = servers.get_mut(&name) {
-                server.failures = counted.iter().map(|counted| counted.counters.tkos.get()).sum();
-            }
-        }
-        Snapshot {
-            epoch: config.epoch,
-            pools,
-            servers,
-            config: fingerprint,
-            refused_configs: status.failures,
-            drained: shared.drained.lock().clone(),
-            is_changing: shared.change.progress.borrow().phase != Phase::Steady,
-            delays: shared.delays().into_iter().map(|delay| delay.why).collect(),
-        }
-    }
-
     fn sample(&self, shared: &Shared, now: u64, before: &mut Before) {
         let config = shared.config.load();
         let destinations: HashMap<String, Vec<ConnectionCounters>> =
@@ -334,7 +262,7 @@ impl Recorder {
                 let counted: Vec<&ConnectionCounters> =
                     destinations.get(&server.name).into_iter().flatten().collect();
                 of_pool.extend(counted.iter().copied());
-                let memory = self.memory_point(&server.name, now);
+                let memory = self.memory_point(&server.name);
                 pool_memory = pool_memory.plus(&memory);
                 let subject = Subject::new(Group::Server, &server.name);
                 if !servers.contains_key(&server.name) {
@@ -356,21 +284,27 @@ impl Recorder {
         self.history
             .lock()
             .record(now, first.chain(pools).chain(servers.into_values()));
+        let reasons = report::sum(self.explained.lock().pools().into_values());
+        if !is_first {
+            let rate = |reason| (reasons[reason] - before.reasons[reason]).max(0.0) / seconds;
+            self.history.lock().record_reasons(ByReason::from_fn(rate));
+        }
         *before = Before {
+            reasons,
             at: now,
             counted: current,
         };
     }
 
     /// Returns a server's memory use and evictions as a chart point. The point is empty if the server has not
-    /// replied recently.
+    /// answered the last question.
     #[expect(clippy::cast_precision_loss, reason = "a figure for a chart")]
-    fn memory_point(&self, server: &str, now: u64) -> Point {
+    fn memory_point(&self, server: &str) -> Point {
         match self.memory(server) {
-            Some(memory) if now < memory.at + 3 * ASK_SECONDS => Point::default()
+            Some(memory) => Point::default()
                 .with(Measure::Memory, memory.used_bytes as f64)
                 .with(Measure::Evictions, memory.evictions_per_second),
-            _ => Point::default(),
+            None => Point::default(),
         }
     }
 }
@@ -407,132 +341,93 @@ fn counted_at(counted: &[&ConnectionCounters]) -> Counted {
     }
 }
 
-/// Polls all servers for `stats`. memcached and cache-node report memory. A proxy does not, and is polled
-/// rarely.
-async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
-    let mut silent_until: HashMap<String, u64> = HashMap::new();
-    let mut tick = interval(Duration::from_secs(ASK_SECONDS / 3));
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Delay the first poll, to keep it out of the router's startup.
-    tick.tick().await;
-    let mut asked_at = 0;
+/// Runs a round each second: marks events, asks the servers and explains the misses.
+async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>) {
+    let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained);
+    let (mut watcher, mut forecast_at) = (Watcher::start(&shared), clock::unix().as_secs() + MEMORY_SECONDS);
     loop {
-        tick.tick().await;
+        let (began, taken) = (Instant::now(), explainer.take());
+        let (config, events, warm) = watcher.look(&shared).await;
         let now = clock::unix().as_secs();
-        let config = shared.config.load_full();
-        let servers: BTreeMap<&str, &Arc<Server>> = config
-            .servers()
-            .map(|(_, server)| (server.name.as_str(), server))
-            .collect();
-        let is_used = |name: &String| servers.contains_key(name.as_str());
-        recorder.memory.lock().retain(|name, _| is_used(name));
-        recorder.estimates.lock().retain(|name, _| is_used(name));
-        silent_until.retain(|name, until| servers.contains_key(name.as_str()) && *until > now);
-        // Poll new servers without waiting for the full interval.
-        let is_new = |name: &str| !recorder.memory.lock().contains_key(name);
-        let all_are_due = now >= asked_at + ASK_SECONDS;
-        if all_are_due {
-            asked_at = now;
+        // The second condition is for a clock that was set back.
+        let wants_forecast = now >= forecast_at || now + FORECAST_SECONDS < forecast_at;
+        let news = News {
+            config: &config,
+            events,
+            warm,
+            wants_forecast,
+        };
+        if let Some(visits) = explainer.round(taken, news).await {
+            recorder.record_visits(&config, &visits, now);
         }
-        let due = servers
-            .iter()
-            .filter(|(name, _)| !silent_until.contains_key(**name) && (all_are_due || is_new(name)));
-        let due: Vec<Arc<Server>> = due.map(|(_, server)| Arc::clone(server)).collect();
-        for some in due.chunks(ASKED_AT_ONCE) {
-            let mut asked = JoinSet::new();
-            for server in some {
-                let (server, shared) = (Arc::clone(server), Arc::clone(&shared));
-                asked.spawn(async move { (server.name.clone(), ask(&server, &shared).await) });
-            }
-            while let Some(answer) = asked.join_next().await {
-                match answer {
-                    Ok((name, Answer::Memory(memory, estimate))) => {
-                        recorder.record_memory(name, memory, estimate)
-                    }
-                    Ok((name, Answer::Unknown)) => drop(silent_until.insert(name, now + ASK_AGAIN_SECONDS)),
-                    Ok((name, Answer::Nothing)) => drop(recorder.estimates.lock().remove(&name)),
-                    Err(_) => {}
-                }
-            }
-        }
-        if all_are_due {
+        if wants_forecast {
+            forecast_at = now + FORECAST_SECONDS;
             recorder.size_pools(&shared, now);
         }
-    }
-}
-
-enum Answer {
-    Memory(ServerMemory, forecast::Answer),
-    /// The server is reachable but reports no memory statistics.
-    Unknown,
-    /// The server is unreachable.
-    Nothing,
-}
-
-async fn ask(server: &Server, shared: &Shared) -> Answer {
-    let Ok(mut connection) = connection(server, &shared.settings.tls, PATIENCE).await else {
-        return Answer::Nothing;
-    };
-    let Ok(stats) = connection.stats().await else {
-        return Answer::Unknown;
-    };
-    let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
-    let at = clock::unix().as_secs();
-    // A `cache-node` reports the memory that its own page shows, with the index and free room in segments.
-    let used_bytes = number("total_malloced").or_else(|| number("bytes"));
-    match (used_bytes, number("limit_maxbytes")) {
-        (Some(used_bytes), Some(limit_bytes)) if limit_bytes > 0 => {
-            let memory = ServerMemory {
-                at,
-                used_bytes,
-                limit_bytes,
-                items: number("curr_items").unwrap_or_default(),
-                evictions: number("evictions").unwrap_or_default(),
-                evictions_per_second: 0.0,
-                gets: number("cmd_get").unwrap_or_default(),
-                misses: number("get_misses").unwrap_or_default(),
-                traffic: Traffic::default(),
-                started: at.saturating_sub(number("uptime").unwrap_or_default()),
-            };
-            let estimate = connection.stats_of(b"forecast").await;
-            let estimate = estimate.map_or(forecast::Answer::Unknown, |stats| forecast::Answer::read(&stats));
-            Answer::Memory(memory, estimate)
-        }
-        // The server reports no memory limit, so it is probably another router.
-        _ => Answer::Unknown,
+        let period = Duration::from_secs(Explainer::period_seconds(&config));
+        drop(config);
+        sleep_until(began + period).await;
     }
 }
 
 impl Recorder {
-    fn record_memory(&self, name: String, mut new: ServerMemory, estimate: forecast::Answer) {
-        self.estimates.lock().insert(name.clone(), estimate);
-        let mut known = self.memory.lock();
-        if let Some(old) = known.get(&name) {
-            #[expect(clippy::cast_precision_loss, reason = "a rate")]
-            let rate = |now: u64, before: u64| {
-                now.saturating_sub(before) as f64 / new.at.saturating_sub(old.at).max(1) as f64
-            };
-            new.evictions_per_second = rate(new.evictions, old.evictions);
-            new.traffic = Traffic {
-                gets: rate(new.gets, old.gets),
-                misses: rate(new.misses, old.misses),
-            };
+    /// Keeps the memory and the forecast of each server. One that has not answered loses its earlier figures.
+    fn record_visits(&self, config: &Config, visits: &HashMap<Address, Visit>, now: u64) {
+        let visits = config
+            .servers()
+            .filter_map(|(_, server)| Some((&server.name, visits.get(&server.address)?)));
+        let visits = HashMap::<_, _>::from_iter(visits);
+        let mut estimates = self.estimates.lock();
+        estimates.retain(|name, _| visits.contains_key(name));
+        let mut memory = self.memory.lock();
+        memory.retain(|name, _| visits.contains_key(name));
+        for (name, visit) in visits {
+            estimates.extend(visit.forecast.clone().map(|forecast| (name.clone(), forecast)));
+            let old = memory.get(name).copied();
+            memory.insert(name.clone(), ServerMemory::of(visit, old, now));
         }
-        known.insert(name, new);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::fingerprint;
-
-    #[test]
-    fn other_servers_are_no_new_configuration() {
-        let config = |server: &str, route: &str| json!({"pools": {"a": {"servers": [server], "hash": "x"}}, "route": route});
-        let first = fingerprint(&config("1", "PoolRoute|a"));
-        assert_eq!(first, fingerprint(&config("2", "PoolRoute|a")));
-        assert_ne!(first, fingerprint(&config("1", "NullRoute")));
+impl ServerMemory {
+    /// The figures of a visit. Rates cover at least some seconds, so most visits keep those of `old`.
+    fn of(visit: &Visit, old: Option<Self>, now: u64) -> Self {
+        let figures = &visit.figures;
+        let first = Self {
+            used_bytes: figures.used_bytes,
+            limit_bytes: figures.limit_bytes,
+            items: figures.items,
+            evictions: (now, figures.evictions),
+            evictions_per_second: 0.0,
+            gets: (now, figures.gets, figures.misses),
+            traffic: Traffic::default(),
+        };
+        let Some(old) = old else { return first };
+        #[expect(clippy::cast_precision_loss, reason = "a rate")]
+        let rate = |count: u64, before: u64, at: u64| {
+            count.saturating_sub(before) as f64 / now.saturating_sub(at).max(1) as f64
+        };
+        let (evictions, evictions_per_second) = match now.abs_diff(old.evictions.0) >= MEMORY_SECONDS {
+            true => (
+                first.evictions,
+                rate(figures.evictions, old.evictions.1, old.evictions.0),
+            ),
+            false => (old.evictions, old.evictions_per_second),
+        };
+        let traffic = Traffic {
+            gets: rate(figures.gets, old.gets.1, old.gets.0),
+            misses: rate(figures.misses, old.gets.2, old.gets.0),
+        };
+        let (gets, traffic) = match visit.forecast {
+            Some(_) => (first.gets, traffic),
+            None => (old.gets, old.traffic),
+        };
+        Self {
+            evictions,
+            evictions_per_second,
+            gets,
+            traffic,
+            ..first
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use admin_api::misses::Misses;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use service::admin::pages::{self, HistoryQuery};
 
 use super::Recorder;
+use super::misses::report;
 use super::summed_history::add_history;
 use super::traffic::Traffic;
 use crate::admin::Admin;
@@ -88,6 +90,7 @@ pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<
         "unlisted_routers": unlisted,
         "is_complete": known.len() == reports.len() && unlisted == 0,
         "hit_rate": traffic.hit_rate(),
+        "miss_sentence": traffic.miss_reasons.sentence(),
         "traffic": traffic,
     });
     pages::json(StatusCode::OK, &typed::<admin_api::keys::Cluster>(&document, &[]))
@@ -134,5 +137,31 @@ pub(crate) async fn history(
         .iter()
         .flatten()
         .for_each(|view| add_history(&mut sum, view));
+    pages::json(StatusCode::OK, &sum)
+}
+
+/// `GET /misses`: the reasons and events of this router alone.
+pub(crate) async fn own_misses(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    let mut misses = recorder.misses();
+    misses
+        .more
+        .insert("process".to_owned(), json!(admin.shared.terms.id));
+    pages::json(StatusCode::OK, &misses)
+}
+
+/// `GET /cluster/misses`: the reasons and events of all routers that answer, added up.
+pub(crate) async fn misses(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    let answers = ask_all(&others(&admin), "/misses").await;
+    let mut sum = recorder.misses();
+    sum.is_complete = unlisted(&admin.shared) == 0;
+    for answer in answers {
+        match answer
+            .ok()
+            .and_then(|answer| serde_json::from_value::<Misses>(answer).ok())
+        {
+            Some(other) => report::add(&mut sum, other),
+            None => sum.is_complete = false,
+        }
+    }
     pages::json(StatusCode::OK, &sum)
 }

@@ -35,22 +35,36 @@ pub(super) fn add_history(sum: &mut Value, other: &Value) {
             add_series(series, theirs, shift);
         }
     }
+    for reason in sum["reasons"].as_array_mut().into_iter().flatten() {
+        let mut theirs = other["reasons"].as_array().into_iter().flatten();
+        if let Some(theirs) = theirs.find(|one| one["reason"] == reason["reason"]) {
+            add_steps(
+                &mut reason["misses_per_second"],
+                &theirs["misses_per_second"],
+                shift,
+                |one, other| one + other,
+            );
+        }
+    }
 }
 
-/// Step `i` of `series` is step `i + shift` of `theirs`.
+/// Step `i` of `values` is step `i + shift` of `theirs`.
+fn add_steps(values: &mut Value, theirs: &Value, shift: i64, combine: Combine) {
+    let theirs = theirs.as_array().map_or(&[][..], Vec::as_slice);
+    for (value, step) in values.as_array_mut().into_iter().flatten().zip(shift..i64::MAX) {
+        let Ok(step) = usize::try_from(step) else { continue };
+        match theirs.get(step).and_then(Value::as_f64) {
+            Some(theirs) => *value = json!(value.as_f64().map_or(theirs, |own| combine(own, theirs))),
+            // The other router is about to record this step. Without it, the chart would end in a fall.
+            None if step == theirs.len() => *value = Value::Null,
+            None => {}
+        }
+    }
+}
+
 fn add_series(series: &mut Value, theirs: &Value, shift: i64) {
     for (field, combine) in FIGURES {
-        let theirs = theirs[field].as_array().map_or(&[][..], Vec::as_slice);
-        let values = series[field].as_array_mut().into_iter().flatten();
-        for (value, step) in values.zip(shift..i64::MAX) {
-            let Ok(step) = usize::try_from(step) else { continue };
-            match theirs.get(step).and_then(Value::as_f64) {
-                Some(theirs) => *value = json!(value.as_f64().map_or(theirs, |own| combine(own, theirs))),
-                // The other router is about to record this step. Without it, the chart would end in a fall.
-                None if step == theirs.len() => *value = Value::Null,
-                None => {}
-            }
-        }
+        add_steps(&mut series[field], &theirs[field], shift, combine);
     }
     let steps = 0..series["hits_per_second"].as_array().map_or(0, Vec::len);
     let hit_rate = steps.map(|step| {

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use admin_api::key_text;
+use miss_reason::ByReason;
 use serde::{Deserialize, Serialize};
 use service::history::Counted;
 
+use super::misses::report;
 use crate::counters::hot_keys::{FOLLOW_EVERY, HotKey};
 use crate::counters::prefixes::ByPrefix;
 
@@ -33,9 +35,9 @@ impl Readings {
         self.0.push_back(reading);
     }
 
-    /// The traffic between the oldest reading and `now`.
+    /// The traffic between the oldest reading and `now`. `reasons` has the misses per second of each prefix.
     #[expect(clippy::cast_precision_loss, reason = "rates")]
-    pub(super) fn until(&self, now: &Reading, hot_keys: &[HotKey]) -> Traffic {
+    pub(super) fn until(&self, now: &Reading, hot_keys: &[HotKey], reasons: &report::ByPrefix) -> Traffic {
         let before = self.0.front().unwrap_or(now);
         let seconds = (now.at - before.at).as_secs_f64().max(1.0);
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
@@ -48,6 +50,8 @@ impl Readings {
                 hits_per_second: rate(new.hits, old.hits),
                 misses_per_second: rate(new.misses, old.misses),
                 bytes_per_second: rate(new.bytes, old.bytes),
+                miss_reasons: reasons.get(prefix).copied(),
+                main_reason: None,
             }
         });
         let requests_per_second = rate(now.all.requests, before.all.requests);
@@ -62,6 +66,7 @@ impl Readings {
             hits_per_second: rate(now.all.hits, before.all.hits),
             misses_per_second: rate(now.all.misses, before.all.misses),
             errors_per_second: rate(now.all.errors, before.all.errors),
+            miss_reasons: report::sum(reasons.values().copied()),
             prefixes: merged(prefixes),
             keys: largest(merged(keys)),
         }
@@ -79,6 +84,11 @@ pub(super) struct Share {
     #[serde(default, skip_serializing_if = "is_zero")]
     misses_per_second: f64,
     bytes_per_second: f64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    miss_reasons: Option<ByReason>,
+    /// The largest of `miss_reasons` in plain words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    main_reason: Option<String>,
 }
 
 fn is_zero(rate: &f64) -> bool {
@@ -91,6 +101,9 @@ pub(crate) struct Traffic {
     pub hits_per_second: f64,
     pub misses_per_second: f64,
     pub errors_per_second: f64,
+    /// The misses per second by reason.
+    #[serde(default)]
+    pub miss_reasons: ByReason,
     /// The most requested comes first.
     prefixes: Vec<Share>,
     keys: Vec<Share>,
@@ -104,6 +117,7 @@ impl Traffic {
             hits_per_second: sum(|part| part.hits_per_second),
             misses_per_second: sum(|part| part.misses_per_second),
             errors_per_second: sum(|part| part.errors_per_second),
+            miss_reasons: report::sum(parts.iter().map(|part| part.miss_reasons)),
             prefixes: merged(parts.iter().flat_map(|part| part.prefixes.iter().cloned())),
             keys: largest(merged(parts.iter().flat_map(|part| part.keys.iter().cloned()))),
         }
@@ -126,6 +140,11 @@ fn merged(shares: impl Iterator<Item = Share>) -> Vec<Share> {
         sum.hits_per_second += share.hits_per_second;
         sum.misses_per_second += share.misses_per_second;
         sum.bytes_per_second += share.bytes_per_second;
+        if let Some(reasons) = share.miss_reasons {
+            let all = sum.miss_reasons.get_or_insert_default();
+            *all += reasons;
+            sum.main_reason = all.main().map(|(reason, _)| reason.words().to_owned());
+        }
     }
     let mut shares: Vec<Share> = by_name.into_values().collect();
     shares.sort_by(|one, other| other.requests_per_second.total_cmp(&one.requests_per_second));
@@ -175,7 +194,7 @@ mod tests {
             share: 0.1 / f64::from(number),
             bytes: if number == 100 { 1_000_000 } else { 10 },
         });
-        let traffic = readings.until(&reading(365), &Vec::from_iter(hot));
+        let traffic = readings.until(&reading(365), &Vec::from_iter(hot), &[].into());
         let both = Traffic::sum(&[&traffic, &traffic]);
         assert_eq!((both.hit_rate(), both.requests_per_second), (Some(0.25), 8.0));
         assert_eq!(both.keys.len(), KEYS_SHOWN + 1);

@@ -7,7 +7,7 @@ use invalidation::{BacklogConfig, Ledger};
 
 use super::Config;
 use crate::route::engine::task::WorkerContext;
-use crate::route::engine::{Builder, Explanation};
+use crate::route::engine::{Builder, Explanation, Handle};
 use crate::wire::arena::Id;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
@@ -28,6 +28,17 @@ pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, St
 
 /// Works out the route of a request under `config`.
 pub(crate) fn plan(config: &Config, op: Op, key: impl AsRef<[u8]>) -> Explanation {
+    plan_in(&routes(config), op, key.as_ref())
+}
+
+/// Works out the route of a request through the result of [`routes`].
+pub(crate) fn plan_in(root: &Handle, op: Op, key: &[u8]) -> Explanation {
+    let request = Rc::new(OwnedRequest::sample(op, key));
+    Explanation::of(root, &RequestRef::from(&request))
+}
+
+/// Builds the routes of `config`, for explanations only.
+pub(crate) fn routes(config: &Config) -> Handle {
     // An explanation sends nothing, so its route handles are built without server connections.
     let mut connect = |_: &_, _: usize| Id::dangling();
     let mut builder = Builder {
@@ -42,7 +53,5 @@ pub(crate) fn plan(config: &Config, op: Op, key: impl AsRef<[u8]>) -> Explanatio
         worker: Rc::new(WorkerContext::default()),
         named: ahash::AHashMap::new(),
     };
-    let root = builder.once(&config.root);
-    let request = Rc::new(OwnedRequest::sample(op, key.as_ref()));
-    Explanation::of(&root, &RequestRef::from(&request))
+    builder.once(&config.root)
 }

@@ -268,6 +268,7 @@ impl Core {
         if self.calls.worker.hot_keys.seen(key) {
             self.sessions.sample(to, request.op, key, cost);
         }
+        self.sessions.follow(to, single, key, self.now);
         let root = Rc::clone(&self.root);
         walk::begin(self, &root, &request, to, false);
     }

@@ -81,6 +81,7 @@ impl Core {
         if !self.settings.own_keys.are_all() {
             return self.flush_own_keys(id, request, due, to);
         }
+        self.sessions.tally.follower.flush(flush.delay, self.now);
         // Invalidate the values cached in the router now, and again when the last server has flushed.
         self.calls.worker.flushes.fetch_add(1, Ordering::AcqRel);
         if let Some(due) = due {

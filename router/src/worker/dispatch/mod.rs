@@ -246,6 +246,7 @@ impl Core {
         if self.calls.worker.hot_keys.seen(key) {
             self.sessions.sample(to, request.op, key, raw.len());
         }
+        self.sessions.follow(to, single, key, self.now);
         // A `noreply` write has no reply target, so record its client here.
         self.serving = single.noreply().then_some(id);
         let root = Rc::clone(&self.root);

@@ -290,6 +290,10 @@ fn route(
                 core.sessions
                     .sample(ReplyTo::Key { id, key: number }, op, bytes, 0);
             }
+            if get.touch.is_some() || !core.sessions.tally.follower.lets_get_pass() {
+                let to = ReplyTo::Key { id, key: number };
+                core.sessions.look_at(to, &one_key(get, key), bytes, core.now);
+            }
             let single = one_key(get, key);
             let request = RequestRef::new(&single, bytes, from);
             walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false);

@@ -5,6 +5,7 @@
 
 pub(crate) mod binary;
 pub(crate) mod flight;
+pub(crate) mod follower;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
 pub(crate) mod portion;
@@ -21,6 +22,7 @@ pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
 use invalidation::Ledger;
+use servers::clock::Micros;
 use servers::server::FailureReply;
 
 use super::acks::{AckQueue, Waiter};
@@ -35,6 +37,7 @@ use crate::wire::request::{KeyRequest, Op, ReplyFormat};
 use binary::conversation::PendingFrame;
 use binary::reply;
 use flight::Flight;
+use follower::Followed;
 use multiget_keys::{Earlier, Rest};
 use portion::SHARE_BYTES;
 use samples::{Got, Tally};
@@ -62,7 +65,7 @@ pub(crate) struct Sessions {
     /// Limits the long requests that have partly arrived.
     pub uploads: Uploads,
     pub counters: Arc<WorkerCounters>,
-    tally: Tally,
+    pub tally: Tally,
     /// The ledger of pending deletes, and the queue through which it reports that it has saved one. `None` if
     /// pending deletes would not survive this process, so that they cannot justify acknowledging a delete.
     keeps: Option<(Arc<Ledger>, Arc<AckQueue>)>,
@@ -151,6 +154,36 @@ impl Sessions {
         if !op.is_get() {
             return self.tally.count(key, Sampled::Write { bytes });
         }
+        self.await_reply(to, key, None);
+    }
+
+    /// Notes a client's request for the reasons of misses. Call it before the request is routed.
+    #[inline(always)]
+    pub(crate) fn follow(&mut self, to: ReplyTo, request: &KeyRequest<'_>, key: &[u8], now: Micros) {
+        if !self.tally.follower.lets_pass(request, key, now) {
+            self.look_at(to, request, key, now);
+        }
+    }
+
+    /// The rest of [`Self::follow`], for a request that the follower does not let pass.
+    #[inline(never)]
+    pub(crate) fn look_at(&mut self, to: ReplyTo, request: &KeyRequest<'_>, key: &[u8], now: Micros) {
+        if let Some(followed) = self.tally.follower.request(request, key, now) {
+            self.await_reply(to, key, Some(followed));
+        }
+    }
+
+    /// Counts the keys of a multiget that went to one server as a whole. Its reply counts for one of them.
+    pub(crate) fn count_line(&mut self, keys: usize, hits: usize) {
+        self.counters.get_hits.add(hits.saturating_sub(1) as u64);
+        self.counters
+            .get_misses
+            .add(keys.saturating_sub(hits.max(1)) as u64);
+        self.tally.is_line_whole = hits == keys;
+    }
+
+    #[cold]
+    fn await_reply(&mut self, to: ReplyTo, key: &[u8], followed: Option<Followed>) {
         let waits = match to {
             ReplyTo::Client { id, seq } => Some((id, seq, None)),
             ReplyTo::Frame(id) => self.awaited.get(id).map(|frame| (frame.client, frame.seq, None)),
@@ -161,7 +194,12 @@ impl Sessions {
             && let Some(client) = self.clients.get_mut(id)
         {
             let key = key.into();
-            client.samples.push(Sample { seq, place, key });
+            client.samples.push(Sample {
+                seq,
+                place,
+                key,
+                followed,
+            });
         }
     }
 
@@ -365,13 +403,13 @@ impl Sessions {
             self.counters.masked_get_errors.add(1);
             self.counters.get_misses.add(1);
             let hidden = target.quiet && Kind::Miss.hidden_when_quiet(target.expect);
-            self.answer((id, seq), target.note.len(), Got::Nothing, |out| {
+            self.answer((id, seq), target.note.len(), Got::Unanswered, |out| {
                 if !hidden {
                     nothing(target.op, target.expect, target.note, out);
                 }
             });
         } else {
-            self.answer((id, seq), error.line().len(), Got::Nothing, |out| {
+            self.answer((id, seq), error.line().len(), Got::Other, |out| {
                 out.extend_from_slice(error.line());
             });
         }
@@ -428,6 +466,7 @@ impl Sessions {
                     retrieval.fail(error);
                 } else {
                     self.counters.masked_get_errors.add(1);
+                    retrieval.unanswered.push(key);
                 }
                 &[]
             }
@@ -439,6 +478,8 @@ impl Sessions {
     /// Counts a reply that has no recipient.
     pub(crate) fn count_discarded_reply(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match reply {
+            // Only the router's own gets have no recipient. They are no hits or misses of clients.
+            ReplyRef::Encoded { kind, .. } if target.op.is_get() => self.counters.replies.count(kind),
             ReplyRef::Encoded { kind, .. } => count(&self.counters, target.op, kind),
             ReplyRef::Failed { error, .. } => self.counters.failures.count(error),
         }

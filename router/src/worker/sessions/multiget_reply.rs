@@ -43,6 +43,8 @@ pub(crate) struct Multiget {
     /// Whether the multiget was abandoned after a panic. Some keys will never get a reply.
     abandoned: bool,
     pub hits: usize,
+    /// The indexes of the keys that are misses because their servers have failed.
+    pub unanswered: Vec<u32>,
     /// Whether the client's multi-get was split into portions and another portion follows this one.
     pub continues: bool,
     pub earlier: Option<Earlier>,
@@ -132,6 +134,7 @@ impl Multiget {
             open: true,
             abandoned: false,
             hits: 0,
+            unanswered: Vec::new(),
             continues: false,
             earlier: None,
             is_refused: false,
@@ -165,6 +168,7 @@ impl Multiget {
         self.open = true;
         self.abandoned = false;
         self.hits = 0;
+        self.unanswered.clear();
         self.continues = false;
         self.earlier = None;
         self.is_refused = false;
@@ -371,6 +375,8 @@ impl Multiget {
     /// Counts the keys that a failed server was asked for as misses, except those for which a route handle
     /// waits.
     pub(crate) fn missed(&mut self, part: u32) {
+        let Part { keys, calls } = &self.parts[part as usize];
+        self.unanswered.extend(keys.iter().filter(|_| calls.is_empty()));
         self.waiting -= self.misses_of(part);
     }
 
@@ -442,6 +448,11 @@ impl Multiget {
     /// Total size of the values kept so far, in bytes.
     pub(crate) fn len_bytes(&self) -> usize {
         self.data.len()
+    }
+
+    /// Whether the key with this index has a value. `None` if the key was cut from this portion.
+    pub(crate) fn has_value(&self, key: u32) -> Option<bool> {
+        self.blocks.get(key as usize).map(|(_, length)| *length > 0)
     }
 
     pub(crate) fn misses(&self) -> u64 {

@@ -1,9 +1,11 @@
-//! Follows sampled requests to their replies, to count hits and bytes by key and by prefix.
+//! Follows sampled requests to their replies, to count hits and bytes by key and by prefix, and to explain misses.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use servers::server::FailureReply;
 
+use super::follower::{Follower, Outcome};
 use super::multiget_reply::Multiget;
 use super::session::{Client, Sample};
 use crate::counters::hot_keys::TopKeys;
@@ -14,12 +16,20 @@ use crate::wire::reply::{Kind, ReplyRef};
 pub(crate) struct Tally {
     pub prefixes: Arc<Mutex<Prefixes>>,
     pub keys: Arc<Mutex<TopKeys>>,
+    pub follower: Follower,
+    /// Whether the last multiget that went to one server as a whole has found all its keys.
+    pub is_line_whole: bool,
 }
 
-/// The reply to sampled gets.
+/// The reply to sampled requests.
 #[derive(Clone, Copy)]
 pub(super) enum Got<'r> {
     Nothing,
+    /// A miss in place of an error.
+    Unanswered,
+    Stored,
+    /// An error, or another reply to a write.
+    Other,
     /// A server's reply with at least one value.
     Values(&'r [u8]),
     Gathered(&'r Multiget),
@@ -32,7 +42,15 @@ impl<'r> From<ReplyRef<'r>> for Got<'r> {
                 kind: Kind::Hit,
                 bytes,
             } => Self::Values(bytes),
-            _ => Self::Nothing,
+            ReplyRef::Encoded { kind: Kind::Miss, .. } => Self::Nothing,
+            ReplyRef::Encoded {
+                kind: Kind::Stored, ..
+            } => Self::Stored,
+            ReplyRef::Failed {
+                gets: FailureReply::Miss,
+                ..
+            } => Self::Unanswered,
+            _ => Self::Other,
         }
     }
 }
@@ -41,7 +59,15 @@ impl Tally {
     /// Counts the client's samples that waited for the reply `seq`. A get that failed counts as a miss.
     #[cold]
     pub(super) fn count_reply(&self, client: &mut Client, seq: u32, got: Got<'_>) {
-        for Sample { place, key, .. } in client.samples.extract_if(.., |sample| sample.seq == seq) {
+        for Sample {
+            place, key, followed, ..
+        } in client.samples.extract_if(.., |sample| sample.seq == seq)
+        {
+            if let Some(followed) = followed {
+                let outcome = self.outcome(got, place, &key);
+                self.follower.replied(followed, key, outcome);
+                continue;
+            }
             let bytes = match (got, place) {
                 (Got::Values(reply), None) => reply.len(),
                 (Got::Values(reply), Some(_)) => block_len(reply, &key),
@@ -57,9 +83,28 @@ impl Tally {
             let sampled = if bytes > 0 {
                 Sampled::Hit { bytes }
             } else {
+                self.follower.any_miss(&key);
                 Sampled::Miss
             };
             self.count(&key, sampled);
+        }
+    }
+
+    fn outcome(&self, got: Got<'_>, place: Option<u32>, key: &[u8]) -> Outcome {
+        match (got, place) {
+            (Got::Values(reply), Some(_)) if !self.is_line_whole && block_len(reply, key) == 0 => {
+                Outcome::Miss
+            }
+            (Got::Values(_) | Got::Stored, _) => Outcome::Done,
+            (Got::Nothing, _) => Outcome::Miss,
+            (Got::Unanswered, _) => Outcome::Unanswered,
+            (Got::Gathered(all), Some(place)) if !all.failed() => match all.has_value(place) {
+                Some(true) => Outcome::Done,
+                Some(false) if all.unanswered.contains(&place) => Outcome::Unanswered,
+                Some(false) => Outcome::Miss,
+                None => Outcome::Other,
+            },
+            (Got::Gathered(_) | Got::Other, _) => Outcome::Other,
         }
     }
 

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::binary::conversation::Conversation;
+use super::follower::Followed;
 use super::multiget_keys::Rest;
 use super::replies::ReplyQueue;
 use super::typical_size::TypicalSize;
@@ -294,7 +295,7 @@ impl Client {
     }
 }
 
-/// A sampled get that waits for its reply.
+/// A sampled request that waits for its reply.
 #[derive(Debug)]
 pub(crate) struct Sample {
     /// The reply's place in the client's queue.
@@ -302,6 +303,8 @@ pub(crate) struct Sample {
     /// The key's place in its multiget, if it is part of one.
     pub place: Option<u32>,
     pub key: Box<[u8]>,
+    /// `None` for a get that is counted by its prefix and key.
+    pub followed: Option<Followed>,
 }
 
 /// A key dump or `watch` reply that is being streamed to a client. Dropping it closes its server connections.

@@ -1,0 +1,349 @@
+//! Marks the events that can cost hits, and remembers which keys each has hit.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use admin_api::key_text;
+use admin_api::misses::EventKind;
+use invalidation::Pattern;
+use miss_reason::Reason;
+use miss_reason::internal::Tick;
+use servers::server::{Address, Server};
+use service::history::{History, MarkId, Tone};
+
+use super::judge::{Keys, Loss};
+use super::places::Rings;
+use super::witness::{Change, Signs};
+use crate::admin::page::events::{Cause, Event, listed};
+
+/// The most events that later misses can be blamed on. Each can keep a ring in memory.
+const LOSSES_MAX: usize = 32;
+/// How long before and after its marks an outage can cause misses and lose stores.
+const OUTAGE_SLACK_SECONDS: u32 = 3;
+/// Within this long, a server's count of flushes can still grow from a flush or a return that is known.
+const ECHO_SECONDS: u32 = 10;
+/// A copy that is lost within this long after another may not have been refilled.
+const REFILL_SECONDS: u32 = 60;
+/// A delete by prefix is recorded for each server, and may be repeated at once.
+const REPEAT_SECONDS: u32 = 2;
+
+/// The time and the cluster at which events are noticed.
+pub(super) struct Scene<'s> {
+    pub history: &'s mut History,
+    pub now: Tick,
+    pub now_unix: u64,
+    pub servers: &'s [Arc<Server>],
+    pub rings: &'s Rings,
+    /// The signs of all servers together, from before this round.
+    pub signs: Signs,
+    /// The events that were marked with a cost.
+    pub opened: Vec<(MarkId, EventKind)>,
+}
+
+impl Scene<'_> {
+    /// Marks an event that happened at `at`.
+    fn mark(&mut self, at: Tick, tone: Tone, text: String, kind: EventKind) -> MarkId {
+        let ago = self.now.0.saturating_sub(at.0) / Tick::PER_SECOND;
+        let unix = self.now_unix.saturating_sub(ago.into());
+        let mark = self.history.mark_with_cost(unix, tone, text, kind.name());
+        self.opened.push((mark, kind));
+        mark
+    }
+
+    fn address(&self, name: &str) -> Option<&Address> {
+        let server = self.servers.iter().find(|server| server.name == name);
+        server.map(|server| &server.address)
+    }
+}
+
+/// What a server's statistics have shown in this round.
+pub(super) struct Report<'r> {
+    pub server: &'r Server,
+    pub change: Change,
+    pub uptime_seconds: u64,
+    /// The server's signs before, and the time of its last answer.
+    pub before: (Signs, Option<Tick>),
+    /// Whether this router has had a reason to empty the server.
+    pub is_distrusted: bool,
+}
+
+struct Outage {
+    mark: MarkId,
+    began: Tick,
+    ended: Option<Tick>,
+}
+
+#[derive(Default)]
+pub(super) struct Losses {
+    /// Oldest first.
+    pub all: Vec<Loss>,
+    outages: HashMap<Address, Outage>,
+    /// When each server last lost its items.
+    emptied: HashMap<Address, Tick>,
+    /// When a client of this router last sent `flush_all`.
+    own_flush: Option<Tick>,
+}
+
+impl Losses {
+    fn add(&mut self, mark: MarkId, at: Tick, keys: Keys, reason: Reason, signs: Signs) -> &mut Loss {
+        if self.all.len() == LOSSES_MAX {
+            self.all.remove(0);
+        }
+        let (since, is_certain) = (Tick(0), true);
+        self.all.push(Loss {
+            mark,
+            at,
+            since,
+            keys,
+            reason,
+            is_certain,
+            signs,
+        });
+        self.all.last_mut().expect("just added")
+    }
+
+    /// The outage that has hit one of these servers, and whether all of them are in one that lasts.
+    pub(super) fn outage(&self, servers: &[Address]) -> Option<(MarkId, bool)> {
+        let outages = Vec::from_iter(servers.iter().filter_map(|server| self.outages.get(server)));
+        let lasts = outages.len() == servers.len() && outages.iter().all(|outage| outage.ended.is_none());
+        Some((outages.iter().max_by_key(|outage| outage.began)?.mark, lasts))
+    }
+
+    /// Whether the event is an outage that has not ended.
+    pub(super) fn lasts(&self, mark: MarkId) -> bool {
+        self.outages
+            .values()
+            .any(|outage| outage.mark == mark && outage.ended.is_none())
+    }
+
+    /// Marks what a comparison of the router's state has found. `before` has the rings of the last round, and `warm` the
+    /// pools whose items are copied to their new servers.
+    pub(super) fn of_router(
+        &mut self,
+        scene: &mut Scene<'_>,
+        events: Vec<Event>,
+        before: &Rings,
+        warm: &BTreeMap<String, bool>,
+    ) {
+        let (now, rings) = (scene.now, scene.rings);
+        let moved = rings.iter().filter_map(|(pool, after)| {
+            let before = before.get(pool).filter(|before| !before.is_same(after))?;
+            Some((
+                pool.clone(),
+                Keys::Moved(pool.clone(), [before, after].map(Arc::clone)),
+            ))
+        });
+        let mut moved = BTreeMap::from_iter(moved);
+        let is_warm = |pool: &str| warm.get(pool) == Some(&true);
+        let kind = |pool: &str| {
+            if is_warm(pool) {
+                EventKind::WarmChange
+            } else {
+                EventKind::ColdChange
+            }
+        };
+        for Event { tone, text, cause } in events {
+            let server = cause.server().and_then(|name| scene.address(name)).cloned();
+            match (cause, server) {
+                (cause @ (Cause::Down(_) | Cause::Blip(_)), Some(server)) => {
+                    let mark = scene.mark(now, tone, text, EventKind::Outage);
+                    self.outages.insert(
+                        server.clone(),
+                        Outage {
+                            mark,
+                            began: now,
+                            ended: None,
+                        },
+                    );
+                    if matches!(cause, Cause::Blip(_)) {
+                        self.end_outage(scene, &server);
+                    }
+                }
+                (Cause::Up(_), Some(server)) => {
+                    scene.history.mark(scene.now_unix, tone, text);
+                    self.end_outage(scene, &server);
+                }
+                (Cause::Ejection(pool), _) if moved.contains_key(&pool) => {
+                    let mark = scene.mark(now, tone, text, EventKind::Ejection);
+                    let keys = moved.remove(&pool).expect("it is there");
+                    self.add(mark, now, keys, Reason::Remapped, scene.signs);
+                }
+                (Cause::Servers(pool), _) if moved.contains_key(&pool) || !rings.contains_key(&pool) => {
+                    let mark = match is_warm(&pool) {
+                        true => scene.mark(now, tone, text, kind(&pool)),
+                        false => scene.mark(now, Tone::Warn, format!("{text}, cold"), kind(&pool)),
+                    };
+                    // Without a ring, it is not known which keys have moved.
+                    let keys = moved.remove(&pool);
+                    let is_certain = keys.is_some() && !is_warm(&pool);
+                    self.add(
+                        mark,
+                        now,
+                        keys.unwrap_or(Keys::All),
+                        Reason::Remapped,
+                        scene.signs,
+                    )
+                    .is_certain = is_certain;
+                }
+                (Cause::Routes, _) => {
+                    let mark = scene.mark(now, tone, text, EventKind::Configuration);
+                    self.add(mark, now, Keys::All, Reason::Remapped, scene.signs)
+                        .is_certain = false;
+                }
+                _ => scene.history.mark(scene.now_unix, tone, text),
+            }
+        }
+        for (pool, keys) in moved {
+            let text = format!(
+                "Keys of pool {pool} moved to other servers{}",
+                if is_warm(&pool) { "" } else { ", cold" }
+            );
+            let mark = scene.mark(now, Tone::Plain, text, kind(&pool));
+            self.add(mark, now, keys, Reason::Remapped, scene.signs)
+                .is_certain = !is_warm(&pool);
+        }
+        let is_used = |address: &Address| scene.servers.iter().any(|server| server.address == *address);
+        let is_recent = |at: Tick| now <= at.plus(ECHO_SECONDS);
+        self.outages
+            .retain(|address, outage| is_used(address) && outage.ended.is_none_or(is_recent));
+        self.emptied.retain(|_, at| now <= at.plus(REFILL_SECONDS));
+    }
+
+    fn end_outage(&mut self, scene: &Scene<'_>, server: &Address) {
+        let Some(outage) = self
+            .outages
+            .get_mut(server)
+            .filter(|outage| outage.ended.is_none())
+        else {
+            return;
+        };
+        outage.ended = Some(scene.now);
+        let (mark, since) = (outage.mark, outage.began.minus(OUTAGE_SLACK_SECONDS));
+        let keys = Keys::OfServers(vec![server.clone()], Arc::clone(scene.rings));
+        self.add(mark, scene.now, keys, Reason::Unavailable, scene.signs)
+            .since = since;
+    }
+
+    /// Notes that the last change of a pool has gone on without some of its items.
+    pub(super) fn cut_short(&mut self, pool: &str) {
+        let is_of_pool = |loss: &&mut Loss| matches!(&loss.keys, Keys::Moved(of, _) if of == pool);
+        if let Some(loss) = self.all.iter_mut().rev().find(is_of_pool) {
+            loss.is_certain = true;
+        }
+    }
+
+    /// Marks a `flush_all` of this router's clients that takes effect at `due`.
+    pub(super) fn own_flush(&mut self, scene: &mut Scene<'_>, due: Tick) {
+        self.own_flush = Some(scene.now);
+        self.flush_of_all(scene, due);
+    }
+
+    fn flush_of_all(&mut self, scene: &mut Scene<'_>, at: Tick) {
+        let mark = scene.mark(
+            at,
+            Tone::Warn,
+            "A client emptied all servers (flush_all)".to_owned(),
+            EventKind::Flush,
+        );
+        self.add(mark, at, Keys::All, Reason::Invalidated, scene.signs);
+    }
+
+    /// Marks a delete by prefix, or of the keys of a table.
+    pub(super) fn matching(&mut self, scene: &mut Scene<'_>, patterns: Vec<Pattern>, at: Tick) {
+        let is_same = |loss: &&mut Loss| matches!(&loss.keys, Keys::Matching(known) if *known == patterns);
+        if let Some(loss) = self
+            .all
+            .iter_mut()
+            .rev()
+            .find(is_same)
+            .filter(|loss| at <= loss.at.plus(REPEAT_SECONDS))
+        {
+            loss.at = loss.at.max(at);
+            return;
+        }
+        let written = |part: &Vec<u8>| key_text::write(part);
+        let shown = Vec::from_iter(
+            patterns
+                .iter()
+                .map(|one| Vec::from_iter(one.0.iter().map(written)).join("*")),
+        );
+        let text = format!("The keys {} were deleted", shown.join(", "));
+        let mark = scene.mark(at, Tone::Warn, text, EventKind::DeleteByPrefix);
+        self.add(
+            mark,
+            at,
+            Keys::Matching(patterns),
+            Reason::Invalidated,
+            scene.signs,
+        );
+    }
+
+    /// Marks the restarts and flushes that servers have reported. `answered` servers were asked with success.
+    pub(super) fn of_servers(&mut self, scene: &mut Scene<'_>, reports: &[Report<'_>], answered: usize) {
+        let mut flushed = Vec::new();
+        for report in reports {
+            let (name, address) = (&report.server.name, &report.server.address);
+            let is_echo = self
+                .own_flush
+                .is_some_and(|at| Some(at.plus(1)) >= report.before.1);
+            // memcached overstates its uptime by 2 s.
+            let ago = u32::try_from(report.uptime_seconds.saturating_sub(3)).unwrap_or(u32::MAX);
+            let (at, text) = match report.change {
+                Change::RestartedEmpty => (scene.now.minus(ago), format!("{name} restarted empty")),
+                Change::RestartedWithItems => {
+                    (scene.now.minus(ago), format!("{name} restarted with its items"))
+                }
+                Change::Flushed if is_echo => continue,
+                Change::Flushed if report.is_distrusted || self.outages.contains_key(address) => {
+                    (scene.now, format!("{name} was emptied"))
+                }
+                Change::Flushed => {
+                    flushed.push(report);
+                    continue;
+                }
+            };
+            let at = at.max(report.before.1.unwrap_or_default());
+            let is_certain = report.change != Change::RestartedWithItems;
+            let mark = scene.mark(
+                at,
+                if is_certain { Tone::Warn } else { Tone::Plain },
+                text,
+                EventKind::Restart,
+            );
+            let keys = self.keys_of(scene, &[report]);
+            self.add(mark, at, keys, Reason::NodeCold, report.before.0)
+                .is_certain = is_certain;
+        }
+        match flushed[..] {
+            [] => {}
+            _ if flushed.len() == answered => self.flush_of_all(scene, scene.now),
+            _ => {
+                let names = Vec::from_iter(flushed.iter().map(|report| report.server.name.as_str()));
+                let text = format!("A client emptied {} (flush_all)", listed(&names));
+                let mark = scene.mark(scene.now, Tone::Warn, text, EventKind::Flush);
+                let keys = self.keys_of(scene, &flushed);
+                self.add(mark, scene.now, keys, Reason::Invalidated, scene.signs);
+            }
+        }
+    }
+
+    /// The keys that are lost with these servers, because their other copies are lost or away too.
+    fn keys_of(&mut self, scene: &Scene<'_>, reports: &[&Report<'_>]) -> Keys {
+        let addresses = reports.iter().map(|report| report.server.address.clone());
+        let mut lost = Vec::from_iter(addresses);
+        self.emptied
+            .extend(lost.iter().map(|address| (address.clone(), scene.now)));
+        let has_copies = |address: &&Address| {
+            let mut rings = scene.rings.values().filter(|ring| ring.has_copies());
+            rings.any(|ring| ring.addresses().any(|other| other == *address))
+        };
+        lost.extend(
+            self.emptied
+                .keys()
+                .chain(self.outages.keys())
+                .filter(has_copies)
+                .cloned(),
+        );
+        Keys::OfServers(lost, Arc::clone(scene.rings))
+    }
+}

@@ -1,0 +1,381 @@
+//! Finds out why the router's gets miss, and what each event has cost.
+//!
+//! ```text
+//! workers    notes on a sample of keys, sampled misses ─┐
+//! servers    statistics, and a node's findings ─────────┼─▶ judge ─▶ a reason ─▶ report
+//! losses     restarts, flushes, deletes, changes ───────┘      └───▶ an event ─▶ prices
+//! ```
+//!
+//! A round takes the misses first, and then asks for events and evidence. It thus knows all that came before them.
+
+mod judge;
+mod losses;
+mod places;
+mod prices;
+pub(super) mod report;
+pub(super) mod servers;
+mod witness;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use ::servers::clock;
+use ::servers::server::{Address, Server};
+use admin_api::misses::EventKind;
+use cluster::transition::Phase;
+use miss_reason::Reason;
+use miss_reason::internal::{Finding, KeyHash, Tick};
+use parking_lot::Mutex;
+use service::history::{History, MarkId};
+
+use self::servers::{Plan, Servers, Visit, now};
+use super::events::Event;
+use crate::counters::misses::{Miss, MissLog};
+use crate::route::tree::Config;
+use crate::shared::Shared;
+use judge::{Blame, Case};
+use losses::{Losses, Scene};
+use places::{Place, Rings};
+use prices::{Prices, Round};
+use report::{ByPrefix, Explained};
+use witness::Signs;
+
+/// An idle router asks its servers this often. One with requests or other routers asks in each round.
+const IDLE_SECONDS: u32 = 10;
+/// How long misses wait for a sampled one while gets go on. They then count as unknown.
+const UNSAMPLED_SECONDS: u32 = 30;
+/// How long after an event the router may still copy or delete items for it.
+const BUSY_SECONDS: u32 = 5;
+/// The most pools that keep their counts after they were removed.
+const FORMER_POOLS_MAX: usize = 64;
+const GROW_SECONDS: u32 = 3600;
+
+/// The router's counters at the start of a round.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Counts {
+    bytes_read: u64,
+    gets: u64,
+    misses: u64,
+}
+
+/// What a round begins with.
+pub(super) struct Taken {
+    counts: Counts,
+    misses: Vec<Miss>,
+    flushes: Vec<Tick>,
+}
+
+/// What a round learns from the rest of the page.
+pub(super) struct News<'n> {
+    pub config: &'n Config,
+    pub events: Vec<Event>,
+    /// The pools that have had a change of servers since the last round, and whether it copies their items.
+    pub warm: BTreeMap<String, bool>,
+    pub wants_forecast: bool,
+}
+
+/// The state that lasts from round to round.
+pub(super) struct Explainer<'e> {
+    shared: &'e Shared,
+    log: &'e MissLog,
+    history: &'e Mutex<History>,
+    explained: &'e Mutex<Explained>,
+    servers: Servers,
+    losses: Losses,
+    prices: Prices,
+    rings: Rings,
+    counts: Counts,
+    /// The gets up to the last round that had a reason for all its misses, and the time of that round.
+    settled: (u64, Tick),
+    /// The weights of the sampled misses in the round before, by pool and reason.
+    last_weights: BTreeMap<(String, Reason), f64>,
+    visited: Option<Tick>,
+    grown: Tick,
+    /// How often the router has distrusted each server, and when it last had a reason to empty it.
+    distrust: HashMap<String, (u64, Option<Tick>)>,
+}
+
+impl<'e> Explainer<'e> {
+    pub(super) fn new(
+        shared: &'e Shared,
+        history: &'e Mutex<History>,
+        explained: &'e Mutex<Explained>,
+    ) -> Self {
+        Self {
+            shared,
+            log: shared.registry.misses.get_or_init(MissLog::default),
+            history,
+            explained,
+            servers: Servers::default(),
+            losses: Losses::default(),
+            prices: Prices::default(),
+            rings: Rings::default(),
+            counts: Counts::default(),
+            settled: (0, now()),
+            last_weights: BTreeMap::new(),
+            visited: None,
+            grown: now(),
+            distrust: HashMap::new(),
+        }
+    }
+
+    /// The seconds between two rounds. A large cluster has more, which limits the visits per second.
+    pub(super) fn period_seconds(config: &Config) -> u64 {
+        config.servers().count().div_ceil(servers::AT_ONCE).max(1) as u64
+    }
+
+    /// Takes the misses for the next round.
+    pub(super) fn take(&self) -> Taken {
+        let registry = &self.shared.registry;
+        let (misses, flushes) = self.log.take();
+        let counts = Counts {
+            bytes_read: registry.sum(|worker| worker.bytes_read.get()),
+            gets: registry.sum(|worker| worker.get_hits.get() + worker.get_misses.get()),
+            misses: registry.sum(|worker| worker.get_misses.get()),
+        };
+        Taken {
+            counts,
+            misses,
+            flushes,
+        }
+    }
+
+    /// Marks the new events, and explains the misses. Returns the answers of the servers, if it has asked them.
+    pub(super) async fn round(&mut self, taken: Taken, news: News<'_>) -> Option<HashMap<Address, Visit>> {
+        let (shared, config) = (self.shared, news.config);
+        let by_address =
+            HashMap::<_, _>::from_iter(config.servers().map(|(_, server)| (&server.address, server)));
+        let servers = Vec::from_iter(by_address.into_values().cloned());
+        let places = Vec::from_iter(
+            taken
+                .misses
+                .iter()
+                .map(|miss| &*miss.key)
+                .map(places::finder(config)),
+        );
+        let has_events = !news.events.is_empty();
+        let before = std::mem::replace(&mut self.rings, places::rings(config));
+        self.mark(&servers, |losses, scene| {
+            losses.of_router(scene, news.events, &before, &news.warm);
+            let cut_short = shared.change.progress.borrow().cut_short.clone();
+            cut_short.iter().for_each(|pool| losses.cut_short(pool));
+            taken.flushes.iter().for_each(|due| losses.own_flush(scene, *due));
+            for (patterns, at) in shared.invalidations.take_recent_patterns() {
+                let ago = u64::try_from(clock::since(at).as_micros()).unwrap_or(u64::MAX);
+                losses.matching(
+                    scene,
+                    patterns,
+                    Tick::from_micros(clock::micros().saturating_sub(ago)),
+                );
+            }
+        });
+        let listed = shared
+            .cluster
+            .as_ref()
+            .map_or(0, |cluster| cluster.view.lock().routers.len());
+        let has_peers = listed > 1 || shared.server_lists.other_routers() > 0;
+        let is_active = taken.counts != self.counts || has_peers;
+        let is_due = self.visited.is_none_or(|at| at.plus(IDLE_SECONDS) <= now());
+        let mut visits = None;
+        if is_active || is_due || has_events || news.wants_forecast {
+            self.visited = Some(now());
+            let plan = Plan {
+                shared,
+                sample: &self.log.sample,
+                missed: hashes_by_server(&taken.misses, &places),
+                wants_forecast: news.wants_forecast,
+                has_peers,
+                is_busy: self.is_busy(),
+                goes_on: is_active,
+            };
+            let answered = visits.insert(self.servers.visit(&servers, &plan).await);
+            self.mark_changes(&servers, answered);
+        }
+        self.explain(&taken, &places, (config, visits.as_ref()));
+        self.counts = taken.counts;
+        if self.grown.plus(GROW_SECONDS) <= now() {
+            self.grown = now();
+            self.log.sample.grow(now());
+        }
+        visits
+    }
+
+    /// Whether the router copies or deletes items beside its workers. It also notes the servers that it may empty.
+    fn is_busy(&mut self) -> bool {
+        let (progress, pending) = (
+            self.shared.change.progress.borrow().clone(),
+            self.shared.pending(),
+        );
+        let mut before = std::mem::take(&mut self.distrust);
+        for status in &pending {
+            let (count, at) = before.remove(&status.server).unwrap_or_default();
+            let is_emptied = status.everything
+                || status.totals.distrusted > count
+                || progress.withheld.contains(&status.server)
+                || progress.cleaning.contains(&status.server);
+            let distrust = (status.totals.distrusted, is_emptied.then(now).or(at));
+            self.distrust.insert(status.server.clone(), distrust);
+        }
+        progress.phase != Phase::Steady
+            || progress.unclean > 0
+            || progress.copies.values().any(|copies| !copies.filling.is_empty())
+            || pending.iter().any(|status| status.depth > 0 && !status.is_closed)
+            || self
+                .losses
+                .all
+                .iter()
+                .any(|loss| (loss.at..=loss.at.plus(BUSY_SECONDS)).contains(&now()))
+    }
+
+    /// Lets `work` mark events, and opens their accounts.
+    fn mark(&mut self, servers: &[Arc<Server>], work: impl FnOnce(&mut Losses, &mut Scene<'_>)) {
+        let signs = servers.iter().map(|server| self.servers.signs(&server.address));
+        let mut history = self.history.lock();
+        let mut scene = Scene {
+            history: &mut history,
+            now: now(),
+            now_unix: clock::unix().as_secs(),
+            servers,
+            rings: &self.rings,
+            signs: signs.reduce(Signs::and).unwrap_or_default(),
+            opened: Vec::new(),
+        };
+        work(&mut self.losses, &mut scene);
+        for (mark, kind) in scene.opened {
+            self.prices.open(mark, scene.now);
+            self.log.expect_losses(scene.now);
+            self.explained.lock().events.entry(kind).or_default().0 += 1;
+        }
+    }
+
+    fn mark_changes(&mut self, servers: &[Arc<Server>], visits: &HashMap<Address, Visit>) {
+        let reports = servers.iter().filter_map(|server| {
+            let visit = visits.get(&server.address)?;
+            let distrusted = self.distrust.get(&server.name).and_then(|(_, at)| *at);
+            Some(losses::Report {
+                server,
+                change: visit.change?,
+                uptime_seconds: visit.figures.uptime_seconds,
+                before: visit.before,
+                is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.before.1),
+            })
+        });
+        let mut reports = Vec::from_iter(reports);
+        reports.sort_by_key(|report| &report.server.name);
+        if !reports.is_empty() {
+            self.mark(servers, |losses, scene| {
+                losses.of_servers(scene, &reports, visits.len())
+            });
+        }
+    }
+
+    fn judge(
+        &self,
+        miss: &Miss,
+        place: &Place,
+        visits: Option<&HashMap<Address, Visit>>,
+    ) -> (Reason, Option<Blame>) {
+        let answered = || place.servers.iter().filter_map(|server| visits?.get(server));
+        let hash = KeyHash::of(&place.key);
+        let findings = answered().filter_map(|visit| visit.findings.get(&hash).copied());
+        let signs = place.servers.iter().map(|server| self.servers.signs(server));
+        // One worker can still count a server as down that has answered another.
+        let outage = self.losses.outage(&place.servers);
+        let case = Case {
+            miss,
+            place,
+            finding: findings.max().unwrap_or(Finding::Nothing),
+            signs: signs.reduce(Signs::and).unwrap_or_default(),
+            outage: outage.map(|(mark, lasts)| (mark, lasts && answered().next().is_none())),
+            losses: &self.losses.all,
+        };
+        case.judge()
+    }
+
+    /// Divides the exact number of misses by the sampled ones, and updates the prices.
+    #[expect(clippy::cast_precision_loss, reason = "the gets of some seconds")]
+    fn explain(
+        &mut self,
+        taken: &Taken,
+        places: &[Place],
+        (config, visits): (&Config, Option<&HashMap<Address, Visit>>),
+    ) {
+        let (mut weights, mut by_prefix, mut blamed) = (BTreeMap::new(), ByPrefix::new(), Vec::new());
+        for (miss, place) in taken.misses.iter().zip(places) {
+            let ((reason, blame), weight) = (self.judge(miss, place, visits), miss.get.weight);
+            let prefix = self.shared.registry.by_prefix.lock().prefix_of(&miss.key);
+            *weights.entry((place.pool.clone(), reason)).or_default() += weight;
+            by_prefix.entry(prefix.into()).or_default()[reason] += weight;
+            blamed.extend(blame.map(|blame| (blame, weight)));
+        }
+        let mut explained = self.explained.lock();
+        let misses = explained.totals.rest(taken.counts.misses);
+        let last_weights = std::mem::replace(&mut self.last_weights, weights.clone());
+        if weights.is_empty() && misses > 0 {
+            // Without a sample of their own, these are the last misses of a burst, or the first of some rare ones.
+            weights = last_weights;
+            let may_get_sample =
+                taken.counts.gets > self.counts.gets && now() < self.settled.1.plus(UNSAMPLED_SECONDS);
+            if weights.is_empty() && may_get_sample {
+                return explained.add_round(clock::now(), by_prefix);
+            } else if weights.is_empty() {
+                let pool = config.pools.first().map(|view| view.pool.name.clone());
+                weights.insert((pool.unwrap_or_default(), Reason::Unknown), 1.0);
+            }
+            let other_keys = by_prefix.entry(Box::default()).or_default();
+            weights
+                .iter()
+                .for_each(|((_, reason), weight)| other_keys[*reason] += weight);
+        }
+        let scale = explained.totals.divide(taken.counts.misses, &weights);
+        by_prefix
+            .values_mut()
+            .for_each(|misses| *misses = misses.times(scale));
+        explained.add_round(clock::now(), by_prefix);
+        if explained.totals.iter().count() > Reason::COUNT * (config.pools.len() + FORMER_POOLS_MAX) {
+            explained.totals.retain(|(pool, _)| config.pool(pool).is_some());
+        }
+        drop(explained);
+        blamed.iter_mut().for_each(|(_, weight)| *weight *= scale);
+        let (gets_before, _) = std::mem::replace(&mut self.settled, (taken.counts.gets, now()));
+        let round = Round {
+            gets: taken.counts.gets.saturating_sub(gets_before) as f64,
+            misses: misses as f64,
+            blamed,
+        };
+        for bill in self.prices.add(&round, now()) {
+            self.book(bill.mark, bill.more_hits, bill.normal);
+        }
+    }
+
+    /// Adds to an event's cost in the history and in the metrics.
+    fn book(&self, mark: MarkId, more_hits: u64, normal: Option<Option<Tick>>) {
+        let mut history = self.history.lock();
+        let Some((marked, cost)) = history.cost_mut(mark) else {
+            return;
+        };
+        cost.hits_lost += more_hits;
+        let age = u32::try_from(clock::unix().as_secs().saturating_sub(marked.at)).unwrap_or(u32::MAX);
+        let lasted = |felt: Tick| {
+            age.saturating_sub(now().0.saturating_sub(felt.0) / Tick::PER_SECOND)
+                .max(1)
+        };
+        let normal = normal.filter(|_| !self.losses.lasts(mark));
+        // The first result stays, because the two clocks round differently each time.
+        cost.normal_after_seconds =
+            normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(0, lasted)));
+        let kind = EventKind::named(cost.kind());
+        self.explained.lock().events.entry(kind).or_default().1 += more_hits;
+    }
+}
+
+/// The hashes of the keys that each server was asked for without success.
+fn hashes_by_server<'p>(misses: &[Miss], places: &'p [Place]) -> HashMap<&'p Address, Vec<KeyHash>> {
+    let mut hashes: HashMap<_, Vec<_>> = HashMap::new();
+    for (_, place) in misses.iter().zip(places).filter(|(miss, _)| !miss.is_unanswered) {
+        for server in &place.servers {
+            hashes.entry(server).or_default().push(KeyHash::of(&place.key));
+        }
+    }
+    hashes
+}

@@ -1,0 +1,215 @@
+//! The misses by reason and the prices of events, as the page, the metrics and `GET /misses` show them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use admin_api::build;
+use admin_api::misses::{Event, EventKind, Misses, Price};
+use miss_reason::internal::Tally;
+use miss_reason::{ByReason, Reason};
+use serde_json::json;
+use service::history::History;
+
+const WINDOW: Duration = Duration::from_secs(60);
+/// Two routers notice the same event within this many seconds. An idle router asks its servers every ten.
+const SAME_EVENT_SECONDS: u64 = 15;
+
+/// Misses by the prefix under which their keys are counted.
+pub(in crate::admin::page) type ByPrefix = BTreeMap<Box<[u8]>, ByReason>;
+
+/// What the rounds have found so far.
+#[derive(Debug, Default)]
+pub(crate) struct Explained {
+    /// The misses since the start, by pool and reason.
+    pub(super) totals: Tally<(String, Reason)>,
+    /// The misses of each round in the last minute.
+    recent: VecDeque<(Instant, ByPrefix)>,
+    /// The events since the start, and the hits that they have cost.
+    pub events: BTreeMap<EventKind, (u64, u64)>,
+}
+
+impl Explained {
+    pub(super) fn add_round(&mut self, now: Instant, misses: ByPrefix) {
+        self.recent.retain(|(at, _)| now < *at + WINDOW);
+        self.recent.push_back((now, misses));
+    }
+
+    /// The misses of each pool since the start.
+    #[expect(clippy::cast_precision_loss, reason = "exact up to 9 quadrillion")]
+    pub(crate) fn pools(&self) -> BTreeMap<String, ByReason> {
+        let mut pools: BTreeMap<String, ByReason> = BTreeMap::new();
+        for ((pool, reason), misses) in self.totals.iter() {
+            pools.entry(pool.clone()).or_default()[*reason] = misses as f64;
+        }
+        pools
+    }
+
+    /// The misses per second in the last minute.
+    pub(in crate::admin::page) fn recent(&self) -> ByPrefix {
+        let seconds = self.recent.front().zip(self.recent.back());
+        let seconds = seconds.map_or(0.0, |(first, last)| (last.0 - first.0).as_secs_f64()) + 1.0;
+        let mut rates = ByPrefix::new();
+        for (prefix, misses) in self.recent.iter().flat_map(|(_, misses)| misses) {
+            *rates.entry(prefix.clone()).or_default() += misses.times(1.0 / seconds);
+        }
+        rates
+    }
+
+    /// The answer of this router alone.
+    pub(in crate::admin::page) fn report(&self, history: &History, now_unix: u64) -> Misses {
+        let events = history.marks_with_costs().map(|(mark, cost)| {
+            let price = cost.map(|cost| {
+                build!(Price {
+                    kind: EventKind::named(cost.kind()),
+                    hits_lost: cost.hits_lost,
+                    normal_after_seconds: cost.normal_after_seconds.map(u64::from),
+                })
+            });
+            build!(Event {
+                at: mark.at,
+                text: mark.text.clone(),
+                times: mark.times,
+                price,
+                more: admin_api::more! {"tone": json!(mark.tone)},
+            })
+        });
+        let mut events = Vec::from_iter(events);
+        events.sort_by_key(|event| event.at);
+        let mut report = build!(Misses {
+            now_unix,
+            is_complete: true,
+            pools: self.pools(),
+            per_second: sum(self.recent().into_values()),
+            events,
+        });
+        put_into_words(&mut report);
+        report
+    }
+}
+
+pub(in crate::admin::page) fn sum(parts: impl IntoIterator<Item = ByReason>) -> ByReason {
+    let mut sum = ByReason::default();
+    parts.into_iter().for_each(|part| sum += part);
+    sum
+}
+
+/// Adds the answer of another router. Of its events, only those with a price count.
+pub(in crate::admin::page) fn add(sum: &mut Misses, other: Misses) {
+    sum.per_second += other.per_second;
+    for (pool, misses) in other.pools {
+        *sum.pools.entry(pool).or_default() += misses;
+    }
+    let mut unmatched = Vec::from_iter(0..sum.events.len());
+    for mut event in other.events {
+        let Some(theirs) = &event.price else { continue };
+        event.at = event
+            .at
+            .saturating_add(sum.now_unix)
+            .saturating_sub(other.now_unix);
+        let apart = |place: &usize| sum.events[*place].at.abs_diff(event.at);
+        let same = unmatched
+            .iter()
+            .copied()
+            .filter(|place| sum.events[*place].text == event.text);
+        let Some(place) = same
+            .filter(|place| apart(place) <= SAME_EVENT_SECONDS)
+            .min_by_key(apart)
+        else {
+            sum.events.push(event);
+            continue;
+        };
+        unmatched.retain(|other| *other != place);
+        let own = sum.events[place]
+            .price
+            .get_or_insert_with(|| build!(Price { kind: theirs.kind }));
+        own.normal_after_seconds = match (own.hits_lost, theirs.hits_lost) {
+            (_, 0) => own.normal_after_seconds,
+            (0, _) => theirs.normal_after_seconds,
+            _ => own
+                .normal_after_seconds
+                .zip(theirs.normal_after_seconds)
+                .map(|(one, two)| one.max(two)),
+        };
+        own.hits_lost = own.hits_lost.saturating_add(theirs.hits_lost);
+    }
+    sum.events.sort_by_key(|event| event.at);
+    put_into_words(sum);
+}
+
+fn put_into_words(report: &mut Misses) {
+    report.sentence = report.per_second.sentence();
+    for price in report.events.iter_mut().filter_map(|event| event.price.as_mut()) {
+        let lost = match price.hits_lost {
+            0 => "no hits lost".to_owned(),
+            1 => "about 1 hit lost".to_owned(),
+            hits => format!("about {} hits lost", three_digits(hits)),
+        };
+        price.text = match (price.hits_lost, price.normal_after_seconds) {
+            (_, None) => format!("{lost} so far"),
+            (0, _) => lost,
+            (_, Some(0)) => format!("{lost}, too few to lower the hit rate"),
+            (_, Some(seconds)) => format!("{lost}, back to normal after {}", lasting(seconds)),
+        };
+    }
+}
+
+/// 12,400 for 12,437.
+fn three_digits(number: u64) -> String {
+    let unit = 10_u64.pow(number.max(1).ilog10().saturating_sub(2));
+    let digits = (number.saturating_add(unit / 2) / unit * unit).to_string();
+    let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
+    Vec::from_iter(groups).join(",")
+}
+
+fn lasting(seconds: u64) -> String {
+    match seconds {
+        1 => "1 second".to_owned(),
+        ..120 => format!("{seconds} seconds"),
+        120..7200 => format!("{} minutes", (seconds + 30) / 60),
+        _ => format!("{} hours", seconds.saturating_add(1800) / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::{Misses, add};
+
+    fn event(at: u64, text: &str, hits_lost: u64, normal: Option<u64>) -> Value {
+        json!({"at": at, "text": text, "price": {"hits_lost": hits_lost, "normal_after_seconds": normal}})
+    }
+
+    #[test]
+    fn an_event_that_two_routers_have_seen_is_listed_once_with_both_prices() {
+        let own = [
+            event(100, "b restarted empty", 6000, Some(170)),
+            event(200, "d joined", 0, Some(0)),
+            event(300, "b restarted empty", 5, Some(2)),
+        ];
+        // The other router's clock is 1,000 s ahead.
+        let theirs = [
+            event(1102, "b restarted empty", 6437, Some(185)),
+            json!({"at": 1150, "text": "The router was started"}),
+            event(1201, "d joined", 0, None),
+            event(1250, "c does not answer", 3, Some(0)),
+            event(1300, "b restarted empty", 1_234_000, None),
+        ];
+        let mut sum: Misses = from_value(json!({"now_unix": 500, "events": own})).unwrap();
+        add(
+            &mut sum,
+            from_value(json!({"now_unix": 1500, "events": theirs})).unwrap(),
+        );
+        let texts = sum
+            .events
+            .iter()
+            .map(|event| format!("{}: {}", event.text, event.price.as_ref().unwrap().text));
+        let expected = [
+            "b restarted empty: about 12,400 hits lost, back to normal after 3 minutes",
+            "d joined: no hits lost",
+            "c does not answer: about 3 hits lost, too few to lower the hit rate",
+            "b restarted empty: about 1,230,000 hits lost so far",
+        ];
+        assert_eq!(Vec::from_iter(texts), expected);
+    }
+}

@@ -1,0 +1,182 @@
+//! Asks one server for its statistics, and a `cache-node` also for what its sample of keys knows.
+
+use std::fmt::Write as _;
+use std::io;
+use std::time::Duration;
+
+use miss_reason::internal::{Finding, KeyHash, Note, Tick};
+use servers::plain::{Connection, connection};
+use servers::server::Server;
+use servers::tls::Tls;
+
+/// The most hashes in one question. Its line then stays below the 2,048 bytes that servers take.
+const HASHES_PER_LINE: usize = 100;
+/// The most lines in one reply to `stats`.
+const LINES_MAX: usize = 10_000;
+
+/// The part of a server's `stats` that the page uses.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Figures {
+    pub pid: u64,
+    pub uptime_seconds: u64,
+    /// The server's own clock, in Unix seconds.
+    pub time: u64,
+    /// Names the items of a `cache-node`. It changes when the node starts empty.
+    pub contents_id: Option<String>,
+    pub is_restored: bool,
+    /// The level of the sample of keys, if the server has one.
+    pub sample_level: Option<u32>,
+    pub gets: u64,
+    pub misses: u64,
+    pub stores: u64,
+    pub deletes: u64,
+    pub flushes: u64,
+    pub evictions: u64,
+    /// Grows whenever the server comes across an expired item.
+    pub expirations: u64,
+    pub items: u64,
+    pub used_bytes: u64,
+    /// 0 for a proxy.
+    pub limit_bytes: u64,
+}
+
+impl Figures {
+    fn read(&mut self, name: &str, value: &str) {
+        let number = || value.parse::<u64>().unwrap_or_default();
+        match name {
+            "pid" => self.pid = number(),
+            "uptime" => self.uptime_seconds = number(),
+            "time" => self.time = number(),
+            "contents_id" => self.contents_id = Some(value.to_owned()),
+            "contents_restored" => self.is_restored = number() == 1,
+            "hearth_sample_level" => self.sample_level = value.parse().ok(),
+            "cmd_get" => self.gets = number(),
+            "get_misses" => self.misses = number(),
+            "cmd_set" => self.stores = number(),
+            "delete_hits" => self.deletes = number(),
+            "cmd_flush" => self.flushes = number(),
+            "evictions" => self.evictions = number(),
+            "get_expired" | "expired_unfetched" | "reclaimed" | "crawler_reclaimed" => {
+                self.expirations = self.expirations.saturating_add(number());
+            }
+            "curr_items" => self.items = number(),
+            // A `cache-node` also reports the memory that its own page shows, with the index and free room in segments.
+            "bytes" | "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
+            "limit_maxbytes" => self.limit_bytes = number(),
+            _ => {}
+        }
+    }
+}
+
+/// How far a router has read the sample of a node, on the node's clock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Bookmark {
+    /// The notes from before this time were read.
+    since: Tick,
+    /// The place at which an unfinished pass goes on, and when that pass began.
+    rest: Option<(u64, Tick)>,
+}
+
+impl Bookmark {
+    /// Whether the whole sample was read once.
+    pub(super) fn has_read_all(&self) -> bool {
+        self.since > Tick(0)
+    }
+
+    pub(super) const fn has_rest(&self) -> bool {
+        self.rest.is_some()
+    }
+}
+
+/// A connection for these questions.
+pub(super) struct Line(pub(super) Connection);
+
+fn hexadecimal(text: &str) -> Option<u64> {
+    u64::from_str_radix(text, 16).ok()
+}
+
+impl Line {
+    pub(super) async fn open(server: &Server, tls: &Tls, patience: Duration) -> io::Result<Self> {
+        connection(server, tls, patience).await.map(Self)
+    }
+
+    /// Passes each name and value of one reply to `each`. Fails with `Unsupported` if the server refuses the command.
+    async fn reply(&mut self, mut each: impl FnMut(&str, &str)) -> io::Result<()> {
+        for _ in 0..LINES_MAX {
+            let line = match self.0.buffered_line() {
+                Some(line) => line,
+                None => self.0.line().await?,
+            };
+            let Some(stat) = line.strip_prefix(b"STAT ") else {
+                return (line == "END")
+                    .then_some(())
+                    .ok_or(io::ErrorKind::Unsupported.into());
+            };
+            if let Some((name, value)) = str::from_utf8(stat).ok().and_then(|stat| stat.split_once(' ')) {
+                each(name, value);
+            }
+        }
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(super) async fn figures(&mut self) -> io::Result<Figures> {
+        let mut figures = Figures::default();
+        self.0.ask_for_lines(b"stats\r\n").await?;
+        self.reply(|name, value| figures.read(name, value)).await?;
+        Ok(figures)
+    }
+
+    /// What a node has found at the last miss of each key.
+    pub(super) async fn findings(&mut self, hashes: &[KeyHash]) -> io::Result<Vec<Finding>> {
+        let (mut questions, mut findings) = (String::new(), Vec::new());
+        for some in hashes.chunks(HASHES_PER_LINE) {
+            questions += "stats findings";
+            some.iter()
+                .for_each(|hash| _ = write!(questions, " {:x}", hash.bits()));
+            questions += "\r\n";
+        }
+        self.0.ask_for_lines(questions.as_bytes()).await?;
+        for _ in hashes.chunks(HASHES_PER_LINE) {
+            let read = |digit: u8| Finding::from_number(digit.wrapping_sub(b'0').into());
+            self.reply(|_, digits| findings.extend(digits.bytes().map(read)))
+                .await?;
+        }
+        Ok(findings)
+    }
+
+    /// Reads the next part of the notes that a node has made since `bookmark`, and passes them to `each` on the clock
+    /// that shows `now`. Returns their number.
+    pub(super) async fn notes(
+        &mut self,
+        bookmark: &mut Bookmark,
+        (level, now): (u32, Tick),
+        mut each: impl FnMut(KeyHash, Note),
+    ) -> io::Result<usize> {
+        let first = bookmark.rest.map_or(0, |(place, _)| place);
+        let question = format!("stats sample {:x} {level:x} {first:x}\r\n", bookmark.since.0);
+        self.0.ask_for_lines(question.as_bytes()).await?;
+        let (mut theirs, mut next, mut count) = (Tick(0), None, 0);
+        self.reply(
+            |name, value| match (name, hexadecimal(name), hexadecimal(value)) {
+                ("now", _, Some(tick)) => theirs = Tick(u32::try_from(tick).unwrap_or(u32::MAX)),
+                ("next", _, place) => next = place,
+                (_, Some(hash), Some(note)) => {
+                    count += 1;
+                    // The node counts whole seconds. A note must not seem younger than it is.
+                    each(
+                        KeyHash::from_bits(hash),
+                        Note::from_bits(note).shifted(theirs, now.minus(1)),
+                    );
+                }
+                _ => {}
+            },
+        )
+        .await?;
+        let began = bookmark.rest.map_or(theirs, |(_, began)| began);
+        bookmark.rest = next.map(|place| (place, began));
+        if next.is_none() {
+            bookmark.since = began;
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,303 @@
+//! Notes each write in the sample of keys, and chooses the gets that are followed to find out why they miss.
+
+use std::sync::Arc;
+
+use miss_reason::internal::{Cover, KeyHash, Note, State, Tick};
+use protocol::meta::SetMode;
+use protocol::{Exptime, StoreVerb};
+use servers::clock::{self, Micros};
+
+use crate::counters::misses::{Get, Miss, MissLog};
+use crate::counters::{Registry, WorkerCounters};
+use crate::wire::request::KeyRequest;
+
+/// A busy worker follows one get in this many. Hits explain nothing, so it follows fewer once it has looked at
+/// `QUIET_LOOKS` gets since its last miss.
+const EVERY: u32 = 16;
+const QUIET_EVERY: u32 = 128;
+const QUIET_LOOKS: u32 = 256;
+/// Of a small sample, few gets are for one of its keys. A worker then hashes up to one key in this many to find them.
+const HASH_EVERY: u32 = 4;
+/// A worker follows all gets up to this rate and this burst, so that light traffic gets exact figures.
+const ALL_PER_TICK: u32 = 512 / Tick::PER_SECOND;
+const ALL_BURST: u32 = 1024;
+
+/// What is to be done with the reply to a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Followed {
+    Get(Get),
+    /// The note of an `add`, which holds if the server stores it.
+    Add(KeyHash, Note),
+}
+
+/// What a client has got for a followed request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// A hit, or a store that was carried out.
+    Done,
+    Miss,
+    /// A miss in place of an error.
+    Unanswered,
+    /// An error, or a store that was refused.
+    Other,
+}
+
+/// One worker's part in finding the reasons for misses.
+#[derive(Debug)]
+pub(crate) struct Follower {
+    registry: Arc<Registry>,
+    counters: Arc<WorkerCounters>,
+    /// The start of the worker's clock on that of the process.
+    began_micros: u64,
+    /// The time of the last request that needed it, and until when on the worker's clock it holds.
+    tick: (Tick, Micros),
+    /// The gets to let pass before the next one is hashed, and how many that one stands for.
+    until_next: u32,
+    stride: u32,
+    /// How many gets a followed one should stand for.
+    every: u32,
+    random: u32,
+    /// The worker's count of misses at the last look, and the looks since that has changed.
+    misses: u64,
+    quiet_looks: u32,
+    /// How many more gets are all followed, as of `credited`.
+    credit: u32,
+    credited: Tick,
+}
+
+/// When an item with this exptime expires.
+#[inline(always)]
+fn expiry(exptime: Exptime, now: Tick) -> Tick {
+    match u32::try_from(exptime.0) {
+        Ok(0) => Tick::NEVER,
+        Ok(seconds) if exptime.0 <= Exptime::RELATIVE_MAX => now.plus(seconds),
+        _ => absolute_expiry(exptime, now),
+    }
+}
+
+#[cold]
+fn absolute_expiry(exptime: Exptime, now: Tick) -> Tick {
+    let seconds = u64::try_from(exptime.0)
+        .unwrap_or(0)
+        .saturating_sub(clock::unix().as_secs());
+    now.plus(u32::try_from(seconds).unwrap_or(u32::MAX))
+}
+
+#[inline(always)]
+fn stored(exptime: Exptime, at: Tick) -> Note {
+    let state = State::Stored {
+        expires: expiry(exptime, at),
+    };
+    Note { at, state }
+}
+
+impl Follower {
+    pub(crate) fn new(registry: &Arc<Registry>, counters: &Arc<WorkerCounters>) -> Self {
+        Self {
+            registry: Arc::clone(registry),
+            counters: Arc::clone(counters),
+            began_micros: clock::micros(),
+            tick: (Tick::START, Micros(0)),
+            until_next: 0,
+            stride: 1,
+            every: 1,
+            random: 0x9E37_79B9,
+            misses: 0,
+            quiet_looks: 0,
+            credit: ALL_BURST,
+            credited: Tick::START,
+        }
+    }
+
+    /// `None` unless the router has an admin address, where the reasons are shown.
+    #[inline(always)]
+    fn log(&self) -> Option<&MissLog> {
+        self.registry.misses.get()
+    }
+
+    #[inline(always)]
+    fn tick(&mut self, now: Micros) -> Tick {
+        if now >= self.tick.1 {
+            self.advance(now);
+        }
+        self.tick.0
+    }
+
+    #[cold]
+    fn advance(&mut self, now: Micros) {
+        let micros = self.began_micros + now.0;
+        self.tick = (
+            Tick::from_micros(micros),
+            Micros(now.0 + Tick::MICROS - micros % Tick::MICROS),
+        );
+    }
+
+    /// Counts a get without a touch. Returns false if it must go to [`Self::request`].
+    #[inline(always)]
+    pub(crate) fn lets_get_pass(&mut self) -> bool {
+        let passes = self.until_next > 0;
+        if passes {
+            self.until_next -= 1;
+        }
+        passes
+    }
+
+    /// Handles the most frequent requests. Returns false if one must go to [`Self::request`].
+    #[inline(always)]
+    pub(crate) fn lets_pass(&mut self, request: &KeyRequest<'_>, key: &[u8], now: Micros) -> bool {
+        match request {
+            KeyRequest::Get { touch: None, .. } => self.lets_get_pass(),
+            KeyRequest::Store(store) if matches!(store.verb, StoreVerb::Set) => {
+                let at = self.tick(now);
+                if let Some(MissLog { sample, .. }) = self.log() {
+                    sample.write(KeyHash::of(key), stored(store.exptime, at));
+                }
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Looks at a request before it is routed. Returns what to do with its reply, if anything.
+    #[inline]
+    pub(crate) fn request(&mut self, request: &KeyRequest<'_>, key: &[u8], now: Micros) -> Option<Followed> {
+        match request {
+            KeyRequest::Get { touch: None, .. } => self.choose(key, now),
+            request => self.other_request(request, key, now),
+        }
+    }
+
+    #[inline(never)]
+    fn other_request(&mut self, request: &KeyRequest<'_>, key: &[u8], now: Micros) -> Option<Followed> {
+        let (at, sample) = (self.tick(now), &self.log()?.sample);
+        let (mode, exptime) = match request {
+            KeyRequest::Store(store) => match store.verb {
+                StoreVerb::Set => (SetMode::Set, Some(store.exptime)),
+                StoreVerb::Add => (SetMode::Add, Some(store.exptime)),
+                StoreVerb::Replace | StoreVerb::Cas(_) => (SetMode::Replace, Some(store.exptime)),
+                StoreVerb::Append | StoreVerb::Prepend => return None,
+            },
+            KeyRequest::MetaSet(set) => match set.mode {
+                SetMode::Append | SetMode::Prepend => return None,
+                mode => (mode, Some(set.exptime)),
+            },
+            KeyRequest::MetaDelete(delete) if delete.invalidate => (SetMode::Replace, delete.exptime),
+            KeyRequest::Delete(_) | KeyRequest::MetaDelete(_) => {
+                sample.delete(KeyHash::of(key), at);
+                return None;
+            }
+            KeyRequest::Touch(touch) => (SetMode::Replace, Some(touch.exptime)),
+            KeyRequest::Get { touch, .. } => (SetMode::Replace, *touch),
+            KeyRequest::MetaGet(get) => (SetMode::Replace, get.touch),
+            KeyRequest::Arith(_) | KeyRequest::MetaArith(_) | KeyRequest::MetaDebug(_) => return None,
+        };
+        let is_get = matches!(request, KeyRequest::Get { .. } | KeyRequest::MetaGet(_));
+        // The get keeps the note from before its own touch.
+        let followed = (is_get && !self.lets_get_pass())
+            .then(|| self.choose(key, now))
+            .flatten();
+        let (Some(exptime), Some(MissLog { sample, .. })) = (exptime, self.log()) else {
+            return followed;
+        };
+        let (hash, note) = (KeyHash::of(key), stored(exptime, at));
+        let old = || sample.read(hash).filter(|old| old.has_item(at));
+        match mode {
+            SetMode::Add if old().is_some() && !request.noreply() => return Some(Followed::Add(hash, note)),
+            // The item may be gone, so this write does not show that it was there until now.
+            SetMode::Replace => {
+                if let Some(Note { at, .. }) = old() {
+                    sample.write(hash, Note { at, ..note });
+                }
+            }
+            _ => sample.write(hash, note),
+        }
+        followed
+    }
+
+    /// Hashes a key, and decides whether to follow its get and how many to let pass after it.
+    #[inline(never)]
+    fn choose(&mut self, key: &[u8], now: Micros) -> Option<Followed> {
+        let at = self.tick(now);
+        let Some(MissLog { sample, .. }) = self.registry.misses.get() else {
+            self.until_next = QUIET_EVERY;
+            return None;
+        };
+        // Marsaglia's xorshift. Fixed gaps could match a period of the client's requests.
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 17;
+        self.random ^= self.random << 5;
+        let hash = KeyHash::of(key);
+        let weight = match sample.cover(hash) {
+            Cover::Whole if self.random & (self.every / self.stride - 1) == 0 => Some(f64::from(self.every)),
+            Cover::OneIn(keys) => Some(f64::from(self.stride) * f64::from(keys)),
+            Cover::Whole | Cover::Outside => None,
+        };
+        if at > self.credited {
+            let earned = (at.0 - self.credited.0).saturating_mul(ALL_PER_TICK);
+            (self.credit, self.credited) = (self.credit.saturating_add(earned).min(ALL_BURST), at);
+        }
+        let misses = self.counters.get_misses.get();
+        self.quiet_looks = match std::mem::replace(&mut self.misses, misses) == misses {
+            true => self.quiet_looks.saturating_add(1),
+            false => 0,
+        };
+        let (every, hash_every) = match self.credit {
+            1.. => (1, 1),
+            0 if self.quiet_looks < QUIET_LOOKS => (EVERY, HASH_EVERY),
+            0 => (QUIET_EVERY, EVERY),
+        };
+        self.credit = self.credit.saturating_sub(1);
+        (self.every, self.stride) = (every, (every >> sample.level()).max(hash_every));
+        self.until_next = ((self.random >> 16) * (2 * self.stride - 1)) >> 16;
+        let (weight, note) = (weight?, sample.read(hash));
+        Some(Followed::Get(Get {
+            hash,
+            at,
+            note,
+            weight,
+        }))
+    }
+
+    /// Notes the reply to a followed request.
+    pub(crate) fn replied(&self, followed: Followed, key: Box<[u8]>, outcome: Outcome) {
+        let Some(log) = self.registry.misses.get() else {
+            return;
+        };
+        match (followed, outcome) {
+            (Followed::Add(hash, note), Outcome::Done) => log.sample.write(hash, note),
+            (Followed::Get(get), Outcome::Done) => log.hit(&get),
+            (Followed::Get(get), Outcome::Miss | Outcome::Unanswered) => {
+                let is_unanswered = outcome == Outcome::Unanswered;
+                log.miss(Miss {
+                    key,
+                    get,
+                    is_unanswered,
+                });
+            }
+            (Followed::Add(..), _) | (Followed::Get(_), Outcome::Other) => {}
+        }
+    }
+
+    /// Takes a miss that was sampled without regard to its key. That finds a popular key which nobody stores, also
+    /// outside the sample.
+    pub(crate) fn any_miss(&self, key: &[u8]) {
+        if let Some(MissLog { sample, .. }) = self.log().filter(|log| log.sample.level() > 0) {
+            let (hash, at, state) = (
+                KeyHash::of(key),
+                Tick::from_micros(clock::micros()),
+                State::Absent,
+            );
+            if sample.cover(hash) == Cover::Outside {
+                sample.write(hash, Note { at, state });
+            }
+        }
+    }
+
+    /// Notes a client's `flush_all`.
+    pub(crate) fn flush(&mut self, delay: Option<Exptime>, now: Micros) {
+        let (now, delay) = (self.tick(now), delay.filter(|delay| delay.0 > 0));
+        if let Some(log) = self.log() {
+            log.flush(delay.map_or(now, |delay| expiry(delay, now)));
+        }
+    }
+}

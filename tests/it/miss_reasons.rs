@@ -1,0 +1,250 @@
+//! The routers and nodes say why gets miss, and what each event has cost. A router follows all gets of such light
+//! traffic, so the figures are exact. `tests/bench/reasons` measures the estimates of heavy traffic.
+
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+
+use serde_json::Value;
+use tests::{
+    client::Client,
+    cluster::server_list,
+    eventually,
+    process::{Process, Program, run_to_end},
+    scrape,
+};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn page(router: &Process, path: &str) -> Value {
+    serde_json::from_str(&scrape::get(router.admin(), path).1).expect("JSON")
+}
+
+fn hearth(router: &Process, command: &str) -> String {
+    let line = format!("{command} --router {}", router.admin());
+    let (_, stdout, stderr) = run_to_end(Program::Loadtest, &Vec::from_iter(line.split(' ')));
+    stdout + &stderr
+}
+
+fn keys(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{prefix}{number}")).collect()
+}
+
+fn store(process: &Process, keys: &[String]) {
+    let mut client = Client::connect(process.addr());
+    keys.iter().for_each(|key| client.set(key, "value"));
+}
+
+/// Gets the keys in one request, and returns how many have missed.
+fn read(process: &Process, keys: &[String]) -> u64 {
+    let values = Client::connect(process.addr()).try_get_all(keys);
+    let values = values.expect("a reply").expect("no error");
+    values.iter().filter(|value| value.is_none()).count() as u64
+}
+
+/// The misses that a test has caused at one router, by reason.
+struct Misses<'p>(&'p Process, BTreeMap<&'static str, u64>);
+
+impl<'p> Misses<'p> {
+    /// Waits until the router serves, and has asked its servers once.
+    fn at(router: &'p Process) -> Self {
+        eventually(PATIENCE, "the router knows its servers", || {
+            let servers = page(router, "/status")["pools"][0]["servers"].take();
+            let is_known = |server: &Value| server["memory_limit_bytes"].is_u64();
+            let is_ready = scrape::get(router.admin(), "/readyz").0 == 200;
+            let is_done = is_ready && servers.as_array().is_some_and(|all| all.iter().all(is_known));
+            is_done.then_some(()).ok_or(servers.to_string())
+        });
+        Self(router, BTreeMap::new())
+    }
+
+    /// Gets the keys, and waits until the metrics give `reason` to all that have missed. Returns their number.
+    #[track_caller]
+    fn read(&mut self, keys: &[String], reason: &'static str) -> u64 {
+        let missed = read(self.0, keys);
+        *self.1.entry(reason).or_default() += missed;
+        eventually(PATIENCE, reason, || {
+            let metrics = scrape::metrics(self.0.admin());
+            let reasons = metrics
+                .iter()
+                .filter(|(name, _)| name.starts_with("router_miss_reasons_total{"));
+            let shown =
+                |reason| metrics[&format!("router_miss_reasons_total{{pool=\"main\",reason=\"{reason}\"}}")];
+            let is_right = self
+                .1
+                .iter()
+                .all(|(reason, count)| shown(reason) == *count as f64);
+            let is_whole = reasons.clone().map(|(_, count)| count).sum::<f64>()
+                == metrics["router_gets_total{result=\"miss\"}"];
+            let all = || format!("{:?} is not {:?}", Vec::from_iter(reasons), self.1);
+            (is_right && is_whole).then_some(()).ok_or_else(all)
+        });
+        missed
+    }
+
+    /// Waits for a whole round of the router, in which it asks its servers.
+    fn next_round(&mut self) {
+        (0..2).for_each(|_| _ = self.read(&keys("new:", 1), "compulsory"));
+    }
+}
+
+/// Waits until an event with these words is listed, and has cost `hits`.
+#[track_caller]
+fn expect_price(router: &Process, words: &str, hits: u64) {
+    eventually(PATIENCE, words, || {
+        let events = page(router, "/cluster/misses")["events"].take();
+        let all = events.as_array().into_iter().flatten();
+        let found = all.filter(|event| event["text"].as_str().is_some_and(|text| text.contains(words)));
+        let prices = found.filter_map(|event| event["price"]["hits_lost"].as_u64());
+        (prices.reduce(|one, other| one + other) == Some(hits))
+            .then_some(())
+            .ok_or(format!("{hits}: {events}"))
+    });
+}
+
+fn router(servers: &[Process], options: &[&str]) -> Process {
+    let list = server_list(servers);
+    let args = [
+        "--sharded",
+        &list,
+        "--server-timeout",
+        "30s",
+        "--flush-all-policy",
+        "broadcast",
+    ];
+    Process::start(Program::Router, &[&args, options].concat())
+}
+
+fn everyday_misses_have_their_reasons(program: Program) {
+    let server = [Process::start(program, &["-m", "8", "-t", "1"])];
+    let router = router(&server, &[]);
+    let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));
+    store(&router, &keys(":1:user:", 10));
+    assert_eq!(misses.read(&keys(":1:user:", 30), "compulsory"), 20);
+    client.exchange("delete :1:user:0\r\n", "DELETED\r\n");
+    assert_eq!(misses.read(&keys(":1:user:", 10), "invalidated"), 1);
+    client.exchange(
+        "set short:0 0 0 1\r\nx\r\ntouch short:0 -1\r\n",
+        "STORED\r\nTOUCHED\r\n",
+    );
+    assert_eq!(misses.read(&keys("short:", 1), "expired"), 1);
+    let large = keys("large:", 400);
+    large.iter().for_each(|key| client.set(key, vec![b'x'; 50_000]));
+    assert!(misses.read(&large, "evicted") > 200);
+    let status = hearth(&router, "status");
+    assert!(status.contains("evicted for lack of memory"), "{status}");
+    if program == Program::CacheNode {
+        let metrics = scrape::metrics(server[0].admin());
+        for (reason, count) in misses.1 {
+            let name = format!("cache_node_miss_reasons_total{{reason=\"{reason}\"}}");
+            assert_eq!(metrics[&name], count as f64, "{name}");
+        }
+    }
+}
+
+#[test]
+fn everyday_misses_have_their_reasons_before_a_node() {
+    everyday_misses_have_their_reasons(Program::CacheNode);
+}
+
+#[test]
+fn everyday_misses_have_their_reasons_before_memcached() {
+    match Program::Memcached.locate() {
+        Ok(_) => everyday_misses_have_their_reasons(Program::Memcached),
+        Err(why) => crate::skipped("reasons before memcached", &why),
+    }
+}
+
+#[test]
+fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
+    let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let folder = tempfile::tempdir().expect("a folder");
+    let first = router(
+        &servers,
+        &[
+            "--coordinator",
+            "own",
+            "--state",
+            folder.path().to_str().expect("a plain path"),
+        ],
+    );
+    let second = router(&servers, &["--coordinator", &format!("http://{}", first.admin())]);
+    let (mut here, mut there) = (Misses::at(&first), Misses::at(&second));
+    let (users, pages) = (keys("user:", 60), keys("page:", 20));
+    store(&first, &[&users[..], &pages].concat());
+    hearth(&first, "delete --prefix page: --yes");
+    assert_eq!(
+        there.read(&pages, "invalidated") + here.read(&pages[..5], "invalidated"),
+        25
+    );
+    expect_price(&second, "page:", 25);
+    there.next_round();
+    servers[1].kill();
+    let lost = there.read(&users, "unavailable");
+    expect_price(&first, "n1 does not answer", lost);
+    let server = page(&second, "/status")["pools"][0]["servers"][1].take();
+    assert!(lost > 0 && server["memory_bytes"].is_null(), "{server}");
+    servers[1] = Process::restart_node(servers[1].addr());
+    eventually(PATIENCE, "n1 is read again", || {
+        let status = hearth(&second, "status");
+        status.contains("All is well").then_some(()).ok_or(status)
+    });
+    assert_eq!(there.read(&users, "node_cold"), lost);
+    expect_price(&first, "n1 restarted empty", lost);
+}
+
+#[test]
+fn a_flush_and_a_cold_change_cost_hits_and_a_warm_change_costs_none() {
+    let servers = [(); 4].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let router = router(&servers[..2], &[]);
+    let (mut misses, users) = (Misses::at(&router), keys("user:", 100));
+    store(&router, &users);
+    Client::connect(servers[0].addr()).exchange("flush_all\r\n", "OK\r\n");
+    expect_price(&router, "emptied n0", misses.read(&users, "invalidated"));
+    store(&router, &users);
+    hearth(&router, &format!("add warm={}", servers[2].addr()));
+    assert_eq!(misses.read(&users, "remapped"), 0);
+    expect_price(&router, "warm joined", 0);
+    hearth(&router, &format!("add other={} --cold --yes", servers[3].addr()));
+    let moved = misses.read(&users, "remapped");
+    assert!(moved > 0);
+    expect_price(&router, "other joined, cold", moved);
+    expect_price(&router, "warm joined", 0);
+    store(&router, &users);
+    misses.next_round();
+    Client::connect(router.addr()).exchange("flush_all\r\n", "OK\r\n");
+    expect_price(&router, "emptied all", misses.read(&users, "invalidated"));
+    let metrics = scrape::metrics(router.admin());
+    assert_eq!(
+        metrics["router_event_hits_lost_total{kind=\"cold_change\"}"],
+        moved as f64
+    );
+}
+
+#[test]
+fn with_copies_a_delete_through_another_router_is_found_and_each_miss_counts_once() {
+    let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let routers = [(); 2].map(|()| router(&servers, &["--copies", "2"]));
+    let (_, mut misses) = (Misses::at(&routers[0]), Misses::at(&routers[1]));
+    let users = keys("user:", 300);
+    store(&routers[0], &users);
+    let mut client = Client::connect(routers[0].addr());
+    users
+        .iter()
+        .for_each(|key| client.exchange(format!("delete {key}\r\n"), "DELETED\r\n"));
+    assert_eq!(misses.read(&users, "invalidated"), 300);
+}
+
+#[test]
+fn the_charts_of_an_earlier_release_open() {
+    let (server, folder) = (
+        [Process::start(Program::CacheNode, &[])],
+        tempfile::tempdir().expect("a folder"),
+    );
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/history-1/history");
+    fs::copy(stored, folder.path().join("history")).expect("a copy");
+    let router = router(
+        &server,
+        &["--state", folder.path().to_str().expect("a plain path")],
+    );
+    let events = page(&router, "/misses")["events"].to_string();
+    assert!(events.contains("a does not answer"), "{events}");
+}
