@@ -1,5 +1,5 @@
 //! Reads the memory limit of the process's control group, which a container or a systemd unit sets. The kernel kills a
-//! process that exceeds it (cgroups(7)).
+//! process that exceeds `memory.max`, and nearly stops one that exceeds `memory.high` (cgroups(7)).
 
 use std::path::{Path, PathBuf};
 
@@ -61,7 +61,8 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let visible = folder
         .ancestors()
         .take_while(|above| above.starts_with(&mount_point));
-    Some(visible.map(|folder| folder.join("memory.max")).collect())
+    let files = |folder: &Path| ["memory.max", "memory.high"].map(|name| folder.join(name));
+    Some(visible.flat_map(files).collect())
 }
 
 /// The limit in a file that has one number, or in `memory.stat`.
@@ -108,6 +109,18 @@ mod tests {
         ];
         assert_eq!(limit("0::/a/b/c\n", V2, &files), Some(500));
         assert_eq!(limit("0::/other\n", V2, &files), None);
+    }
+
+    #[test]
+    fn the_limit_at_which_the_kernel_throttles_counts_too() {
+        for (high, max, lowest) in [
+            ("600\n", "max\n", 600),
+            ("max\n", "900\n", 900),
+            ("600\n", "900\n", 600),
+        ] {
+            let files = [("a/memory.high", high), ("a/b/memory.max", max)];
+            assert_eq!(limit("0::/a/b\n", V2, &files), Some(lowest));
+        }
     }
 
     /// Writes the files of a system with version 2 to a disk, and reads its limit. `mounted` is the group that is
