@@ -51,6 +51,23 @@ impl Dir {
         Ok(file)
     }
 
+    /// Checks that a later start would accept a file that this process has just created. Some file systems give all
+    /// files one owner or one mode.
+    pub(super) fn check_new_file(&self, name: &str) -> io::Result<()> {
+        let found = self.file(name, OFlags::empty())?.metadata()?;
+        let (owner, own, mode) = (found.uid(), geteuid().as_raw(), found.mode() & 0o777);
+        if owner != own {
+            return Err(io::Error::other(format!(
+                "its file system gives new files to user {owner}, and the node runs as user {own}; run the node as user {owner}, or use another volume"
+            )));
+        }
+        self.open_file(name).map(drop).map_err(|error| {
+            io::Error::other(format!(
+                "its file system gives new files the mode {mode:o} ({error}); mount it so that only their owner can write to them"
+            ))
+        })
+    }
+
     fn file(&self, name: &str, flags: OFlags) -> io::Result<File> {
         let flags = flags | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         Ok(openat(&self.0, name, flags, Mode::RUSR | Mode::WUSR)?.into())

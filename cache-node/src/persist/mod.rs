@@ -294,9 +294,12 @@ impl PersistDir {
         let in_memory = is_in_memory(dir.handle()).map_err(failed("read the type of its file system"))?;
         // Check that the folder is writable first. Restoring invalidates the saved store, and a node that
         // cannot save again would lose it.
-        let probed = dir.create(SUPERBLOCK_NEW);
-        let probed = probed.and_then(|_file| dir.remove(SUPERBLOCK_NEW));
-        probed.map_err(failed("write to the folder"))?;
+        dir.create(SUPERBLOCK_NEW)
+            .map_err(failed("write to the folder"))?;
+        let reopened = dir.check_new_file(SUPERBLOCK_NEW);
+        dir.remove(SUPERBLOCK_NEW)
+            .map_err(failed("write to the folder"))?;
+        reopened.map_err(failed("keep items there"))?;
         Ok(Self {
             path: path.to_owned(),
             dir,

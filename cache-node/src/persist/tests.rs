@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use protocol::UnixSeconds;
 use tempfile::TempDir;
 
-use super::{PersistDir, PersistError, Saved, is_in_memory};
+use super::{Dir, PersistDir, PersistError, Saved, is_in_memory};
 use crate::store::{Change, Item, NewItem, Read, Seconds, Store, StoreConfig};
 use bytes::BytesMut;
 
@@ -486,6 +486,30 @@ fn a_start_that_ends_while_it_reads_leaves_all_items_to_the_next_on_a_disk_and_o
             ("warm", ITEMS),
             "{}",
             path.display()
+        );
+    }
+}
+
+#[test]
+fn a_file_that_a_later_start_would_refuse_is_noticed_when_it_is_new() {
+    let scratch = TempDir::new().unwrap();
+    let (dir, path) = (Dir::open(scratch.path()).unwrap(), scratch.path().join("new"));
+    dir.create("new").unwrap();
+    assert!(dir.check_new_file("new").is_ok());
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
+    assert!(
+        dir.check_new_file("new")
+            .unwrap_err()
+            .to_string()
+            .contains("mode 777")
+    );
+    // Only root can give a file away.
+    if std::os::unix::fs::chown(&path, Some(50_000), None).is_ok() {
+        assert!(
+            dir.check_new_file("new")
+                .unwrap_err()
+                .to_string()
+                .contains("user 50000")
         );
     }
 }
