@@ -1,33 +1,47 @@
 //! Carries out `hearth forget`. The selected items are misses at once. A pass over memory and then over flash removes
 //! them in small steps, and serves all orders that were waiting when it began.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster::selection::Selector;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::clock::Stopwatch;
 use crate::drives::Drives;
+use crate::selections::{KEY_STEPS_MAX, Prepared, Share};
 use crate::store::{ScanCursor, Store};
 
 /// The most orders that wait for the end of a pass. Each request is checked against all of them.
-const ORDERS_MAX: u64 = 256;
+const ORDERS_MAX: usize = 256;
 /// How long a stop goes on with a pass over flash.
 const FLASH_PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct Forgetting {
-    /// The number of the last order. It is locked while an order is given to the shards, so all have the same sequence.
-    ordered: Mutex<u64>,
+    /// It is locked while an order is given to the shards, so all have the same sequence.
+    orders: Mutex<Orders>,
     /// The number of the last order whose items are removed.
     done: AtomicU64,
     removed_items: AtomicU64,
     pass: Mutex<Option<Pass>>,
     pub(crate) has_work: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Orders {
+    /// The number of the last order.
+    last: u64,
+    /// The unfinished orders, oldest first: the steps to test a key, and the memory.
+    waiting: VecDeque<(u64, Share)>,
+}
+
+impl Orders {
+    fn key_steps(&self) -> u64 {
+        self.waiting.iter().map(|(key_steps, _share)| key_steps).sum()
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -45,15 +59,23 @@ enum Position {
 
 impl Forgetting {
     /// Hides the selected items. Returns the number of the order, or `None` if too many are waiting.
-    pub(crate) fn begin(&self, store: &Store, keys: &Arc<Selector>) -> Option<u64> {
-        let mut ordered = self.ordered.lock();
-        if *ordered - self.done() >= ORDERS_MAX {
+    pub(crate) fn begin(&self, store: &Store, selection: Prepared) -> Option<u64> {
+        let Prepared {
+            keys,
+            key_steps,
+            mut share,
+            ..
+        } = selection;
+        let mut orders = self.orders.lock();
+        if orders.waiting.len() >= ORDERS_MAX || orders.key_steps() + key_steps > KEY_STEPS_MAX {
             return None;
         }
-        store.begin_forgetting(keys);
-        *ordered += 1;
+        store.begin_forgetting(&keys);
+        share.leave_connection();
+        orders.waiting.push_back((key_steps, share));
+        orders.last += 1;
         self.has_work.notify_one();
-        Some(*ordered)
+        Some(orders.last)
     }
 
     pub(crate) fn done(&self) -> u64 {
@@ -68,7 +90,7 @@ impl Forgetting {
     pub(crate) fn step(&self, store: &Store, flash: Option<&Drives>) -> bool {
         let mut slot = self.pass.lock();
         let pass = slot.take().unwrap_or_else(|| Pass {
-            order: *self.ordered.lock(),
+            order: self.orders.lock().last,
             at: Position::Memory(ScanCursor::default()),
         });
         let Some(orders) = usize::try_from(pass.order - self.done())
@@ -79,7 +101,8 @@ impl Forgetting {
         };
         let (removed, next) = match pass.at {
             Position::Memory(cursor) => {
-                let (removed, next) = store.drop_forgotten(cursor);
+                let key_steps = self.orders.lock().key_steps();
+                let (removed, next) = store.drop_forgotten(cursor, key_steps);
                 (
                     removed,
                     Some(next.map_or(Position::Flash { drive: 0, from: 0 }, Position::Memory)),
@@ -91,6 +114,7 @@ impl Forgetting {
         *slot = next.map(|at| Pass { at, ..pass });
         if next.is_none() {
             store.end_forgetting(orders);
+            self.orders.lock().waiting.drain(..orders);
             self.done.store(pass.order, Ordering::Release);
         }
         true

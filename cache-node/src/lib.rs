@@ -26,6 +26,7 @@ mod log;
 mod miss_reasons;
 mod persist;
 mod reuse;
+mod selections;
 mod tls;
 
 mod folders;

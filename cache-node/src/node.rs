@@ -28,6 +28,7 @@ use crate::miss_reasons::MissReasons;
 use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
 use crate::reuse::{Forecast, Period, Reuse};
+use crate::selections::Selections;
 use crate::store::{EvictionListener, Store, StoreConfig};
 use crate::tls::{Tls, TlsError};
 use crate::watch::Watchers;
@@ -59,8 +60,9 @@ pub(crate) struct Node {
     /// The registry of router connections, which `hearth fence` and `hearth epoch` use to close outdated ones.
     pub(crate) routers: Registry,
     pub(crate) forgetting: Forgetting,
-    /// Each connection that is sending or using a selection of keys holds a clone, so that their number has a limit.
-    pub(crate) selections: Arc<()>,
+    pub(crate) selections: Arc<Selections>,
+    /// Each streaming reply that walks over all items holds a clone, so that their number has a limit.
+    pub(crate) scans: Arc<()>,
     /// The listening sockets.
     pub(crate) listeners: Vec<Listener>,
     /// The shared state of each worker thread.
@@ -219,6 +221,7 @@ impl Node {
         } = folders::open::<NodeError>(&config, &store_config, &moment, start)?;
         store.report_evictions_to(&(Arc::clone(&watchers) as Arc<dyn EvictionListener>));
         let workers = (0..config.threads).map(|_| WorkerState::default()).collect();
+        let connection_memory = ConnectionMemory::new(config.connection_memory_bytes);
         let node = Self {
             miss_reasons: MissReasons::new(store.seconds(now)),
             store,
@@ -235,11 +238,12 @@ impl Node {
             discovery: Discovery::default(),
             routers: Registry::default(),
             forgetting: Forgetting::default(),
-            selections: Arc::default(),
+            selections: Selections::new(&connection_memory.budget),
+            scans: Arc::default(),
             listeners: Vec::new(),
             workers,
             connections: AtomicUsize::new(0),
-            connection_memory: ConnectionMemory::new(config.connection_memory_bytes),
+            connection_memory,
             memory_limit_bytes: AtomicU64::new(config.memory_limit_bytes),
             watchers,
             prefixes: Prefixes::new(config.detail_enabled, config.prefix_delimiter),

@@ -1,6 +1,7 @@
 //! `stats detail`: while enabled, counts requests by the key prefix before the delimiter.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
@@ -9,6 +10,8 @@ use parking_lot::Mutex;
 /// Maximum number of key prefixes that `stats detail` counts. So many prefixes suggest that the delimiter is
 /// wrong.
 const PREFIXES_MAX: usize = 10_000;
+/// The lines of a dump that are written under one lock.
+const LINES_AT_ONCE: usize = 64;
 
 /// Request counts per prefix, and whether counting is enabled.
 #[derive(Debug)]
@@ -83,7 +86,18 @@ impl Prefixes {
 
     /// Writes one `PREFIX` line per prefix.
     pub(crate) fn dump(&self, out: &mut BytesMut) {
-        for (prefix, counts) in &*self.table.lock() {
+        let mut last = self.dump_after(None, out);
+        while last.is_some() {
+            last = self.dump_after(last.as_deref(), out);
+        }
+    }
+
+    /// Writes the lines of the next few prefixes after `last`. Returns the last of them, if there are any.
+    pub(crate) fn dump_after(&self, last: Option<&[u8]>, out: &mut BytesMut) -> Option<Box<[u8]>> {
+        let (table, mut written) = (self.table.lock(), None);
+        let after = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        for (prefix, counts) in table.range::<[u8], _>(after).take(LINES_AT_ONCE) {
+            written = Some(prefix);
             out.extend_from_slice(b"PREFIX ");
             out.extend_from_slice(prefix);
             for (name, count) in [
@@ -97,6 +111,7 @@ impl Prefixes {
             }
             out.extend_from_slice(b"\r\n");
         }
+        written.cloned()
     }
 
     /// Clears all prefix counts, for `stats reset`.

@@ -143,7 +143,9 @@ impl Process {
             Next::Close | Next::HangUp | Next::Shutdown => Served::Closed,
             Next::ReplyStream(order) => {
                 if let Some(mut stream) = connection.0.begin_stream(order, node, out) {
-                    while stream.go_on(node, out, Waker::noop()) == StreamProgress::More {}
+                    while let StreamProgress::More | StreamProgress::Soon =
+                        stream.go_on(node, out, Waker::noop())
+                    {}
                 }
                 Served::More
             }

@@ -84,7 +84,7 @@ impl Holding {
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
     /// When it is overdrawn, clients must be closed to free memory.
-    budget: Budget,
+    pub(crate) budget: Arc<Budget>,
     /// Memory is short when fewer bytes than this are left.
     short_below_bytes: isize,
     pub(crate) room: Room,
@@ -117,7 +117,7 @@ const SOCKET_SHARE: usize = 2;
 
 impl ConnectionMemory {
     pub(crate) fn new(limit_bytes: u64) -> Self {
-        let budget = Budget::new(limit_bytes);
+        let budget = Arc::new(Budget::new(limit_bytes));
         let limit_bytes = budget.limit_bytes();
         Self {
             short_below_bytes: (limit_bytes - limit_bytes / SHORT_SHARE).cast_signed(),

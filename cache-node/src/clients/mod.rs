@@ -10,6 +10,7 @@ mod socket_shares;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicUsize, Ordering};
@@ -271,12 +272,23 @@ impl Clients {
     }
 
     /// Calls `visit` with every client and its slot.
-    pub(crate) fn for_each(&self, mut visit: impl FnMut(usize, &Client)) {
+    pub(crate) fn for_each(&self, visit: impl FnMut(usize, &Client)) {
+        self.for_each_in(0..usize::MAX, visit);
+    }
+
+    /// The same for the clients in some slots. Returns whether there are slots after them.
+    pub(crate) fn for_each_in(&self, wanted: Range<usize>, mut visit: impl FnMut(usize, &Client)) -> bool {
         let slots = self.0.lock();
-        let taken = slots.entries.iter().enumerate();
+        let taken = slots
+            .entries
+            .iter()
+            .enumerate()
+            .take(wanted.end)
+            .skip(wanted.start);
         taken
             .filter_map(|(slot, entry)| Some((slot, entry.as_ref()?)))
             .for_each(|(slot, entry)| visit(slot, &entry.client));
+        wanted.end < slots.entries.len()
     }
 
     pub(crate) fn len(&self) -> usize {

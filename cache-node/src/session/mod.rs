@@ -140,11 +140,11 @@ impl Session {
         node: &'n Node,
         out: &mut BytesMut,
     ) -> Option<ReplyStream<'n>> {
-        let selected = match &mut self.0 {
-            ClientProtocol::Text(talk) => talk.take_selected(),
+        let handover = match &mut self.0 {
+            ClientProtocol::Text(talk) => talk.take_handover(),
             ClientProtocol::New | ClientProtocol::Binary(_) => None,
         };
-        ReplyStream::begin(order, selected, node, out)
+        ReplyStream::begin(order, handover, node, out)
     }
 
     /// Separates the request at the start of `input` from its value, if it stores a whole one. [`Self::serve`] must

@@ -9,18 +9,46 @@ use crate::clients::{Client, Peer};
 use crate::node::Node;
 use crate::store::Seconds;
 
-/// `stats conns`: the listeners, then the clients. `asking` is the id of the requesting client.
-pub(crate) fn connections(node: &Node, asking: i32, now: Seconds, out: &mut BytesMut) {
-    for door in &node.listeners {
-        Lines::with_prefix(out, format_args!("{}:", door.number))
-            .line("addr", &door.address)
-            .line("state", "conn_listening")
-            .line("secs_since_last_cmd", node.uptime());
+/// The clients of one piece of the reply.
+const CLIENTS_AT_ONCE: usize = 64;
+
+/// A listing in progress: the listeners, then the clients.
+#[derive(Debug)]
+pub(crate) struct Connections {
+    /// The id of the requesting client.
+    asking: i32,
+    /// The next worker, and the next slot of its clients.
+    worker: usize,
+    slot: usize,
+}
+
+impl Connections {
+    pub(crate) fn begin(node: &Node, asking: i32, out: &mut BytesMut) -> Self {
+        for door in &node.listeners {
+            Lines::with_prefix(out, format_args!("{}:", door.number))
+                .line("addr", &door.address)
+                .line("state", "conn_listening")
+                .line("secs_since_last_cmd", node.uptime());
+        }
+        Self {
+            asking,
+            worker: 0,
+            slot: 0,
+        }
     }
-    for worker in &node.workers {
-        worker
-            .clients
-            .for_each(|_slot, client| connection(client, asking, now, out));
+
+    /// Lists the next few clients. Returns `false` after the last.
+    pub(crate) fn go_on(&mut self, node: &Node, out: &mut BytesMut) -> bool {
+        let (now, slots) = (
+            node.store.seconds(node.now()),
+            self.slot..self.slot + CLIENTS_AT_ONCE,
+        );
+        let clients = &node.workers[self.worker].clients;
+        self.slot = slots.end;
+        if !clients.for_each_in(slots, |_slot, client| connection(client, self.asking, now, out)) {
+            (self.worker, self.slot) = (self.worker + 1, 0);
+        }
+        self.worker < node.workers.len()
     }
 }
 

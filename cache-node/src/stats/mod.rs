@@ -12,7 +12,7 @@ mod settings;
 
 use bytes::BytesMut;
 
-pub(crate) use connections::{connections, tcp_name};
+pub(crate) use connections::{Connections, tcp_name};
 pub(crate) use sample::sample;
 
 use crate::node::Node;

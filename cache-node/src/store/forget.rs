@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use cluster::selection::Selector;
 
-use super::{ScanCursor, Store};
-
-/// The index buckets that are examined under one lock. They are few, because each key may be placed on several rings.
-const BITE: usize = 16;
+use super::{ScanCursor, Store, buckets_per_step};
 
 impl Store {
     /// Makes all present items with these keys misses. Later writes are not affected.
@@ -17,12 +14,15 @@ impl Store {
         }
     }
 
-    /// Removes the forgotten items at `cursor` from memory. Returns how many, and where to go on.
-    pub(crate) fn drop_forgotten(&self, cursor: ScanCursor) -> (u64, Option<ScanCursor>) {
+    /// Removes the forgotten items at `cursor` from memory. All orders together take `key_steps` for a key.
+    /// Returns how many, and where to go on.
+    pub(crate) fn drop_forgotten(&self, cursor: ScanCursor, key_steps: u64) -> (u64, Option<ScanCursor>) {
         let Some(shard) = self.shards.get(cursor.shard) else {
             return (0, None);
         };
-        let (count, next) = shard.0.lock().drop_forgotten(cursor.position, BITE);
+        // Removing an item takes longer than looking at it.
+        let buckets = buckets_per_step(key_steps).div_ceil(4);
+        let (count, next) = shard.0.lock().drop_forgotten(cursor.position, buckets);
         (count, Some(cursor.at(next)))
     }
 

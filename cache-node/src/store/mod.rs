@@ -474,10 +474,29 @@ impl Store {
         now: Seconds,
         visit: &mut impl FnMut(&[u8], Item<'_>),
     ) -> Option<ScanCursor> {
+        self.scan_buckets(cursor, BITE, now, visit)
+    }
+
+    /// One step of a [`scan`](Self::scan) over this many index buckets.
+    pub(crate) fn scan_buckets(
+        &self,
+        cursor: ScanCursor,
+        buckets: usize,
+        now: Seconds,
+        visit: &mut impl FnMut(&[u8], Item<'_>),
+    ) -> Option<ScanCursor> {
         let shard = &self.shards.get(cursor.shard)?.0;
-        let next = shard.lock().scan(cursor.position, BITE, now.0, visit);
+        let next = shard.lock().scan(cursor.position, buckets, now.0, visit);
         Some(cursor.at(next))
     }
+}
+
+/// The index buckets to examine under one lock, if a selection takes `key_steps` for each key.
+pub(crate) fn buckets_per_step(key_steps: u64) -> usize {
+    /// The steps of a change in a small pool.
+    const USUAL_KEY_STEPS: u64 = 512;
+    let share = usize::try_from(key_steps.div_ceil(USUAL_KEY_STEPS)).unwrap_or(usize::MAX);
+    BITE.div_ceil(share.max(1))
 }
 
 /// The position at which a [`Store::scan`] continues.

@@ -2,11 +2,9 @@
 //! See protocol.txt, "LRU_Crawler".
 
 use std::io;
-use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::BytesMut;
-use cluster::selection::Selector;
 use protocol::Key;
 use protocol::meta::{Base64Scratch, MetaKey};
 use tracing::warn;
@@ -15,6 +13,7 @@ use super::on_flash::OnFlash;
 use super::{PIECE_BYTES, Scan, StreamProgress};
 use crate::drives::Listed;
 use crate::node::Node;
+use crate::selections::Prepared;
 use crate::store::{self, Item, Seconds};
 use crate::watch::percent_encode;
 
@@ -32,27 +31,21 @@ pub(crate) enum DumpFormat {
 /// A listing of selected keys reports its progress each time it has looked at this many.
 const EXAMINED_STEP: u64 = 4096;
 
+/// The keys on flash that take about as long to list as an index bucket in memory.
+const KEYS_PER_BUCKET: usize = 8;
+
 /// The keys that a listing is limited to.
 #[derive(Debug)]
-pub(crate) struct Selected {
-    keys: Selector,
+struct Selected {
+    selection: Prepared,
     /// The keys that were looked at since the last report.
     examined: u64,
-    _ticket: Arc<()>,
 }
 
 impl Selected {
-    pub(in crate::session) const fn new(keys: Selector, ticket: Arc<()>) -> Self {
-        Self {
-            keys,
-            examined: 0,
-            _ticket: ticket,
-        }
-    }
-
     fn examine(&mut self, key: &[u8]) -> bool {
         self.examined += 1;
-        self.keys.has(key)
+        self.selection.keys.has(key)
     }
 
     fn report(&mut self, at_least: u64, out: &mut BytesMut) {
@@ -85,13 +78,21 @@ struct Line<'a> {
 }
 
 impl Dump {
-    pub(super) fn new(style: DumpFormat, selected: Option<Selected>, node: &Node) -> Self {
-        Self {
+    /// Returns `None` if too many scans are running.
+    pub(super) fn begin(style: DumpFormat, selection: Option<Prepared>, node: &Node) -> Option<Self> {
+        let walk = Scan::begin(
+            node,
+            selection.as_ref().map_or(0, |selection| selection.key_steps),
+        )?;
+        Some(Self {
             style,
-            selected,
-            walk: Scan::new(),
+            selected: selection.map(|selection| Selected {
+                selection,
+                examined: 0,
+            }),
+            walk,
             on_flash: OnFlash::new(node),
-        }
+        })
     }
 
     pub(super) fn go_on(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> StreamProgress {
@@ -133,7 +134,7 @@ impl Dump {
         if let Some(on_flash) = &mut self.on_flash {
             let mut items = Vec::new();
             if progress.is_none() {
-                progress = match on_flash.poll(node, waker)? {
+                progress = match on_flash.poll(node, self.walk.buckets() * KEYS_PER_BUCKET, waker)? {
                     Poll::Pending => Some(StreamProgress::Soon),
                     Poll::Ready(Some(piece)) => {
                         items = piece;
@@ -152,7 +153,7 @@ impl Dump {
         }
         if let Some(selected) = &mut self.selected {
             // A segment of flash may hold only one item, and the router must hear that the list goes on.
-            let is_on_flash = self.walk.0.is_none();
+            let is_on_flash = self.walk.is_done();
             selected.report(if is_on_flash { 1 } else { EXAMINED_STEP }, out);
         }
         if let Some(progress) = progress {

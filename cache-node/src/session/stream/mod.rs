@@ -1,20 +1,28 @@
-//! Streaming replies: key dumps, `stats sizes` and `watch` events. They are produced in bounded pieces, so
+//! Streaming replies: key dumps, long statistics and `watch` events. They are produced in bounded pieces, so
 //! other clients are served in between. The connection does the sending.
 
+mod cachedump;
 mod dump;
 mod on_flash;
+mod scan;
 mod sizes;
 
-use std::task::Waker;
+use std::pin::Pin;
+use std::task::{Context, Waker};
 
 use bytes::BytesMut;
+use protocol::encode::response as reply;
+use tokio::sync::oneshot;
 
 use crate::node::Node;
-use crate::store::ScanCursor;
+use crate::selections::Prepared;
+use crate::stats::Connections;
 use crate::watch::{EventKinds, Subscription};
 
+use cachedump::CacheDump;
 use dump::Dump;
-pub(crate) use dump::{DumpFormat, Selected};
+pub(crate) use dump::DumpFormat;
+use scan::Scan;
 use sizes::Sizes;
 
 /// A request with a streaming reply.
@@ -24,15 +32,36 @@ pub(crate) enum StreamRequest {
     Dump(DumpFormat),
     /// A listing of the keys that a router has selected (`hearth list`).
     Selected,
+    /// No reply yet: a thread prepares a selection of keys. The command that needs it is still in the input.
+    Preparation,
+    /// A listing of some keys (`stats cachedump`).
+    CacheDump { keys_max: u64 },
+    /// A listing of the connections (`stats conns`), for the client with this id.
+    Connections { asking: i32 },
+    /// The counts of `stats detail dump`.
+    Prefixes,
     /// A histogram of item sizes (`stats sizes`).
     Sizes,
     /// A stream of events that runs until the client disconnects (`watch`).
     Watch(EventKinds),
 }
 
+/// What a session has for its next streaming reply.
+#[derive(Debug)]
+pub(super) enum Handover {
+    Keys(Prepared),
+    /// The channel closes when the thread has finished.
+    Thread(oneshot::Receiver<()>),
+}
+
 /// A streaming reply in progress.
 pub(crate) enum ReplyStream<'n> {
     Dump(Dump),
+    Preparation(oneshot::Receiver<()>),
+    CacheDump(CacheDump),
+    Connections(Connections),
+    /// The last prefix that was listed.
+    Prefixes(Option<Box<[u8]>>),
     Sizes(Sizes),
     Watch(Subscription<'n>),
 }
@@ -51,39 +80,79 @@ pub(crate) enum StreamProgress {
     Done,
 }
 
-/// Number of store scan steps per piece of a streaming reply. Each step locks a shard for some hundred items.
-const PIECE_STEPS: usize = 2;
+impl StreamProgress {
+    /// Goes on if there is `more`, and otherwise ends a list of statistics.
+    fn or_end(more: bool, out: &mut BytesMut) -> Self {
+        if more {
+            return Self::More;
+        }
+        out.extend_from_slice(reply::END);
+        Self::Done
+    }
+}
+
+/// The reply to a key dump while too many scans are running. memcached sends it while one is.
+const BUSY: &[u8] = b"BUSY currently processing crawler request\r\n";
+/// The same for statistics. Clients read those up to `END` or an error.
+const TOO_MANY_SCANS: &[u8] = b"SERVER_ERROR too many commands are walking over all items\r\n";
 /// The size in bytes at which one piece of a streaming reply, such as a key dump, ends and is sent.
 const PIECE_BYTES: usize = 64 << 10;
 
 impl<'n> ReplyStream<'n> {
     /// Starts a stream and writes its header. On failure, writes an error reply and returns `None`.
-    pub(crate) fn begin(
+    pub(super) fn begin(
         order: StreamRequest,
-        selected: Option<Selected>,
+        handover: Option<Handover>,
         node: &'n Node,
         out: &mut BytesMut,
     ) -> Option<Self> {
-        match order {
+        let begun = match (order, handover) {
             // memcached sends an `OK` before a key dump only from 1.6.43 on. The node reports an earlier version.
-            StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style, None, node))),
-            StreamRequest::Selected => Some(Self::Dump(Dump::new(DumpFormat::Short, selected, node))),
-            StreamRequest::Sizes => Some(Self::Sizes(Sizes::default())),
-            StreamRequest::Watch(classes) => {
-                let Some(subscription) = node.watchers.subscribe(classes) else {
-                    out.extend_from_slice(b"WATCHER_TOO_MANY log watcher limit reached\r\n");
-                    return None;
-                };
-                out.extend_from_slice(b"OK\r\n");
-                Some(Self::Watch(subscription))
+            (StreamRequest::Dump(style), _) => Dump::begin(style, None, node).map(Self::Dump).ok_or(BUSY),
+            (StreamRequest::Selected, Some(Handover::Keys(keys))) => {
+                Dump::begin(DumpFormat::Short, Some(keys), node)
+                    .map(Self::Dump)
+                    .ok_or(BUSY)
             }
-        }
+            (StreamRequest::Preparation, Some(Handover::Thread(ended))) => Ok(Self::Preparation(ended)),
+            (StreamRequest::Selected | StreamRequest::Preparation, _) => Err(reply::ERROR),
+            (StreamRequest::CacheDump { keys_max }, _) => Scan::begin(node, 0)
+                .map(|walk| Self::CacheDump(CacheDump::new(walk, keys_max)))
+                .ok_or(TOO_MANY_SCANS),
+            (StreamRequest::Connections { asking }, _) => {
+                Ok(Self::Connections(Connections::begin(node, asking, out)))
+            }
+            (StreamRequest::Prefixes, _) => Ok(Self::Prefixes(None)),
+            (StreamRequest::Sizes, _) => Scan::begin(node, 0)
+                .map(|walk| Self::Sizes(Sizes::new(walk)))
+                .ok_or(TOO_MANY_SCANS),
+            (StreamRequest::Watch(classes), _) => match node.watchers.subscribe(classes) {
+                Some(subscription) => {
+                    out.extend_from_slice(reply::OK);
+                    Ok(Self::Watch(subscription))
+                }
+                None => Err(&b"WATCHER_TOO_MANY log watcher limit reached\r\n"[..]),
+            },
+        };
+        begun.inspect_err(|refusal| out.extend_from_slice(refusal)).ok()
     }
 
     /// Appends the next piece of the streaming reply to `out`.
     pub(crate) fn go_on(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> StreamProgress {
         match self {
             Self::Dump(dump) => dump.go_on(node, out, waker),
+            Self::Preparation(ended) => {
+                match Pin::new(ended).poll(&mut Context::from_waker(waker)).is_ready() {
+                    true => StreamProgress::Done,
+                    false => StreamProgress::Soon,
+                }
+            }
+            Self::CacheDump(dump) => dump.go_on(node, out),
+            Self::Connections(list) => StreamProgress::or_end(list.go_on(node, out), out),
+            Self::Prefixes(last) => {
+                *last = node.prefixes.dump_after(last.as_deref(), out);
+                StreamProgress::or_end(last.is_some(), out)
+            }
             Self::Sizes(sizes) => sizes.go_on(node, out),
             Self::Watch(subscription) => {
                 if subscription.take(out, waker) {
@@ -98,36 +167,5 @@ impl<'n> ReplyStream<'n> {
     /// Whether the stream ends only when the client disconnects.
     pub(crate) fn is_endless(&self) -> bool {
         matches!(self, Self::Watch(_))
-    }
-}
-
-/// An incremental scan over all items in the store.
-#[derive(Debug)]
-struct Scan(Option<ScanCursor>);
-
-impl Scan {
-    fn new() -> Self {
-        Self(Some(ScanCursor::default()))
-    }
-
-    /// Scans one piece, stopping early if `full` returns `true`. Returns `false` when the scan is complete.
-    fn go_on<T>(
-        &mut self,
-        node: &Node,
-        state: &mut T,
-        mut visit: impl FnMut(&mut T, &[u8], crate::store::Item<'_>),
-        full: impl Fn(&T) -> bool,
-    ) -> bool {
-        let now = node.store.seconds(node.now());
-        for _step in 0..PIECE_STEPS {
-            let Some(cursor) = self.0 else { return false };
-            self.0 = node
-                .store
-                .scan(cursor, now, &mut |key, item| visit(state, key, item));
-            if full(state) {
-                break;
-            }
-        }
-        self.0.is_some()
     }
 }

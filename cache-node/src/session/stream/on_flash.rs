@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::thread;
 
 use tokio::sync::mpsc::error::TryRecvError;
@@ -28,6 +28,8 @@ pub(super) struct OnFlash {
     /// Receives the batches of items that the helper thread reads from flash. `None` until that thread is
     /// started.
     pieces: Option<Receiver<Piece>>,
+    /// What is left of the last batch.
+    rest: std::vec::IntoIter<Listed>,
 }
 
 impl OnFlash {
@@ -38,6 +40,7 @@ impl OnFlash {
         Some(Self {
             returned,
             pieces: None,
+            rest: Default::default(),
         })
     }
 
@@ -56,9 +59,9 @@ impl OnFlash {
         Ok(items)
     }
 
-    /// Returns the next batch of flash items, without those that have expired or are also in memory. Returns
-    /// `None` at the end of the listing.
-    pub(super) fn poll(&mut self, node: &Node, waker: &Waker) -> Poll<Option<Piece>> {
+    /// Returns up to `items_max` more flash items, without those that have expired or are also in memory.
+    /// Returns `None` at the end of the listing.
+    pub(super) fn poll(&mut self, node: &Node, items_max: usize, waker: &Waker) -> Poll<Option<Piece>> {
         let pieces = match (&mut self.pieces, &node.flash) {
             (Some(pieces), _) => pieces,
             (None, None) => return Poll::Ready(None),
@@ -78,8 +81,18 @@ impl OnFlash {
             (expires == 0 || node.store.of_flash_time(expires) > at)
                 && node.store.get(lookup, at, Read::Peek, |item| item.is_none())
         };
-        let piece = pieces.poll_recv(&mut Context::from_waker(waker));
-        piece.map_ok(|items| items.into_iter().filter(is_wanted).collect())
+        if self.rest.as_slice().is_empty() {
+            match ready!(pieces.poll_recv(&mut Context::from_waker(waker))) {
+                Some(Ok(items)) => self.rest = items.into_iter(),
+                end_or_error => return Poll::Ready(end_or_error),
+            }
+        }
+        Poll::Ready(Some(Ok(self
+            .rest
+            .by_ref()
+            .take(items_max)
+            .filter(is_wanted)
+            .collect())))
     }
 }
 

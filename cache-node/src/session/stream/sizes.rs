@@ -10,6 +10,8 @@ use super::{Scan, StreamProgress};
 use crate::node::Node;
 
 const STEP_BYTES: u32 = 32;
+/// The lines of one piece of the reply.
+const LINES_AT_ONCE: usize = 256;
 
 /// A size histogram in progress. It has one entry per distinct size, so the store's memory bounds it.
 #[derive(Debug)]
@@ -18,16 +20,12 @@ pub(crate) struct Sizes {
     counts: BTreeMap<u32, u64>,
 }
 
-impl Default for Sizes {
-    fn default() -> Self {
-        Self {
-            walk: Scan::new(),
-            counts: BTreeMap::new(),
-        }
-    }
-}
-
 impl Sizes {
+    pub(super) fn new(walk: Scan) -> Self {
+        let counts = BTreeMap::new();
+        Self { walk, counts }
+    }
+
     pub(super) fn go_on(&mut self, node: &Node, out: &mut BytesMut) -> StreamProgress {
         let Self { walk, counts } = self;
         let more = walk.go_on(
@@ -41,15 +39,14 @@ impl Sizes {
         if more {
             return StreamProgress::More;
         }
-        for (steps, count) in counts {
+        for (steps, count) in std::iter::from_fn(|| counts.pop_first()).take(LINES_AT_ONCE) {
             // Writing to memory cannot fail.
             let _infallible = write!(
                 out,
                 "STAT {} {count}\r\n",
-                u64::from(*steps) * u64::from(STEP_BYTES)
+                u64::from(steps) * u64::from(STEP_BYTES)
             );
         }
-        out.extend_from_slice(b"END\r\n");
-        StreamProgress::Done
+        StreamProgress::or_end(!counts.is_empty(), out)
     }
 }

@@ -7,6 +7,7 @@ mod expiry;
 mod fencing;
 mod flash;
 mod flash_history;
+mod limits;
 mod meta;
 mod selection;
 mod stream;

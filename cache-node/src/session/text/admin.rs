@@ -14,7 +14,6 @@ use crate::discovery::View;
 use crate::execute::{self, Context};
 use crate::session::Next;
 use crate::session::stream::{DumpFormat, StreamRequest};
-use crate::store::{ScanCursor, Seconds};
 use crate::watch::EventKinds;
 use crate::{log, stats};
 
@@ -52,20 +51,18 @@ fn stats(cx: &Context<'_>, args: &[u8], out: &mut BytesMut) -> Option<Next> {
     let mut words = args.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
     match words.next().unwrap_or_default() {
         b"sizes" => return Some(Next::ReplyStream(StreamRequest::Sizes)),
-        b"conns" => stats::connections(cx.node, cx.client, cx.at, out),
+        b"conns" => {
+            return Some(Next::ReplyStream(StreamRequest::Connections {
+                asking: cx.client,
+            }));
+        }
         b"reset" => {
             cx.node.reset();
             out.extend_from_slice(reply::RESET);
             return None;
         }
-        b"detail" => {
-            detail(cx, words.next(), out);
-            return None;
-        }
-        b"cachedump" => {
-            cachedump(cx, words.next(), words.next(), out);
-            return None;
-        }
+        b"detail" => return detail(cx, words.next(), out),
+        b"cachedump" => return cachedump(cx, words.next(), words.next(), out),
         group @ (b"findings" | b"sample") if stats::sample(cx.node, group, words.clone(), out) => {}
         group if stats::group(cx.node, group, out) => {}
         _unknown => {
@@ -77,10 +74,11 @@ fn stats(cx: &Context<'_>, args: &[u8], out: &mut BytesMut) -> Option<Next> {
     None
 }
 
-fn detail(cx: &Context<'_>, word: Option<&[u8]>, out: &mut BytesMut) {
+fn detail(cx: &Context<'_>, word: Option<&[u8]>, out: &mut BytesMut) -> Option<Next> {
     let prefixes = &cx.node.prefixes;
     if !cx.node.config.dump_enabled {
-        return reply::client_error(out, b"stats detail not allowed");
+        reply::client_error(out, b"stats detail not allowed");
+        return None;
     }
     match word {
         Some(b"on") => {
@@ -91,65 +89,31 @@ fn detail(cx: &Context<'_>, word: Option<&[u8]>, out: &mut BytesMut) {
             prefixes.turn(false);
             out.extend_from_slice(reply::OK);
         }
-        Some(b"dump") => {
-            prefixes.dump(out);
-            out.extend_from_slice(reply::END);
-        }
+        Some(b"dump") => return Some(Next::ReplyStream(StreamRequest::Prefixes)),
         _other => reply::client_error(out, b"usage: stats detail on|off|dump"),
     }
+    None
 }
 
-/// Maximum size in bytes of a `stats cachedump` reply, as in memcached.
-const DUMP_BYTES: usize = 2 << 20;
-/// Maximum number of store scan steps per `stats cachedump`, so that the command ends even if it skips every
-/// key.
-const DUMP_STEPS: usize = 1 << 16;
-
-/// Executes `stats cachedump CLASS LIMIT`, the old way to list keys, which some clients still use. All items
-/// are in slab class 1.
-fn cachedump(cx: &Context<'_>, class: Option<&[u8]>, limit: Option<&[u8]>, out: &mut BytesMut) {
-    if !cx.node.config.dump_enabled {
-        return reply::client_error(out, b"stats cachedump not allowed");
-    }
-    let (Some(class), Some(limit)) = (class.and_then(unsigned), limit.and_then(unsigned)) else {
-        let line: &[u8] = if limit.is_some() {
-            reply::BAD_COMMAND_LINE
-        } else {
-            b"CLIENT_ERROR bad command line\r\n"
-        };
-        return out.extend_from_slice(line);
-    };
-    if class > 63 {
-        return reply::client_error(out, b"Illegal slab id");
-    }
-    if class == 1 {
-        let limit = if limit == 0 { u64::MAX } else { limit };
-        let (start, at) = (out.len(), cx.at);
-        let epoch = cx.store().unix_seconds(Seconds(0)).0;
-        let mut listed = 0;
-        let mut cursor = Some(ScanCursor::default());
-        for _step in 0..DUMP_STEPS {
-            let Some(here) = cursor.filter(|_| listed < limit && out.len() - start < DUMP_BYTES) else {
-                break;
-            };
-            cursor = cx.store().scan(here, at, &mut |key, item| {
-                let is_text = key.iter().all(|byte| (0x21..0x7f).contains(byte));
-                if !is_text || listed >= limit || out.len() - start >= DUMP_BYTES {
-                    return;
-                }
-                listed += 1;
-                out.extend_from_slice(b"ITEM ");
-                out.extend_from_slice(key);
-                out.extend_from_slice(b" [");
-                protocol::encode::number(out, item.value.len() as u64);
-                out.extend_from_slice(b" b; ");
-                let expires = item.expires.map_or(0, |expires| epoch + u64::from(expires.0));
-                protocol::encode::number(out, expires);
-                out.extend_from_slice(b" s]\r\n");
-            });
+/// Executes `stats cachedump CLASS LIMIT`. All items are in slab class 1.
+fn cachedump(
+    cx: &Context<'_>,
+    class: Option<&[u8]>,
+    limit: Option<&[u8]>,
+    out: &mut BytesMut,
+) -> Option<Next> {
+    match (class.and_then(unsigned), limit.and_then(unsigned)) {
+        _any if !cx.node.config.dump_enabled => reply::client_error(out, b"stats cachedump not allowed"),
+        (Some(1), Some(limit)) => {
+            let keys_max = if limit == 0 { u64::MAX } else { limit };
+            return Some(Next::ReplyStream(StreamRequest::CacheDump { keys_max }));
         }
+        (Some(..=CLASS_MAX), Some(_)) => out.extend_from_slice(reply::END),
+        (Some(_), Some(_)) => reply::client_error(out, b"Illegal slab id"),
+        _no_numbers if limit.is_some() => out.extend_from_slice(reply::BAD_COMMAND_LINE),
+        _too_few => reply::client_error(out, b"bad command line"),
     }
-    out.extend_from_slice(reply::END);
+    None
 }
 
 fn run(cx: &Context<'_>, command: &Admin<'_>, out: &mut BytesMut) -> Option<Next> {

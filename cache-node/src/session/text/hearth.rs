@@ -32,13 +32,13 @@ pub(super) enum Command {
 impl Command {
     /// Parses a line that begins with `hearth`. Returns `None` for any other command.
     #[cold]
-    pub(super) fn parse(line: &[u8]) -> Option<Box<Self>> {
+    pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let mut words = line.trim_ascii_end().split(|byte| *byte == b' ');
         if words.next()? != b"hearth" {
             return None;
         }
         let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
-        Some(Box::new(Self::of(&words).unwrap_or(Self::Malformed)))
+        Some(Self::of(&words).unwrap_or(Self::Malformed))
     }
 
     fn of(words: &[&[u8]]) -> Option<Self> {

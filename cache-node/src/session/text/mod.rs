@@ -15,7 +15,7 @@ use tracing::{Level, enabled, trace};
 
 use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
 use super::observe::{Action, report, too_large};
-use super::stream::Selected;
+use super::stream::{Handover, StreamRequest};
 use super::{Next, ServeOutcome, ServeState};
 use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
 use crate::fencing::{Gate, Registration};
@@ -31,8 +31,8 @@ pub(super) struct TextSession {
     must_log_in: bool,
     /// The connection's entry in the registry of router connections. Its first `hearth` command creates it.
     registration: Option<Box<Registration>>,
-    /// A parsed `hearth` command, which is executed after the current batch of requests.
-    command: Option<Box<hearth::Command>>,
+    /// A parsed `hearth` command and the length of its line. It is executed after the current batch of requests.
+    command: Option<Box<(hearth::Command, usize)>>,
     selection: Option<Box<selection::State>>,
 }
 
@@ -57,8 +57,8 @@ impl TextSession {
         self.decoder = RequestDecoder::new(self.decoder.limits());
     }
 
-    pub(super) fn take_selected(&mut self) -> Option<Selected> {
-        self.selection.as_mut()?.to_list.take()
+    pub(super) fn take_handover(&mut self) -> Option<Handover> {
+        self.selection.as_mut()?.handover.take()
     }
 
     /// Executes every complete text request in the input and appends the replies to `out`.
@@ -77,7 +77,11 @@ impl TextSession {
         if self.command.is_some()
             && let Some(command) = self.command.take()
         {
+            let (command, line_bytes) = *command;
             served.next = command.execute(cx, &mut self.registration, &mut self.selection, out);
+            if served.next == Next::ReplyStream(StreamRequest::Preparation) {
+                served.consumed -= line_bytes;
+            }
         }
         served
     }
@@ -274,7 +278,7 @@ impl TextSession {
                 if *error == ProtocolError::UnknownCommand
                     && let Some(command) = hearth::Command::parse(line)
                 {
-                    self.command = Some(command);
+                    self.command = Some(Box::new((command, line.len())));
                     run.requests += 1;
                     return Some(Next::Again);
                 }

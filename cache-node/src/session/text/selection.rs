@@ -5,23 +5,20 @@
 //! hearth list           lists the selected keys, and `examined=N` for the keys that were looked at meanwhile
 //! hearth forget         makes the selected items misses. The reply is `OK N`, with the number of the order
 //! ```
+//!
+//! A thread of its own prepares a large selection. `list` or `forget` is executed again when it has finished.
 
 use std::sync::Arc;
+use std::thread;
 
 use bytes::BytesMut;
-use cluster::selection::{Selection, Selector};
 use protocol::encode::response as reply;
+use tokio::sync::oneshot;
 
 use crate::node::Node;
+use crate::selections::{Prepared, Refusal, Text};
 use crate::session::Next;
-use crate::session::stream::{Selected, StreamRequest};
-
-/// The longest selection. A ring of 1,000 servers takes about 100 KiB.
-const BYTES_MAX: usize = 4 << 20;
-/// The longest selection that is kept after its order, to explain later misses.
-const KEPT_BYTES_MAX: usize = 16 << 10;
-/// The most connections that send or use a selection at one time.
-const CONNECTIONS_MAX: usize = 32;
+use crate::session::stream::{Handover, StreamRequest};
 
 #[derive(Debug)]
 pub(super) enum Command {
@@ -33,24 +30,16 @@ pub(super) enum Command {
 /// The selection of one connection.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pieces: Option<Pieces>,
-    /// The keys of a `hearth list`, until its reply begins.
-    pub(super) to_list: Option<Selected>,
-}
-
-/// The pieces of a selection that a connection has sent so far.
-#[derive(Debug)]
-struct Pieces {
-    json: Vec<u8>,
-    ticket: Arc<()>,
-    /// Why the node has dropped the pieces. `hearth select` has no reply, so the next `list` or `forget` reports it.
-    refusal: Option<Refusal>,
+    /// `hearth select` has no reply, so the next `list` or `forget` reports a refusal.
+    selection: Option<Result<Stage, Refusal>>,
+    /// What the streaming reply that begins next needs.
+    pub(super) handover: Option<Handover>,
 }
 
 #[derive(Debug)]
-enum Refusal {
-    Busy,
-    Invalid(String),
+enum Stage {
+    Arriving(Text),
+    Preparing(oneshot::Receiver<Result<Prepared, Refusal>>),
 }
 
 impl Command {
@@ -64,37 +53,7 @@ impl Command {
     }
 
     pub(super) fn execute(self, node: &Node, state: &mut State, out: &mut BytesMut) -> Next {
-        let is_short = state
-            .pieces
-            .as_ref()
-            .is_some_and(|pieces| pieces.json.len() <= KEPT_BYTES_MAX);
-        let done = match self {
-            Self::List | Self::Forget if !node.takes_selections() => {
-                state.pieces = None;
-                Err(Refusal::Invalid(
-                    "-X and -F forbid commands on a selection of keys".to_owned(),
-                ))
-            }
-            Self::Select(piece) => {
-                state.pieces.get_or_insert_with(|| Pieces::new(node)).add(&piece);
-                Ok(Next::Again)
-            }
-            Self::List => selector(state.pieces.take()).map(|(keys, ticket)| {
-                state.to_list = Some(Selected::new(keys, ticket));
-                Next::ReplyStream(StreamRequest::Selected)
-            }),
-            Self::Forget => selection(state.pieces.take()).and_then(|(keys, _ticket)| {
-                let is_delete = is_short && is_by_patterns(&keys);
-                let keys = Arc::new(keys.selector().map_err(|why| invalid(&why))?);
-                let order = node.forgetting.begin(&node.store, &keys).ok_or(Refusal::Busy)?;
-                if is_delete {
-                    node.miss_reasons.matched(node.store.seconds(node.now()), keys);
-                }
-                out.extend_from_slice(format!("OK {order}\r\n").as_bytes());
-                Ok(Next::Again)
-            }),
-        };
-        done.unwrap_or_else(|refusal| {
+        self.try_execute(node, state, out).unwrap_or_else(|refusal| {
             match refusal {
                 Refusal::Busy => out.extend_from_slice(b"BUSY\r\n"),
                 Refusal::Invalid(why) => {
@@ -104,58 +63,58 @@ impl Command {
             Next::Again
         })
     }
-}
 
-impl Pieces {
-    fn new(node: &Node) -> Self {
-        let is_busy = Arc::strong_count(&node.selections) > CONNECTIONS_MAX;
-        Self {
-            json: Vec::new(),
-            ticket: if is_busy {
-                Arc::default()
-            } else {
-                Arc::clone(&node.selections)
-            },
-            refusal: is_busy.then_some(Refusal::Busy),
+    fn try_execute(self, node: &Node, state: &mut State, out: &mut BytesMut) -> Result<Next, Refusal> {
+        let selection = state.selection.take();
+        if let Self::Select(piece) = self {
+            let text = match selection {
+                None | Some(Ok(Stage::Preparing(_))) => node.selections.begin(),
+                Some(Ok(Stage::Arriving(text))) => Ok(text),
+                Some(Err(refusal)) => Err(refusal),
+            };
+            state.selection = Some(text.and_then(|text| text.add(&piece)).map(Stage::Arriving));
+            return Ok(Next::Again);
         }
-    }
-
-    fn add(&mut self, piece: &[u8]) {
-        if self.json.len() + piece.len() > BYTES_MAX {
-            self.refusal = Some(Refusal::Invalid(format!(
-                "a selection has at most {BYTES_MAX} bytes"
-            )));
+        if !node.takes_selections() {
+            return Err(Refusal::invalid(
+                "-X and -F forbid commands on a selection of keys",
+            ));
         }
-        if self.refusal.is_none() {
-            self.json.extend_from_slice(piece);
+        let prepared = match selection.ok_or_else(|| Refusal::invalid("send hearth select first"))?? {
+            Stage::Arriving(text) if text.is_quick() => text.prepare()?,
+            Stage::Arriving(text) => return state.prepare_in_thread(text),
+            Stage::Preparing(mut result) => result
+                .try_recv()
+                .map_err(|_panicked| Refusal::invalid("the selection has met a bug: see the node's log"))??,
+        };
+        if matches!(self, Self::List) {
+            state.handover = Some(Handover::Keys(prepared));
+            return Ok(Next::ReplyStream(StreamRequest::Selected));
         }
+        let deleted = prepared.explains_misses.then(|| Arc::clone(&prepared.keys));
+        let order = node
+            .forgetting
+            .begin(&node.store, prepared)
+            .ok_or(Refusal::Busy)?;
+        if let Some(keys) = deleted {
+            node.miss_reasons.matched(node.store.seconds(node.now()), keys);
+        }
+        out.extend_from_slice(format!("OK {order}\r\n").as_bytes());
+        Ok(Next::Again)
     }
 }
 
-fn invalid(why: &dyn ToString) -> Refusal {
-    Refusal::Invalid(why.to_string().chars().take(200).collect())
-}
-
-fn selection(pieces: Option<Pieces>) -> Result<(Selection, Arc<()>), Refusal> {
-    let pieces = pieces.ok_or_else(|| invalid(&"send hearth select first"))?;
-    if let Some(refusal) = pieces.refusal {
-        return Err(refusal);
-    }
-    let selection = serde_json::from_slice(&pieces.json).map_err(|why| invalid(&why))?;
-    Ok((selection, pieces.ticket))
-}
-
-fn selector(pieces: Option<Pieces>) -> Result<(Selector, Arc<()>), Refusal> {
-    let (selection, ticket) = selection(pieces)?;
-    Ok((selection.selector().map_err(|why| invalid(&why))?, ticket))
-}
-
-/// Whether a selection has only patterns, as that of a delete by prefix. One with a ring removes keys that have moved.
-fn is_by_patterns(selection: &Selection) -> bool {
-    match selection {
-        Selection::All(sets) | Selection::Any(sets) => sets.iter().all(is_by_patterns),
-        Selection::Not(set) => is_by_patterns(set),
-        Selection::Matching(_) => true,
-        _ => false,
+impl State {
+    fn prepare_in_thread(&mut self, text: Text) -> Result<Next, Refusal> {
+        let ((sender, result), (running, ended)) = (oneshot::channel(), oneshot::channel());
+        let prepare = move || {
+            let _client_is_gone = sender.send(text.prepare());
+            drop(running);
+        };
+        let thread = thread::Builder::new().name("selection".to_owned());
+        thread.spawn(prepare).map_err(|_no_thread| Refusal::Busy)?;
+        self.selection = Some(Ok(Stage::Preparing(result)));
+        self.handover = Some(Handover::Thread(ended));
+        Ok(Next::ReplyStream(StreamRequest::Preparation))
     }
 }

@@ -67,7 +67,7 @@ fn forgetting_nearly_all_items_leaves_none_of_them() {
     store.begin_forgetting(&Arc::new(Selection::All(Vec::new()).selector().unwrap()));
     let mut cursor = Some(ScanCursor::default());
     while let Some(at) = cursor {
-        cursor = store.drop_forgotten(at).1;
+        cursor = store.drop_forgotten(at, 0).1;
         tidy(&store);
     }
     store.end_forgetting(1);

@@ -123,6 +123,10 @@ impl Buckets {
                 .all(|(_, few)| (1..=self.total).contains(few))
     }
 
+    pub(crate) fn prefixes(&self) -> usize {
+        self.by_prefix.len()
+    }
+
     /// The name of this set of buckets.
     #[must_use]
     pub fn keyspace(&self) -> &str {

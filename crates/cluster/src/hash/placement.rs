@@ -215,15 +215,15 @@ fn check_weights(topology: &Topology) -> Result<(), PlacementError> {
     Ok(())
 }
 
-/// Checks the topology against the scheme's size limit, and returns the number of servers.
-fn check_size(topology: &Topology) -> Result<u32, PlacementError> {
+/// The size of a topology's placement, the most that its scheme allows, and their unit.
+pub(crate) fn size(topology: &Topology) -> (u64, u64, &'static str) {
     let servers = &topology.servers;
     let each = |points: u32| servers.len() as u64 * u64::from(points);
     let weights = || -> u64 {
         let weights = servers.iter().filter_map(|server| server.weight.whole());
         weights.map(u64::from).sum()
     };
-    let (given, max, what) = match topology.hash {
+    match topology.hash {
         HashKind::Ring { points } => (
             servers
                 .iter()
@@ -244,7 +244,12 @@ fn check_size(topology: &Topology) -> Result<u32, PlacementError> {
         | HashKind::KetamaTwemproxy(_)
         | HashKind::Client(_) => (each(KETAMA_POINTS), POINTS_MAX, "points"),
         _ => (each(1), u64::from(ch3::BUCKETS_MAX), "servers"),
-    };
+    }
+}
+
+/// Checks the topology against the scheme's size limit, and returns the number of servers.
+fn check_size(topology: &Topology) -> Result<u32, PlacementError> {
+    let (given, max, what) = size(topology);
     if given > max {
         return Err(PlacementError::TooLarge {
             hash: topology.hash,
@@ -253,5 +258,5 @@ fn check_size(topology: &Topology) -> Result<u32, PlacementError> {
             what,
         });
     }
-    Ok(u32::try_from(servers.len()).expect("bounded just above"))
+    Ok(u32::try_from(topology.servers.len()).expect("bounded just above"))
 }

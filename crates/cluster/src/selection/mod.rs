@@ -8,6 +8,8 @@
 //! # Ok::<(), cluster::selection::Invalid>(())
 //! ```
 
+mod cost;
+
 use serde::{Deserialize, Serialize};
 
 use crate::hash::hashing::{Buckets, Hashing};
@@ -16,6 +18,11 @@ use crate::hash::owners::Owners;
 use crate::hash::placement::Placement;
 use crate::hash::topology::Topology;
 use crate::server::{Server, Weight};
+
+#[doc(hidden)]
+pub mod internal {
+    pub use super::cost::Cost;
+}
 
 /// The most places in the list of one ring. It bounds the memory that a selection can ask for.
 const SLOTS_MAX: usize = 1 << 16;
