@@ -13,13 +13,15 @@ import kit
 
 CLIENTS = 50
 ZIPF = 0.8
-# The values of all keys would fill the server's memory about six times.
+# The values of all keys would fill the server's memory about ten times.
 KEYS = 20_000
-SIZES = [round(10_000 * 20 ** random.Random(key).random()) for key in range(KEYS)]
+SIZES = [random.Random(key).randint(10_000, 200_000) for key in range(KEYS)]
 NOISE = memoryview(random.Random(0).randbytes(max(SIZES) + KEYS))
 # The gets of one round, and the rounds that fill the server before the measurement.
-GETS = 4_000
-WARM_ROUNDS = 12
+GETS = 1_000
+WARM_ROUNDS = 40
+# These rounds are short, so there are this many for each round of the other modes.
+ROUNDS_FACTOR = 5
 
 
 @dataclass
@@ -86,8 +88,8 @@ def measure(servers: Sequence[kit.Server], rounds: int) -> list[list[Round]]:
     try:
         for _ in range(WARM_ROUNDS + rounds):
             keys = dice.choices(range(KEYS), cum_weights=weights, k=GETS)
-            for server, own, results in zip(servers, clients, played, strict=True):
-                results.append(play(server, own, keys))
+            for place in dice.sample(range(len(servers)), len(servers)):
+                played[place].append(play(servers[place], clients[place], keys))
     finally:
         os.sched_setaffinity(0, cores)
         for client in itertools.chain(*clients):
@@ -97,7 +99,7 @@ def measure(servers: Sequence[kit.Server], rounds: int) -> list[list[Round]]:
 
 def compare(servers: Sequence[kit.Server], rounds: int) -> None:
     """Prints the table. Its ratios are those of the first server to each of the others."""
-    played = measure(servers, rounds)
+    played = measure(servers, ROUNDS_FACTOR * rounds)
     rows = []
     for server, results in zip(servers, played, strict=True):
         gets = GETS * len(results)
