@@ -23,6 +23,8 @@ type Borrowed = (usize, Loan);
 pub(crate) struct ReplyLimit {
     /// What the borrowed values leave of the limit.
     bytes_max: Cell<usize>,
+    /// Whether the values must be copied for the socket anyway. They are then borrowed only beyond the limit.
+    pub(crate) is_encrypted: bool,
     may_have_borrowed: Cell<bool>,
     borrowed: RefCell<Vec<Borrowed>>,
 }
@@ -31,6 +33,7 @@ impl Default for ReplyLimit {
     fn default() -> Self {
         Self {
             bytes_max: Cell::new(REPLIES_HIGH_BYTES),
+            is_encrypted: false,
             may_have_borrowed: Cell::new(false),
             borrowed: RefCell::default(),
         }
@@ -61,7 +64,8 @@ impl ReplyLimit {
 
     #[cold]
     fn append_large(&self, value: Value<'_>, out: &mut BytesMut) {
-        if value.len() > self.bytes_max.get().min(COPIED_BYTES_MAX)
+        let is_long = value.len() > COPIED_BYTES_MAX && !self.is_encrypted;
+        if (is_long || value.len() > self.bytes_max.get())
             && let Some(loan) = Loan::of(&value)
         {
             self.bytes_max

@@ -47,7 +47,16 @@ impl Put<'_> {
     }
 }
 
+#[inline]
 pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
+    // Two instances, so that small values pay nothing for uploads.
+    match cx.upload {
+        None => put_from::<false>(cx, request),
+        Some(_) => put_from::<true>(cx, request),
+    }
+}
+
+fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
     let expires = if request.is_unconditional() {
         cx.expires_with_jitter(request.exptime)
     } else {
@@ -66,7 +75,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         (change, (status, item.as_ref().map(Found::of)))
     };
     let done = match request.mode {
-        _whole if cx.upload.is_some() => put_upload(cx, request, lookup, read, expires),
+        _whole if IS_UPLOAD => put_upload(cx, request, lookup, read, expires),
         // Fast path: a plain set has no condition to check.
         SetMode::Set if request.compare.is_none() => {
             let done = cx.store().update(lookup, cx.at, read, request.data, |item| {

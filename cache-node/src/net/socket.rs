@@ -23,6 +23,8 @@ const UNSENT_BYTES_MIN: u32 = 32 << 10;
 
 /// A client's socket: a two-way byte stream over TCP, TLS or a Unix socket.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin {
+    const IS_ENCRYPTED: bool = false;
+
     /// Reads once into `room`, which must not be empty, or registers for a wake-up. Returns the number of
     /// bytes read, or 0 at the end of the stream.
     fn poll_receive(&mut self, task: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
@@ -215,6 +217,8 @@ at_once! {
 }
 
 impl Socket for CloseNotifyStream {
+    const IS_ENCRYPTED: bool = true;
+
     fn poll_drain(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(self).poll_flush(task)
     }

@@ -6,8 +6,8 @@ use std::io::IoSliceMut;
 use arrayvec::ArrayVec;
 
 use super::Store;
-use super::api::{Change, Lookup, Read, Seconds, StoreError, Updated};
-use super::shard::{Item, LOCKED_COPY_BYTES_MAX, PARTS_MAX, STEP_BYTES, Shard, Staged};
+use super::api::{Change, Lookup, NewValue, Read, Seconds, StoreError, Updated};
+use super::shard::{Handle, Item, LOCKED_COPY_BYTES_MAX, PARTS_MAX, STEP_BYTES, Shard, Staged};
 use crate::sync::Mutex;
 
 /// The places for the next bytes of an upload, in order. There is room for one more.
@@ -114,7 +114,7 @@ impl Upload<'_> {
         self.row.get().is_none()
     }
 
-    /// Like [`Store::update`], with the complete upload as the value of a `NewValue::Replace` that `decide` returns.
+    /// Like [`Store::update`], with the complete upload as the value of the item that `decide` returns.
     /// If no item takes the value, the update can be repeated.
     ///
     /// # Errors
@@ -132,8 +132,21 @@ impl Upload<'_> {
             "the value has other values' bytes until it is complete"
         );
         let row = self.row.get().ok_or(StoreError::OutOfMemory)?;
+        let number = u32::try_from(self.len).map_err(|_too_long| StoreError::TooLarge)?;
         let mut shard = self.lock.lock();
-        let updated = shard.update(key, now, read, Some(Staged::Upload { row }), decide);
+        let updated = shard.update(
+            key,
+            now,
+            read,
+            Some(Staged::Upload(Handle { row, number })),
+            |item| {
+                let (mut change, result) = decide(item);
+                if let Change::Put(new) = &mut change {
+                    new.body = NewValue::Append(b"");
+                }
+                (change, result)
+            },
+        );
         if !shard.is_staged(row) {
             self.row.set(None);
         }

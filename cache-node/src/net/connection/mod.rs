@@ -629,13 +629,16 @@ impl<S: Socket> Connection<'_, S> {
     /// Executes the complete requests in the input.
     #[inline(always)]
     fn serve(&mut self, scratch: &mut Buffers) -> ServeOutcome {
+        if self.upload.is_some() {
+            return self.serve_upload(scratch);
+        }
         // Take no latency sample right after a flash read. A sample executes only one request, so the items
         // of the other requests would be read from flash again.
         scratch.until_sample -= u16::from(self.doing != AfterFlush::Fetching);
         if scratch.until_sample == 0 {
             return self.serve_timed(scratch);
         }
-        self.serve_up_to(self.node.config.requests_per_turn, scratch)
+        self.serve_up_to(self.node.config.requests_per_turn, None, scratch)
     }
 
     /// Executes only the first of the pipelined requests, so that its latency can be sampled.
@@ -646,7 +649,7 @@ impl<S: Socket> Connection<'_, S> {
         let kind = Kind::of(scratch.pending());
         let watch = Stopwatch::start();
         scratch.last_sample = (scratch.until_sample, watch);
-        let served = self.serve_up_to(1, scratch);
+        let served = self.serve_up_to(1, None, scratch);
         if served.requests == 1 {
             self.latency.note(kind, watch.elapsed());
         }
@@ -655,7 +658,12 @@ impl<S: Socket> Connection<'_, S> {
 
     /// Executes up to `requests_max` requests and removes them from the input.
     #[inline(always)]
-    fn serve_up_to(&mut self, requests_max: usize, scratch: &mut Buffers) -> ServeOutcome {
+    fn serve_up_to(
+        &mut self,
+        requests_max: usize,
+        upload: Option<&Upload<'_>>,
+        scratch: &mut Buffers,
+    ) -> ServeOutcome {
         let Buffers {
             input,
             output,
@@ -666,6 +674,7 @@ impl<S: Socket> Connection<'_, S> {
         } = scratch;
         // Items from flash have their room already. Those that are not answered now would be read again.
         let is_short = self.node.connection_memory.is_short() && self.doing != AfterFlush::Fetching;
+        replies.is_encrypted = S::IS_ENCRYPTED;
         replies.set(if is_short {
             REPLIES_LOW_BYTES
         } else {
@@ -682,10 +691,9 @@ impl<S: Socket> Connection<'_, S> {
             rng,
             fetches: self.fetches.as_deref(),
             replies,
-            upload: self.upload.as_deref(),
+            upload,
             awaits_memory: Cell::new(false),
         };
-        let requests_max = if cx.upload.is_some() { 1 } else { requests_max };
         let is_shared = rest.is_empty();
         let pending = if is_shared {
             input.pending()
@@ -694,7 +702,6 @@ impl<S: Socket> Connection<'_, S> {
         };
         let served = self.session.serve(&mut cx, pending, requests_max, output);
         if served.requests > 0 {
-            self.upload = None;
             self.client.requested_at(at);
         } else {
             self.client.progressed_at(at);

@@ -6,6 +6,7 @@ use std::task::{self, Poll};
 use super::{AfterFlush, Buffers, Connection, READ_BYTES, SMALL_STEP_BYTES};
 use crate::clients::{OwnInput, State};
 use crate::net::socket::Socket;
+use crate::session::ServeOutcome;
 use crate::store::{Seconds, StoreError, Upload};
 
 /// A value goes straight into the store if more than this is still to come. Copying less is cheaper than the
@@ -46,6 +47,15 @@ impl<S: Socket> Connection<'_, S> {
             reservation.is_used = true;
         }
         AfterFlush::Uploading
+    }
+
+    /// Executes the request whose value has arrived. The value stays if the request is incomplete or must wait.
+    #[cold]
+    pub(super) fn serve_upload(&mut self, scratch: &mut Buffers) -> ServeOutcome {
+        let upload = self.upload.take();
+        let served = self.serve_up_to(1, upload.as_deref(), scratch);
+        self.upload = upload.filter(|_upload| served.requests == 0);
+        served
     }
 
     /// Reads the rest of the value. Returns `false` if the client has disconnected before its end.

@@ -5,12 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use arrayvec::ArrayVec;
+
 use super::arena::Arena;
 
 /// Pieces and holes begin and end at multiples of this.
 pub(super) const UNIT_BYTES: usize = 32;
 /// A smaller hole only takes the last piece of a value. Otherwise pieces would get ever shorter.
 const USABLE_BYTES_MIN: usize = 4 << 10;
+/// A smaller hole only waits to merge with a neighbour. Few values end with so short a piece.
+const FILLED_BYTES_MIN: usize = 256;
 /// The memory of one hole in the two trees, whose nodes are about two thirds full.
 const HOLE_TABLE_BYTES: usize = 32;
 
@@ -51,7 +55,7 @@ fn units(bytes: usize) -> u32 {
 pub(super) struct Heap {
     /// The length of each hole by its start, in units.
     by_start: BTreeMap<u32, u32>,
-    /// Length and start of the holes that may be filled: all but those of `leaving`.
+    /// Length and start of the holes that may be filled: all but the tiny ones and those of `leaving`.
     by_len: BTreeSet<(u32, u32)>,
     usable_bytes: usize,
     pub(super) frames: u32,
@@ -79,6 +83,7 @@ impl Heap {
 
     /// Takes `bytes` from the smallest hole that has them.
     pub(super) fn take_whole(&mut self, arena: &Arena, bytes: usize) -> Option<Span> {
+        self.largest().filter(|hole| hole.bytes >= bytes)?;
         let &(len, start) = self.by_len.range((units(bytes), 0)..).next()?;
         let hole = Span::of_units(start, len);
         self.remove(hole);
@@ -119,19 +124,14 @@ impl Heap {
     /// Turns a piece into a hole.
     pub(super) fn free(&mut self, arena: &mut Arena, piece: Span) {
         let (mut hole, frame) = (piece, arena.frame_of(piece.pos));
-        let before = self.by_start.range(..units(piece.pos)).next_back();
-        if let Some(before) = before.map(|(&start, &len)| Span::of_units(start, len))
-            && before.end() == piece.pos
-            && arena.frame_of(before.pos) == frame
-        {
-            self.remove(before);
-            (hole.pos, hole.bytes) = (before.pos, before.bytes + piece.bytes);
-        }
-        if arena.frame_of(piece.end()) == frame
-            && let Some(after) = self.hole_at(piece.end())
-        {
-            self.remove(after);
-            hole.bytes += after.bytes;
+        // One search finds both neighbours.
+        let nearby = self.by_start.range(..=units(piece.end())).rev().take(2);
+        let nearby: ArrayVec<Span, 2> = nearby.map(|(&start, &len)| Span::of_units(start, len)).collect();
+        for other in nearby {
+            if (other.end() == piece.pos || other.pos == piece.end()) && arena.frame_of(other.pos) == frame {
+                self.remove(other);
+                (hole.pos, hole.bytes) = (hole.pos.min(other.pos), hole.bytes + other.bytes);
+            }
         }
         if hole.bytes < arena.frame_bytes() {
             return self.insert(arena, hole);
@@ -192,7 +192,7 @@ impl Heap {
     pub(super) fn insert(&mut self, arena: &Arena, hole: Span) {
         let (start, len) = (units(hole.pos), units(hole.bytes));
         self.by_start.insert(start, len);
-        if self.leaving != Some(arena.frame_of(hole.pos)) {
+        if hole.bytes >= FILLED_BYTES_MIN && self.leaving != Some(arena.frame_of(hole.pos)) {
             self.by_len.insert((len, start));
             self.usable_bytes += hole.usable_bytes();
         }
@@ -201,7 +201,7 @@ impl Heap {
     fn remove(&mut self, hole: Span) {
         let (start, len) = (units(hole.pos), units(hole.bytes));
         self.by_start.remove(&start);
-        if self.by_len.remove(&(len, start)) {
+        if hole.bytes >= FILLED_BYTES_MIN && self.by_len.remove(&(len, start)) {
             self.usable_bytes -= hole.usable_bytes();
         }
     }
@@ -248,11 +248,11 @@ mod tests {
         for number in [0, 1, 5] {
             heap.free(&mut arena, pieces[number]);
         }
-        assert_eq!(heap.take_whole(&arena, QUARTER - 64).unwrap().pos, pieces[5].pos);
+        assert_eq!(heap.take_whole(&arena, QUARTER - 512).unwrap().pos, pieces[5].pos);
         assert_eq!(heap.take_whole(&arena, FRAME), None);
         assert_eq!(heap.take_largest().unwrap().bytes, 2 * QUARTER);
         assert_eq!((heap.take_largest(), heap.usable_bytes()), (None, 0));
-        assert!(heap.take_whole(&arena, 64).is_some());
+        assert!(heap.take_whole(&arena, 512).is_some());
     }
 
     #[test]

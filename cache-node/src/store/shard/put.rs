@@ -35,8 +35,9 @@ pub(in crate::store) enum Staged<'c> {
         len: usize,
         row: u32,
     },
-    /// The large value that was written in advance takes the place of the request's value, which is empty.
-    Upload { row: u32 },
+    /// The large value that was written in advance is the whole result of any append. So other writes need not
+    /// look for it.
+    Upload(Handle),
 }
 
 impl Staged<'_> {
@@ -44,7 +45,7 @@ impl Staged<'_> {
     fn of_value(self, value: &[u8]) -> Option<u32> {
         match self {
             Self::Value { value: same, row } if std::ptr::eq(same, value) => Some(row),
-            Self::Value { .. } | Self::Sum { .. } | Self::Upload { .. } => None,
+            Self::Value { .. } | Self::Sum { .. } | Self::Upload(_) => None,
         }
     }
 
@@ -61,7 +62,8 @@ impl Staged<'_> {
                 let number = u32::try_from(len).ok()?;
                 Some(Handle { row, number })
             }
-            Self::Value { .. } | Self::Sum { .. } | Self::Upload { .. } => None,
+            Self::Upload(handle) => Some(handle),
+            Self::Value { .. } | Self::Sum { .. } => None,
         }
     }
 }
@@ -79,13 +81,7 @@ impl Shard {
         now: u32,
     ) -> Result<u64, StoreError> {
         let result = match new.body {
-            NewValue::Replace(value) => match staged {
-                Some(Staged::Upload { row }) => {
-                    let number = self.large.row(row).len;
-                    self.put_staged(key, found, new, Handle { row, number }, told, now)
-                }
-                _copied => self.put_value(key, found, new, value, staged, told, now),
-            },
+            NewValue::Replace(value) => self.put_value(key, found, new, value, staged, told, now),
             NewValue::Append(_) | NewValue::Prepend(_) => {
                 match staged.and_then(|staged| staged.of_sum(new.body)) {
                     Some(handle) => self.put_staged(key, found, new, handle, told, now),
