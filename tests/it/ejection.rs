@@ -75,6 +75,10 @@ fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
     for key in &staying {
         assert_eq!(client.get(key), Some(b"v".to_vec()), "{key} has not moved");
     }
+    eventually(PATIENCE, "the page marks the ejection", || {
+        let (_, events) = scrape::get(router.admin(), "/misses");
+        events.contains("n0 was ejected").then_some(()).ok_or(events)
+    });
     // Restart the server empty. Its keys move back to it.
     nodes[0] = eventually(PATIENCE, "the server starts on its old port", || node(port));
     eventually(PATIENCE, "the server is back in the ring", || {

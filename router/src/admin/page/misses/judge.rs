@@ -102,7 +102,11 @@ impl Case<'_> {
                     (loss.reason, Some(Blame::Doubtful(loss.mark)))
                 }
                 (_, outage) => {
-                    let blame = outage.and_then(|(mark, _)| self.blame(mark, self.signs));
+                    // The failures that make the router eject a server come before that event, and before any other.
+                    let ejection =
+                        certain.filter(|loss| matches!(loss.keys, Keys::Moved(..)) && get.at <= loss.at);
+                    let mark = outage.map(|(mark, _)| mark).or(ejection.map(|loss| loss.mark));
+                    let blame = mark.and_then(|mark| self.blame(mark, self.signs));
                     (Reason::Unavailable, blame)
                 }
             };

@@ -294,6 +294,8 @@ impl Losses {
                     (scene.now.minus(ago), format!("{name} restarted with its items"))
                 }
                 Change::Flushed if is_echo => continue,
+                // The router empties a returning server, even if that has just restarted.
+                Change::Flushed if self.is_returning_empty(address, scene.now) => continue,
                 Change::Flushed if report.is_distrusted || self.outages.contains_key(address) => {
                     (scene.now, format!("{name} was emptied"))
                 }
@@ -316,7 +318,9 @@ impl Losses {
         }
         match flushed[..] {
             [] => {}
-            _ if flushed.len() == answered => self.flush_of_all(scene, scene.now),
+            _ if flushed.len() >= answered.max(2).min(scene.servers.len()) => {
+                self.flush_of_all(scene, scene.now)
+            }
             _ => {
                 let names = Vec::from_iter(flushed.iter().map(|report| report.server.name.as_str()));
                 let text = format!("A client emptied {} (flush_all)", listed(&names));
@@ -325,6 +329,14 @@ impl Losses {
                 self.add(mark, scene.now, keys, Reason::Invalidated, scene.signs);
             }
         }
+    }
+
+    fn is_returning_empty(&self, server: &Address, now: Tick) -> bool {
+        let is_empty = self
+            .emptied
+            .get(server)
+            .is_some_and(|at| now <= at.plus(ECHO_SECONDS));
+        is_empty && self.outages.contains_key(server)
     }
 
     /// The keys that are lost with these servers, because their other copies are lost or away too.

@@ -44,6 +44,9 @@ use witness::Signs;
 const IDLE_SECONDS: u32 = 10;
 /// How long misses wait for a sampled one while gets go on. They then count as unknown.
 const UNSAMPLED_SECONDS: u32 = 30;
+/// How long misses wait for the evidence of a server that has answered them, and how many may wait.
+const DEFERRED_SECONDS: u32 = 20;
+const DEFERRED_MAX: usize = 2048;
 /// How long after an event the router may still copy or delete items for it.
 const BUSY_SECONDS: u32 = 5;
 /// The most pools that keep their counts after they were removed.
@@ -89,6 +92,8 @@ pub(super) struct Explainer<'e> {
     settled: (u64, Tick),
     /// The weights of the sampled misses in the round before, by pool and reason.
     last_weights: BTreeMap<(String, Reason), f64>,
+    /// The sampled misses of rounds in which a visit has failed.
+    deferred: Vec<Miss>,
     visited: Option<Tick>,
     grown: Tick,
     /// How often the router has distrusted each server, and when it last had a reason to empty it.
@@ -113,6 +118,7 @@ impl<'e> Explainer<'e> {
             counts: Counts::default(),
             settled: (0, now()),
             last_weights: BTreeMap::new(),
+            deferred: Vec::new(),
             visited: None,
             grown: now(),
             distrust: HashMap::new(),
@@ -125,9 +131,10 @@ impl<'e> Explainer<'e> {
     }
 
     /// Takes the misses for the next round.
-    pub(super) fn take(&self) -> Taken {
+    pub(super) fn take(&mut self) -> Taken {
         let registry = &self.shared.registry;
-        let (misses, flushes) = self.log.take();
+        let (mut misses, flushes) = self.log.take();
+        misses.append(&mut self.deferred);
         let counts = Counts {
             bytes_read: registry.sum(|worker| worker.bytes_read.get()),
             gets: registry.sum(|worker| worker.get_hits.get() + worker.get_misses.get()),
@@ -174,7 +181,7 @@ impl<'e> Explainer<'e> {
             .as_ref()
             .map_or(0, |cluster| cluster.view.lock().routers.len());
         let has_peers = listed > 1 || shared.server_lists.other_routers() > 0;
-        let is_active = taken.counts != self.counts || has_peers;
+        let is_active = taken.counts != self.counts || !taken.misses.is_empty() || has_peers;
         let is_due = self.visited.is_none_or(|at| at.plus(IDLE_SECONDS) <= now());
         let mut visits = None;
         if is_active || is_due || has_events || news.wants_forecast {
@@ -191,13 +198,32 @@ impl<'e> Explainer<'e> {
             let answered = visits.insert(self.servers.visit(&servers, &plan).await);
             self.mark_changes(&servers, answered);
         }
-        self.explain(&taken, &places, (config, visits.as_ref()));
-        self.counts = taken.counts;
+        let counts = taken.counts;
+        match self.lacks_evidence(&taken.misses, &places) {
+            true => self.deferred = taken.misses,
+            false => self.explain(&taken, &places, (config, visits.as_ref())),
+        }
+        self.counts = counts;
         if self.grown.plus(GROW_SECONDS) <= now() {
             self.grown = now();
             self.log.sample.grow(now());
         }
         visits
+    }
+
+    /// Whether the misses should wait for another round, because a busy server has not answered the visit in time.
+    fn lacks_evidence(&self, misses: &[Miss], places: &[Place]) -> bool {
+        let is_late = |server: &Address| {
+            self.servers.is_late(server)
+                && self
+                    .losses
+                    .outage(std::slice::from_ref(server))
+                    .is_none_or(|(_, lasts)| !lasts)
+        };
+        let mut answered = misses.iter().zip(places).filter(|(miss, _)| !miss.is_unanswered);
+        misses.len() <= DEFERRED_MAX
+            && now() < self.settled.1.plus(DEFERRED_SECONDS)
+            && answered.any(|(_, place)| place.servers.iter().any(is_late))
     }
 
     /// Whether the router copies or deletes items beside its workers. It also notes the servers that it may empty.

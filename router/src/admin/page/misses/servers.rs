@@ -69,6 +69,8 @@ struct Known {
     /// The server's stores and deletes when its notes were last read to their end.
     read_at: Option<(u64, u64)>,
     silent_until: Tick,
+    /// Whether the last visit has failed or timed out.
+    is_late: bool,
 }
 
 /// What the router knows of its servers from their statistics.
@@ -84,6 +86,11 @@ impl Servers {
     /// The signs of a server. Other writers leave no doubt at a node whose notes the router reads.
     pub(super) fn signs(&self, server: &Address) -> Signs {
         self.known.get(server).map(Known::signs).unwrap_or_default()
+    }
+
+    /// Whether the last visit to a server has brought less than the next one may.
+    pub(super) fn is_late(&self, server: &Address) -> bool {
+        self.known.get(server).is_some_and(|known| known.is_late)
     }
 
     /// Visits `servers`, and forgets all others. A server that has not answered has no visit.
@@ -153,7 +160,8 @@ impl Known {
     }
 
     async fn visit(&mut self, server: &Server, plan: &Plan<'_>, notes_max: usize) -> Option<Visit> {
-        if now() < self.silent_until {
+        self.is_late = self.silent_until <= now();
+        if !self.is_late {
             return None;
         }
         let patience = match plan.shared.registry.state(&server.name) {
@@ -167,7 +175,7 @@ impl Known {
             Err(error) if error.kind() != io::ErrorKind::Unsupported => return None,
             // The server reports no memory limit, so it is probably another router.
             _ => {
-                self.silent_until = now().plus(ASK_AGAIN_SECONDS);
+                (self.silent_until, self.is_late) = (now().plus(ASK_AGAIN_SECONDS), false);
                 return None;
             }
         };
@@ -194,7 +202,8 @@ impl Known {
             self.ask_more(&mut line, &mut visit, (server, plan), notes_max),
         )
         .await;
-        self.line = matches!(asked, Ok(Ok(())) if plan.goes_on).then_some(line);
+        self.is_late = !matches!(asked, Ok(Ok(())));
+        self.line = (plan.goes_on && !self.is_late).then_some(line);
         Some(visit)
     }
 
