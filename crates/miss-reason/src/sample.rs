@@ -174,13 +174,19 @@ impl Sample {
         &self.recent[home(hash) % RECENT_PLACES]
     }
 
-    #[inline]
+    #[inline(always)]
     fn place(&self, hash: KeyHash) -> Option<&Place> {
         if hash.0 > self.noted_max.load(Relaxed) {
             return Some(self.recent(hash)).filter(|place| place.has(hash));
         }
-        let mut used = self.window(hash).take_while(|place| place.key.load(Relaxed) != 0);
-        used.find(|place| place.has(hash))
+        for place in self.window(hash) {
+            match place.key.load(Relaxed) {
+                key if key ^ hash.0 <= SPARE_BITS => return Some(place),
+                0 => break,
+                _ => {}
+            }
+        }
+        None
     }
 
     /// How the sample covers a key.
@@ -213,7 +219,7 @@ impl Sample {
     }
 
     /// Calls `examine` with the note of a key that has missed, and keeps the result beyond later writes.
-    #[inline]
+    #[inline(always)]
     pub fn missed(&self, hash: KeyHash, examine: impl FnOnce(Note) -> Finding) -> Finding {
         let Some(place) = self.place(hash) else {
             return Finding::Nothing;

@@ -11,11 +11,11 @@ use crate::counters::misses::{Get, Miss, MissLog};
 use crate::counters::{Registry, WorkerCounters};
 use crate::wire::request::KeyRequest;
 
-/// A busy worker follows one get in this many. Hits explain nothing, so it follows fewer once it has looked at
-/// `QUIET_LOOKS` gets since its last miss.
+/// A busy worker follows one get in this many.
 const EVERY: u32 = 16;
-const QUIET_EVERY: u32 = 128;
-const QUIET_LOOKS: u32 = 256;
+/// Hits explain nothing. After this many gets without a miss, a worker follows an eighth as many.
+const QUIET_GETS: u32 = 2048;
+const QUIET_PART: u32 = 8;
 /// Of a small sample, few gets are for one of its keys. A worker then hashes up to one key in this many to find them.
 const HASH_EVERY: u32 = 4;
 /// A worker follows all gets up to this rate and this burst, so that light traffic gets exact figures.
@@ -57,9 +57,9 @@ pub(crate) struct Follower {
     /// How many gets a followed one should stand for.
     every: u32,
     random: u32,
-    /// The worker's count of misses at the last look, and the looks since that has changed.
+    /// The worker's count of misses at the last look, and the gets since that has changed.
     misses: u64,
-    quiet_looks: u32,
+    quiet_gets: u32,
     /// How many more gets are all followed, as of `credited`.
     credit: u32,
     credited: Tick,
@@ -103,7 +103,7 @@ impl Follower {
             every: 1,
             random: 0x9E37_79B9,
             misses: 0,
-            quiet_looks: 0,
+            quiet_gets: 0,
             credit: ALL_BURST,
             credited: Tick::START,
         }
@@ -219,7 +219,7 @@ impl Follower {
     fn choose(&mut self, key: &[u8], now: Micros) -> Option<Followed> {
         let at = self.tick(now);
         let Some(MissLog { sample, .. }) = self.registry.misses.get() else {
-            self.until_next = QUIET_EVERY;
+            self.until_next = u32::MAX;
             return None;
         };
         // Marsaglia's xorshift. Fixed gaps could match a period of the client's requests.
@@ -237,16 +237,22 @@ impl Follower {
             (self.credit, self.credited) = (self.credit.saturating_add(earned).min(ALL_BURST), at);
         }
         let misses = self.counters.get_misses.get();
-        self.quiet_looks = match std::mem::replace(&mut self.misses, misses) == misses {
-            true => self.quiet_looks.saturating_add(1),
+        self.quiet_gets = match std::mem::replace(&mut self.misses, misses) == misses {
+            true => self.quiet_gets.saturating_add(self.stride),
             false => 0,
         };
-        let (every, hash_every) = match self.credit {
-            1.. => (1, 1),
-            0 if self.quiet_looks < QUIET_LOOKS => (EVERY, HASH_EVERY),
-            0 => (QUIET_EVERY, EVERY),
+        let part = if self.quiet_gets < QUIET_GETS {
+            1
+        } else {
+            QUIET_PART
         };
-        self.credit = self.credit.saturating_sub(1);
+        let (every, hash_every) = match self.credit.checked_sub(part) {
+            Some(credit) => {
+                self.credit = credit;
+                (part, part)
+            }
+            None => (part * EVERY, part * HASH_EVERY),
+        };
         (self.every, self.stride) = (every, (every >> sample.level()).max(hash_every));
         self.until_next = ((self.random >> 16) * (2 * self.stride - 1)) >> 16;
         let (weight, note) = (weight?, sample.read(hash));
