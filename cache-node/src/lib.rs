@@ -18,6 +18,8 @@ pub mod config;
 mod latency;
 pub mod store;
 
+mod selections;
+
 mod clients;
 mod fetches;
 mod flash_tier;
@@ -26,7 +28,6 @@ mod log;
 mod miss_reasons;
 mod persist;
 mod reuse;
-mod selections;
 mod tls;
 
 mod folders;
