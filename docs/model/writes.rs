@@ -1,17 +1,21 @@
 //! Writes to one key of which several servers hold copies, as `router/src/route/pool/copies` makes them.
 //!
-//! Commands to different servers overlap in every order and take any time, and a server may evict the key at any moment. Gets need no
-//! operations of their own: at every moment somebody may read any server. A design is
+//! Commands to different servers overlap in every order and take any time. Gets need no operations of their own: at
+//! every moment a client may read any server that has no pending delete. A design is
 //!
-//! - STALE if a server holds a value that was known (acknowledged, or readable) before a write began that has been acknowledged since;
-//! - SPLIT if everything has ended and two servers hold different values.
+//! - STALE if such a server holds a value that a newer write has replaced;
+//! - SPLIT if everything has ended, and two servers hold different values;
+//! - TWICE if a lock gets a second holder, or two increments start from the same value;
+//! - LOST if everything has ended, and no server holds the last value, although none was evicted.
 //!
-//! `rustc -O --edition 2021 writes.rs && ./writes [--ops 4] [--servers 3] [--trace]`
+//! `rustc -O --edition 2021 writes.rs && ./writes [--ops 3] [--servers 3] [--trace]`
 
 use std::collections::{HashSet, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Item {
+    #[default]
     Nothing,
     /// An item without a value, whose cas unique only this operation knows.
     Claim(u8),
@@ -22,118 +26,154 @@ enum Item {
 enum Kind {
     Set,
     Delete,
-    /// A store that the leader seemed to refuse, so that it was asked alone; and it did not.
-    Alone,
-    /// A set that stores only if nobody has written since its client missed the key.
-    Fill,
-    /// A get that finds nothing at another server than the leader, and copies what the leader has.
-    Copy,
-    /// An `incr` or `replace`. The other servers keep their items, and get the result by compare-and-swap.
+    Add,
+    /// An `incr`, an `append` or another command that needs the item.
     Change,
+    /// Copies the item to a server that lacks it.
+    Copy,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Weather {
+    Calm,
+    /// Any server may evict a value, also the leader in the middle of a write.
+    Evictions,
+    /// The router of the first operation cannot reach server 0, so the routers disagree on the leader.
+    Partition,
+    /// Server 0 dies at some moment.
+    Death,
+    /// A partition in which claims and turns vanish too, as after a long pause. A write then replaces the values
+    /// before it only once it is acknowledged, and TWICE and LOST can happen.
+    Storm,
 }
 
 /// What holds the design together. Each is left out once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
+    TakeTurns,
     ClaimFirst,
-    DeleteWhereRefused,
-    AcknowledgeLast,
-    DeleteAtLeaderFirst,
-    CopyFromLeaderOnly,
-    CompareAndSwap,
-    ReadLeaderAgain,
-    TryAgain,
+    AnnounceFirst,
+    AnnounceAgain,
+    DeleteOnce,
+    YieldToClaims,
+    FinishAtFollowers,
+    DeleteWhereDisturbed,
+    CopyAsksSource,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Command {
-    Set,
-    Claim,
-    /// On condition that the claim is still there.
-    Store,
-    GiveBack,
-    Delete,
-}
-
-impl Command {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Set => "sets",
-            Self::Claim => "claims",
-            Self::Store => "stores, if its claim is there,",
-            Self::GiveBack => "gives back its claim",
-            Self::Delete => "deletes",
-        }
-    }
-}
-
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Step {
-    /// At all these servers, in any order.
-    Do(Command, u8),
-    Acknowledge,
-    End,
+    /// Takes the turn at a server and reads its item. A set claims the followers in the same step.
+    #[default]
+    Take,
+    ReadAgain,
+    Claim,
+    Announce,
+    Run,
+    ReadResult,
+    AnnounceAgain,
+    Store,
+    Release,
+    Clean,
+    CopyAskTarget,
+    CopyAskSource,
+    CopyRead,
+    CopyStore,
+    Ended,
 }
 
-const LEADER: u8 = 1;
-/// How often a change tries to store its result at another server.
-const STORES: u8 = 3;
-
-/// The steps of a change.
-const LOOK: u8 = 0;
-const DECIDE: u8 = 1;
-const READ: u8 = 2;
-const STORE: u8 = 3;
-/// The value of a change that found none at the leader.
-const NO_VALUE: u8 = u8::MAX;
+const SERVERS_MAX: usize = 3;
+const OPS_MAX: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Op {
-    begun: bool,
-    ended: bool,
-    step: u8,
-    command: Option<Command>,
-    /// Servers that have yet to carry it out, and those that found something else than the claim.
+    step: Step,
+    has_begun: bool,
+    /// Sets of servers: those that the step has yet to reach, and those that did not answer.
     todo: u8,
+    missed: u8,
+    /// Those that it has claimed, and those among them whose item had not changed since it was read.
+    claimed: u8,
+    trusted: u8,
+    /// Those where its store was refused, and those among them that held another value then.
     refused: u8,
-    /// What was known when it began.
+    foreign: u8,
+    seen: [Item; SERVERS_MAX],
+    /// Whether the pending deletes have changed while it read the servers.
+    has_outdated_reads: bool,
+    has_lost_turn: bool,
+    /// The servers at which a set has found the turn taken.
+    waited: u8,
+    /// The leader of a write, or the target of a copy. A copy also has a source.
+    leader: u8,
+    source: u8,
+    value: Option<u8>,
+    /// The values that were known when it began.
     knew: u8,
-    value: u8,
-    /// The server that a copy is for.
-    place: u8,
-    /// The servers whose cas unique is still the one that a change has seen.
-    unchanged: u8,
-    stores: u8,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct State {
-    items: Vec<Item>,
-    ops: Vec<Op>,
+    items: [Item; SERVERS_MAX],
+    turns: [Option<u8>; SERVERS_MAX],
+    ops: [Op; OPS_MAX],
+    /// Sets of servers.
+    pending: u8,
+    dead: u8,
     /// Sets of values.
     known: u8,
-    dead: u8,
+    replaced: u8,
+    /// The value that one server would hold now.
+    current: Option<u8>,
+    is_given_twice: bool,
 }
 
-/// What an operation does at a server. An eviction has no operation.
-type Event = (Option<usize>, &'static str, usize);
+/// What an operation does at a server. Faults have no operation.
+type Event = (Option<usize>, Step, &'static str, usize);
+
+fn members(set: u8) -> impl Iterator<Item = usize> {
+    (0..SERVERS_MAX).filter(move |server| set >> server & 1 != 0)
+}
 
 impl State {
-    fn put(&mut self, server: usize, item: Item) {
-        self.items[server] = item;
-        self.ops.iter_mut().for_each(|op| op.unchanged &= !(1 << server));
+    fn set_pending(&mut self, servers: u8) {
+        self.pending = servers;
+        for op in &mut self.ops {
+            op.has_outdated_reads |= op.has_begun && matches!(op.step, Step::Take | Step::ReadAgain);
+        }
     }
 
-    fn end(&mut self, number: usize) {
-        self.ops[number] = Op {
-            begun: true,
-            ended: true,
-            ..Op::default()
-        };
+    fn readable_values(&self) -> u8 {
+        let readable = self.items.iter().enumerate();
+        let readable = readable.filter(|(server, _)| (self.pending | self.dead) >> server & 1 == 0);
+        readable.fold(0, |all, (_, item)| match item {
+            Item::Value(value) => all | 1 << value,
+            Item::Nothing | Item::Claim(_) => all,
+        })
+    }
+}
+
+/// The standard hash would take most of the time.
+#[derive(Default)]
+struct Fnv(u64);
+
+impl Hasher for Fnv {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_isize(isize::from(*byte)));
+    }
+
+    fn write_isize(&mut self, number: isize) {
+        self.0 = (self.0 ^ number as u64).wrapping_mul(0x100_0000_01B3);
+    }
+
+    fn finish(&self) -> u64 {
+        (self.0 ^ self.0 >> 32).wrapping_mul(0x9E37_79B9_7F4A_7C15)
     }
 }
 
 struct Design<'d> {
     servers: usize,
+    weather: Weather,
     without: Option<Rule>,
     mix: &'d [Kind],
 }
@@ -143,283 +183,391 @@ impl Design<'_> {
         self.without != Some(rule)
     }
 
-    fn next(&self, kind: Kind, op: &Op) -> Step {
-        use Command::{Claim, Delete, GiveBack, Set, Store};
-        let all = (1 << self.servers) - 1;
-        let others = all & !LEADER;
-        let steps: &[(Option<Command>, u8)] = match kind {
-            Kind::Delete if self.has(Rule::DeleteAtLeaderFirst) => {
-                &[(Some(Delete), LEADER), (Some(Delete), others), (None, 0)]
-            }
-            Kind::Delete => &[(Some(Delete), all), (None, 0)],
-            Kind::Alone => &[(Some(Set), LEADER), (Some(Delete), others), (None, 0)],
-            Kind::Fill if op.step >= 2 && op.refused & LEADER != 0 => {
-                &[(None, 0), (None, 0), (Some(GiveBack), others)]
-            }
-            Kind::Set if !self.has(Rule::ClaimFirst) => &[(Some(Set), all), (None, 0)],
-            Kind::Set if !self.has(Rule::AcknowledgeLast) => &[
-                (Some(Claim), others),
-                (Some(Set), LEADER),
-                (None, 0),
-                (Some(Store), others),
-                (Some(Delete), op.refused),
-            ],
-            Kind::Set | Kind::Fill => &[
-                (Some(Claim), others),
-                (Some(if kind == Kind::Fill { Store } else { Set }), LEADER),
-                (Some(Store), others),
-                (Some(Delete), op.refused),
-                (None, 0),
-            ],
-            Kind::Copy | Kind::Change => &[],
-        };
-        match steps.get(usize::from(op.step)) {
-            Some((Some(Delete), servers))
-                if *servers == op.refused && !self.has(Rule::DeleteWhereRefused) =>
-            {
-                Step::Do(Delete, 0)
-            }
-            Some((Some(command), servers)) => Step::Do(*command, *servers),
-            Some((None, _)) => Step::Acknowledge,
-            None => Step::End,
+    fn all(&self) -> u8 {
+        (1 << self.servers) - 1
+    }
+
+    fn unreachable_for(&self, number: usize) -> u8 {
+        u8::from(number == 0 && matches!(self.weather, Weather::Partition | Weather::Storm))
+    }
+
+    /// The write takes effect. `None` is a delete.
+    fn take_effect(&self, state: &mut State, value: Option<u8>) {
+        if self.weather != Weather::Storm && state.current != value {
+            state.replaced |= state.current.map_or(0, |old| 1 << old);
+            state.current = value;
         }
     }
 
-    /// Goes on to the next commands once all of a step are carried out.
+    /// The value of operation `number` takes effect. `base` is the value that it was made from.
+    fn apply(&self, state: &mut State, number: usize, base: Option<u8>) {
+        let is_wrong_base = match self.mix[number] {
+            Kind::Add => state.current.is_some() && self.weather != Weather::Evictions,
+            Kind::Change => state.current != base,
+            _ => false,
+        };
+        state.is_given_twice |= is_wrong_base && self.weather != Weather::Storm;
+        state.ops[number].value = Some(number as u8 + 1);
+        self.take_effect(state, Some(number as u8 + 1));
+    }
+
+    /// The leader has failed or lost the item. The router knows the result, and the followers get it.
+    fn finish_at_followers(&self, state: &mut State, number: usize) {
+        let op = &mut state.ops[number];
+        if self.mix[number] == Kind::Change {
+            op.claimed &= op.trusted;
+        }
+        let Op { seen, leader, .. } = *op;
+        if op.claimed == 0 || !self.has(Rule::FinishAtFollowers) {
+            op.value = None;
+        } else if op.value.is_none() {
+            let base = match seen[usize::from(leader)] {
+                Item::Value(value) => Some(value),
+                Item::Nothing | Item::Claim(_) => None,
+            };
+            // The value takes effect once the router has announced the failed leader.
+            op.value = Some(number as u8 + 1);
+            op.source = base.map_or(u8::MAX, |base| base + 1);
+        }
+    }
+
+    /// Carries out the present step of a write at one server. Returns `None` if it must wait.
+    fn write_at(&self, state: &mut State, number: usize, server: usize) -> Option<&'static str> {
+        let (op, bit, own) = (state.ops[number], 1 << server, number as u8);
+        let (item, kind) = (state.items[server], self.mix[number]);
+        state.ops[number].todo &= !bit;
+        if matches!(op.step, Step::Announce | Step::AnnounceAgain) {
+            state.set_pending(state.pending | bit);
+            return Some("is announced");
+        }
+        if (state.dead | self.unreachable_for(number)) & bit != 0 {
+            state.ops[number].missed |= bit;
+            if matches!(op.step, Step::Run | Step::ReadResult) {
+                self.finish_at_followers(state, number);
+            }
+            return Some("fails");
+        }
+        let claim = |state: &mut State| {
+            state.ops[number].claimed |= bit;
+            if self.has(Rule::ClaimFirst) || kind != Kind::Set {
+                state.items[server] = Item::Claim(own);
+            }
+        };
+        match op.step {
+            Step::Take if state.turns[server].is_some() => return None,
+            Step::Take | Step::ReadAgain => {
+                if op.step == Step::Take && self.has(Rule::TakeTurns) {
+                    state.turns[server] = Some(own);
+                }
+                if kind != Kind::Set {
+                    state.ops[number].seen[server] = match item {
+                        Item::Claim(_) => Item::Claim(0),
+                        item => item,
+                    };
+                }
+                if kind == Kind::Set && server != usize::from(op.leader) && op.waited & bit == 0 {
+                    claim(state);
+                }
+            }
+            Step::Claim => {
+                if matches!(item, Item::Value(_)) && item == op.seen[server] {
+                    state.ops[number].trusted |= bit;
+                }
+                claim(state);
+            }
+            Step::Run => match (kind, item) {
+                (Kind::Add | Kind::Change, _) if state.pending & bit != 0 => return Some("gives up"),
+                (Kind::Add, _) if item != Item::Claim(own) => return Some("is refused"),
+                (Kind::Change, Item::Nothing | Item::Claim(_)) => {
+                    // The claim may be that of a copy, which would bring the old value.
+                    state.ops[number].refused |= bit;
+                    self.finish_at_followers(state, number);
+                }
+                _ => {
+                    let base = match item {
+                        Item::Value(value) => Some(value),
+                        Item::Nothing | Item::Claim(_) => None,
+                    };
+                    self.apply(state, number, base);
+                    state.items[server] = Item::Value(own + 1);
+                    state.ops[number].claimed &= !bit;
+                }
+            },
+            Step::ReadResult => match item {
+                Item::Value(value) => state.ops[number].value = Some(value),
+                Item::Nothing | Item::Claim(_) => self.finish_at_followers(state, number),
+            },
+            Step::Store if item == Item::Claim(own) || kind == Kind::Set && !self.has(Rule::ClaimFirst) => {
+                let value = op.value.filter(|_| op.claimed & bit != 0);
+                if value.is_some() && op.source != 0 {
+                    state.ops[number].source = 0;
+                    self.apply(state, number, (op.source != u8::MAX).then(|| op.source - 1));
+                }
+                // A set that waits for its turn may have destroyed this copy. The claim makes others wait for that set.
+                let has_lost_leader = kind != Kind::Delete && op.missed >> op.leader & 1 != 0;
+                state.items[server] = match value {
+                    None if has_lost_leader => item,
+                    value => value.map_or(Item::Nothing, Item::Value),
+                };
+            }
+            Step::Store => state.ops[number].refused |= bit,
+            Step::Release => {
+                if matches!(item, Item::Value(_)) {
+                    state.ops[number].foreign |= op.refused & bit;
+                }
+                match state.turns[server] == Some(own) {
+                    true => state.turns[server] = None,
+                    false => state.ops[number].has_lost_turn = true,
+                }
+            }
+            _ => state.items[server] = Item::Nothing,
+        }
+        Some("")
+    }
+
+    /// Chooses the leader from what the servers hold, and returns the next step.
+    fn decide(&self, state: &mut State, number: usize) -> (Step, u8) {
+        let (kind, op) = (self.mix[number], &mut state.ops[number]);
+        let (reached, seen) = (self.all() & !op.missed, op.seen);
+        let readable = reached & !state.pending;
+        let holder = members(readable).find(|server| matches!(seen[*server], Item::Value(_)));
+        let has_claim = members(readable).any(|server| matches!(seen[server], Item::Claim(_)));
+        if kind == Kind::Set {
+            if op.missed >> op.leader & 1 != 0 {
+                op.leader = reached.trailing_zeros() as u8;
+            }
+            let followers = reached & !(1 << op.leader);
+            return (Step::Claim, if op.waited == 0 { 0 } else { followers });
+        }
+        if std::mem::take(&mut op.has_outdated_reads) {
+            return (Step::ReadAgain, reached);
+        }
+        match (kind, holder) {
+            (Kind::Delete, _) => (Step::Claim, reached),
+            (Kind::Add, Some(_)) => (Step::Release, reached),
+            (_, Some(leader)) => {
+                op.leader = leader as u8;
+                (Step::Claim, reached & !(1 << leader))
+            }
+            // A set that waits for its turn may have claimed the only copy.
+            _ if readable == 0 || has_claim && self.has(Rule::YieldToClaims) => (Step::Release, reached),
+            (Kind::Add, None) => {
+                op.leader = readable.trailing_zeros() as u8;
+                (Step::Claim, reached)
+            }
+            _ => (Step::Release, reached),
+        }
+    }
+
+    /// Goes on when a step of a write has reached all its servers.
     fn advance(&self, state: &mut State, number: usize) {
         let kind = self.mix[number];
-        while state.ops[number].todo == 0 && !state.ops[number].ended {
+        while state.ops[number].todo == 0 && state.ops[number].step != Step::Ended {
+            let op = state.ops[number];
+            let (reached, leader) = (self.all() & !op.missed, 1 << op.leader);
+            let only_if = |is_so: bool, servers: u8| if is_so { servers } else { 0 };
+            let has_run = op.value.is_some() && op.source == 0;
+            let next = match op.step {
+                Step::Take | Step::ReadAgain => self.decide(state, number),
+                Step::Claim => (Step::Announce, only_if(self.has(Rule::AnnounceFirst), op.missed)),
+                Step::Announce if kind == Kind::Delete => {
+                    self.take_effect(state, None);
+                    (Step::AnnounceAgain, only_if(op.missed.count_ones() > 1, op.missed))
+                }
+                Step::Announce => (Step::Run, leader),
+                Step::Run => (Step::ReadResult, only_if(kind == Kind::Change && has_run, leader)),
+                Step::ReadResult => {
+                    let is_needed = self.has(Rule::AnnounceAgain) || op.missed & leader != 0;
+                    (Step::AnnounceAgain, only_if(is_needed, op.missed))
+                }
+                Step::AnnounceAgain => (Step::Store, reached & (op.claimed | !leader)),
+                Step::Store => (Step::Release, reached),
+                Step::Release if kind == Kind::Delete && op.missed != 0 && !self.has(Rule::DeleteOnce) => {
+                    (Step::Clean, reached)
+                }
+                Step::Release => {
+                    let has_written = op.claimed != 0 || op.value.is_some();
+                    let disturbed = op.foreign | only_if(op.has_lost_turn && has_written, reached & !leader);
+                    let disturbed = disturbed | only_if(op.has_lost_turn, op.refused);
+                    (Step::Clean, only_if(self.has(Rule::DeleteWhereDisturbed), disturbed))
+                }
+                _ => {
+                    // A copy may then have come from a missed server, so the client gets an error.
+                    let has_failed = op.has_lost_turn && op.missed != 0;
+                    let is_done = (op.value.is_some() || kind == Kind::Delete) && !has_failed;
+                    state.replaced |= only_if(is_done, op.knew);
+                    state.ops[number] = Op::default();
+                    (Step::Ended, 0)
+                }
+            };
             let op = &mut state.ops[number];
-            match self.next(kind, op) {
-                Step::Do(command, servers) => {
-                    (op.command, op.todo) = (Some(command), servers);
-                    if command == Command::Store {
-                        op.refused = 0;
+            (op.step, op.todo) = next;
+            // States that differ only in what no later step reads count as one.
+            if !matches!(op.step, Step::Take | Step::ReadAgain | Step::Claim) {
+                let has_base = kind == Kind::Change && !matches!(op.step, Step::Store | Step::Release | Step::Clean);
+                let base = |server| has_base && server == usize::from(op.leader);
+                op.seen = std::array::from_fn(|server| if base(server) { op.seen[server] } else { Item::Nothing });
+                (op.waited, op.has_outdated_reads) = (0, false);
+                op.trusted &= only_if(has_base, op.trusted);
+            }
+        }
+    }
+
+    fn write(&self, state: &State, number: usize, found: &mut Vec<(Event, State)>) {
+        let mut begun = state.clone();
+        if !state.ops[number].has_begun {
+            begun.ops[number] = Op {
+                has_begun: true,
+                todo: self.all(),
+                leader: self.unreachable_for(number),
+                knew: if self.weather == Weather::Storm { state.known } else { 0 },
+                ..Op::default()
+            };
+        }
+        let op = begun.ops[number];
+        for server in members(op.todo) {
+            let mut after = begun.clone();
+            let what = match self.write_at(&mut after, number, server) {
+                Some(what) => what,
+                // The claim of a set follows its request for the turn, whatever the answer is.
+                None if self.mix[number] == Kind::Set && op.waited >> server & 1 == 0 => {
+                    after = begun.clone();
+                    after.ops[number].waited |= 1 << server;
+                    if server != usize::from(op.leader) {
+                        after.items[server] = Item::Claim(number as u8);
+                    }
+                    // It keeps only the turns before the one that it waits for.
+                    for later in server..self.servers {
+                        if after.turns[later].take_if(|owner| *owner == number as u8).is_some() {
+                            after.ops[number].todo |= 1 << later;
+                            after.ops[number].waited |= 1 << later;
+                        }
+                    }
+                    "must wait"
+                }
+                None => continue,
+            };
+            self.advance(&mut after, number);
+            found.push(((Some(number), op.step, what, server), after));
+        }
+    }
+
+    /// A copy claims a missing key, makes sure that no write has its turn, reads another server, and stores.
+    fn copy(&self, state: &State, number: usize, found: &mut Vec<(Event, State)>) {
+        let (op, claim) = (state.ops[number], Item::Claim(number as u8));
+        let (target, source) = (usize::from(op.leader), usize::from(op.source));
+        for server in members(self.all() & !state.dead & !self.unreachable_for(number)) {
+            let mut after = state.clone();
+            let then = &mut after.ops[number];
+            let is_busy = state.turns[server].is_some();
+            then.step = match op.step {
+                Step::Take if state.items[server] == Item::Nothing => {
+                    (then.leader, after.items[server]) = (server as u8, claim);
+                    Step::CopyAskTarget
+                }
+                Step::CopyAskTarget if server == target && is_busy => Step::CopyStore,
+                Step::CopyAskTarget if server == target => Step::CopyAskSource,
+                Step::CopyAskSource if server != target && state.pending >> server & 1 == 0 => {
+                    then.source = server as u8;
+                    match is_busy && self.has(Rule::CopyAsksSource) {
+                        true => Step::CopyStore,
+                        false => Step::CopyRead,
                     }
                 }
-                Step::Acknowledge => {
-                    let value = if kind == Kind::Delete { 0 } else { 1 << op.value };
-                    state.dead |= op.knew & !value;
-                    state.known |= value;
-                    op.knew = 0;
+                Step::CopyRead if server == source => {
+                    if let Item::Value(value) = state.items[server] {
+                        then.value = Some(value);
+                    }
+                    Step::CopyStore
                 }
-                Step::End => state.end(number),
+                Step::CopyStore if server == target => {
+                    if state.items[server] == claim {
+                        after.items[server] = op.value.map_or(Item::Nothing, Item::Value);
+                    }
+                    *then = Op::default();
+                    Step::Ended
+                }
+                _ => continue,
+            };
+            found.push(((Some(number), op.step, "", server), after));
+        }
+    }
+
+    fn faults(&self, state: &State, found: &mut Vec<(Event, State)>) {
+        for server in members(self.all() & !state.dead) {
+            let mut happen = |what, change: &dyn Fn(&mut State)| {
+                let mut after = state.clone();
+                change(&mut after);
+                found.push(((None, Step::Ended, what, server), after));
+            };
+            let is_evicted = match state.items[server] {
+                Item::Nothing => false,
+                Item::Claim(_) => self.weather == Weather::Storm,
+                Item::Value(_) => matches!(self.weather, Weather::Evictions | Weather::Storm),
+            };
+            if is_evicted {
+                happen("the item is evicted", &|state| state.items[server] = Item::Nothing);
             }
-            state.ops[number].step += u8::from(!state.ops[number].ended);
+            if self.weather == Weather::Storm && state.turns[server].is_some() {
+                happen("the turn expires", &|state| state.turns[server] = None);
+            }
+            if self.weather == Weather::Death && server == 0 {
+                happen("the server dies", &|state| state.dead = 1);
+            }
+            if state.pending >> server & 1 != 0 {
+                happen("the pending delete is applied", &|state| {
+                    state.items[server] = Item::Nothing;
+                    state.set_pending(state.pending & !(1 << server));
+                });
+            }
         }
     }
 
     /// All that may happen next, and what it is called.
     fn successors(&self, state: &State) -> Vec<(Event, State)> {
         let mut found = Vec::new();
-        for server in 0..self.servers {
-            if state.items[server] != Item::Nothing {
-                let mut after = state.clone();
-                after.put(server, Item::Nothing);
-                found.push(((None, "the item is evicted", server), after));
-            }
-        }
+        self.faults(state, &mut found);
         for (number, kind) in self.mix.iter().enumerate() {
-            if state.ops[number].ended {
-                continue;
-            }
-            if *kind == Kind::Copy {
-                self.copy(state, number, &mut found);
-                continue;
-            }
-            if *kind == Kind::Change {
-                self.change(state, number, &mut found);
-                continue;
-            }
-            let mut begun = state.clone();
-            if !begun.ops[number].begun {
-                begun.ops[number] = Op {
-                    begun: true,
-                    knew: state.known,
-                    value: number as u8 + 1,
-                    ..Op::default()
-                };
-                if *kind == Kind::Fill {
-                    if state.items[0] == Item::Nothing {
-                        begun.put(0, Item::Claim(number as u8));
-                        found.push(((Some(number), "its client misses", 0), begun));
-                    }
-                    continue;
-                }
-            }
-            self.advance(&mut begun, number);
-            let Some(command) = begun.ops[number].command else {
-                continue;
-            };
-            for server in (0..self.servers).filter(|server| begun.ops[number].todo >> server & 1 != 0) {
-                let mut after = begun.clone();
-                let (item, value) = (after.items[server], after.ops[number].value);
-                let (mine, bit) = (item == Item::Claim(number as u8), 1 << server);
-                after.ops[number].todo &= !bit;
-                match command {
-                    Command::Set => after.put(server, Item::Value(value)),
-                    Command::Claim => after.put(server, Item::Claim(number as u8)),
-                    Command::Store if mine => after.put(server, Item::Value(value)),
-                    // At the leader of a fill an item that is gone is a refusal, too; elsewhere there is nothing to delete then.
-                    Command::Store if item != Item::Nothing || server == 0 => {
-                        after.ops[number].refused |= bit
-                    }
-                    Command::Store => {}
-                    Command::GiveBack if !mine => {}
-                    Command::GiveBack | Command::Delete => after.put(server, Item::Nothing),
-                }
-                self.advance(&mut after, number);
-                found.push(((Some(number), command.name(), server), after));
+            match kind {
+                _ if state.ops[number].step == Step::Ended => {}
+                Kind::Copy => self.copy(state, number, &mut found),
+                _ => self.write(state, number, &mut found),
             }
         }
         found
     }
 
-    fn copy(&self, state: &State, number: usize, found: &mut Vec<(Event, State)>) {
-        let op = state.ops[number];
-        let claim = Item::Claim(number as u8);
-        for server in 0..self.servers {
-            let mut after = state.clone();
-            let then = &mut after.ops[number];
-            let what = match op.step {
-                0 if state.items[server] == Item::Nothing
-                    && (server > 0 || !self.has(Rule::CopyFromLeaderOnly)) =>
-                {
-                    *then = Op {
-                        begun: true,
-                        step: 1,
-                        place: server as u8,
-                        ..op
-                    };
-                    after.put(server, claim);
-                    "claims"
-                }
-                1 if server != usize::from(op.place)
-                    && (server == 0 || !self.has(Rule::CopyFromLeaderOnly)) =>
-                {
-                    match state.items[server] {
-                        Item::Value(value) => *then = Op { step: 2, value, ..op },
-                        _ => after.end(number),
-                    }
-                    "reads"
-                }
-                2 if server == usize::from(op.place) => {
-                    if state.items[server] == claim {
-                        after.put(server, Item::Value(op.value));
-                    }
-                    after.end(number);
-                    "stores, if its claim is there,"
-                }
-                _ => continue,
-            };
-            found.push(((Some(number), what, server), after));
-        }
-    }
-
-    /// A change looks at the other servers, runs at the leader, reads the result there, and stores it at the others.
-    fn change(&self, state: &State, number: usize, found: &mut Vec<(Event, State)>) {
-        let mut begun = state.clone();
-        if !state.ops[number].begun {
-            begun.ops[number] = Op {
-                begun: true,
-                knew: state.known,
-                todo: ((1 << self.servers) - 1) & !LEADER,
-                ..Op::default()
-            };
-        }
-        let op = begun.ops[number];
-        let servers = if op.todo == 0 { LEADER } else { op.todo };
-        for server in (0..self.servers).filter(|server| servers >> server & 1 != 0) {
-            let mut after = begun.clone();
-            let what = match op.step {
-                LOOK => self.look(&mut after, number, server),
-                DECIDE => self.decide(&mut after, number),
-                READ => {
-                    let then = &mut after.ops[number];
-                    then.value = match state.items[0] {
-                        _ if op.stores > 0 && !self.has(Rule::ReadLeaderAgain) => op.value,
-                        Item::Value(value) => value,
-                        Item::Nothing | Item::Claim(_) => NO_VALUE,
-                    };
-                    (then.step, then.todo, then.refused) = (STORE, op.refused, 0);
-                    "reads"
-                }
-                _ => self.store(&mut after, number, server),
-            };
-            found.push(((Some(number), what, server), after));
-        }
-    }
-
-    /// Notes the cas unique of another server. A missing key has none, so it is claimed.
-    fn look(&self, state: &mut State, number: usize, server: usize) -> &'static str {
-        if state.items[server] == Item::Nothing {
-            state.put(server, Item::Claim(number as u8));
-        }
-        let op = &mut state.ops[number];
-        op.unchanged |= 1 << server;
-        op.refused |= 1 << server;
-        op.todo &= !(1 << server);
-        if op.todo == 0 {
-            op.step = if op.stores == 0 { DECIDE } else { READ };
-        }
-        "looks"
-    }
-
-    fn decide(&self, state: &mut State, number: usize) -> &'static str {
-        if !matches!(state.items[0], Item::Value(_)) {
-            state.end(number);
-            return "is refused";
-        }
-        state.put(0, Item::Value(number as u8 + 1));
-        state.ops[number].step = READ;
-        "runs"
-    }
-
-    fn store(&self, state: &mut State, number: usize, server: usize) -> &'static str {
-        let Op { value, unchanged, .. } = state.ops[number];
-        let wins = unchanged >> server & 1 != 0 || !self.has(Rule::CompareAndSwap);
-        match (wins, value) {
-            (true, NO_VALUE) => state.put(server, Item::Nothing),
-            (true, value) => state.put(server, Item::Value(value)),
-            (false, _) => state.ops[number].refused |= 1 << server,
-        }
-        let op = &mut state.ops[number];
-        op.todo &= !(1 << server);
-        if op.todo == 0 {
-            op.stores += 1;
-            if op.refused != 0 && op.stores < STORES && self.has(Rule::TryAgain) {
-                (op.step, op.todo, op.refused) = (LOOK, op.refused, 0);
-            } else {
-                state.dead |= op.knew;
-                state.end(number);
-            }
-        }
-        if wins {
-            "stores"
-        } else {
-            "finds another item"
-        }
-    }
-
     /// What is wrong with a state.
     fn judge(&self, state: &State) -> Option<&'static str> {
-        let held = values(&state.items);
-        if held & state.dead != 0 {
-            return Some("STALE");
-        }
-        let ended = state.ops.iter().all(|op| op.ended);
-        (ended && held.count_ones() > 1).then_some("SPLIT")
+        let held = state.readable_values();
+        let has_ended = state.ops[..self.mix.len()].iter().all(|op| op.step == Step::Ended);
+        let may_lose = matches!(self.weather, Weather::Evictions | Weather::Storm);
+        let wrongs = [
+            ("STALE", held & state.replaced != 0),
+            ("SPLIT", has_ended && held.count_ones() > 1),
+            ("TWICE", state.is_given_twice),
+            ("LOST", has_ended && held == 0 && state.current.is_some() && !may_lose),
+        ];
+        wrongs.into_iter().find_map(|(name, is_so)| is_so.then_some(name))
     }
 
-    /// The first thing that is wrong, and the shortest way there; and how many states there are.
+    /// How many states there are, and the first thing that is wrong with the shortest way there.
     fn explore(&self) -> (usize, Option<(&'static str, Vec<String>)>) {
         let first = State {
-            items: vec![Item::Value(0); self.servers],
-            ops: vec![Op::default(); self.mix.len()],
-            known: 1,
+            items: std::array::from_fn(|server| match server < self.servers {
+                true => Item::Value(0),
+                false => Item::Nothing,
+            }),
+            turns: [None; SERVERS_MAX],
+            ops: [Op::default(); OPS_MAX],
+            pending: 0,
             dead: 0,
+            known: 1,
+            replaced: 0,
+            current: Some(0),
+            is_given_twice: false,
         };
-        let mut seen = HashSet::from([first.clone()]);
+        let mut seen = HashSet::<_, BuildHasherDefault<Fnv>>::from_iter([first.clone()]);
         // For each state in the order of the search: the one before it, and the event between them.
         let mut ways: Vec<Option<(usize, Event)>> = vec![None];
         let mut queue = VecDeque::from([(0, first)]);
@@ -427,13 +575,15 @@ impl Design<'_> {
             if let Some(wrong) = self.judge(&state) {
                 let way = std::iter::successors(ways[number], |(before, _)| ways[*before]);
                 let mut story = Vec::from_iter(way.map(|(_, event)| self.tell(event)));
+                story.push(format!("{:?}, {:?}", self.weather, self.mix));
                 story.reverse();
                 return (seen.len(), Some((wrong, story)));
             }
             for (event, mut after) in self.successors(&state) {
-                after.known |= values(&after.items);
-                if !seen.contains(&after) {
-                    seen.insert(after.clone());
+                if self.weather == Weather::Storm {
+                    after.known |= after.readable_values();
+                }
+                if seen.insert(after.clone()) {
                     queue.push_back((ways.len(), after));
                     ways.push(Some((number, event)));
                 }
@@ -442,33 +592,18 @@ impl Design<'_> {
         (seen.len(), None)
     }
 
-    fn tell(&self, (number, what, server): Event) -> String {
-        let who = number.map_or(String::new(), |number| {
-            format!("{number} {:?}: ", self.mix[number])
-        });
-        format!("{who}{what} at {server}")
+    fn tell(&self, (number, step, what, server): Event) -> String {
+        match number {
+            Some(number) => format!("{number} {:?}: {step:?} at {server} {what}", self.mix[number]),
+            None => format!("{what} at {server}"),
+        }
     }
 }
 
-fn values(items: &[Item]) -> u8 {
-    let held = items.iter().map(|item| match item {
-        Item::Value(value) => 1 << value,
-        Item::Nothing | Item::Claim(_) => 0,
-    });
-    held.fold(0, |all, one| all | one)
-}
-
-/// Every choice of up to `most` operations.
+/// Every choice of up to `most` operations. Only the place of the first one matters.
 fn mixes(most: usize) -> Vec<Vec<Kind>> {
-    const KINDS: [Kind; 6] = [
-        Kind::Set,
-        Kind::Delete,
-        Kind::Alone,
-        Kind::Fill,
-        Kind::Copy,
-        Kind::Change,
-    ];
-    let mut all = vec![(0, Vec::new())];
+    const KINDS: [Kind; 5] = [Kind::Set, Kind::Delete, Kind::Add, Kind::Change, Kind::Copy];
+    let mut all = Vec::from_iter(KINDS.map(|kind| (0, vec![kind])));
     let mut at = 0;
     while let Some((from, mix)) = all.get(at).cloned() {
         if mix.len() < most {
@@ -485,33 +620,49 @@ fn main() {
         let at = args.iter().position(|arg| arg == name);
         at.map_or(default, |at| args[at + 1].parse().expect("a number"))
     };
-    let (most, servers) = (number("--ops", 3), number("--servers", 2));
+    let (mixes, servers) = (mixes(number("--ops", OPS_MAX).min(OPS_MAX)), number("--servers", 2));
+    assert!((2..=SERVERS_MAX).contains(&servers), "--servers is 2 or 3");
+    let weathers = [
+        Weather::Calm,
+        Weather::Evictions,
+        Weather::Partition,
+        Weather::Death,
+        Weather::Storm,
+    ];
     let mut failed = false;
     for without in [
         None,
+        Some(Rule::TakeTurns),
         Some(Rule::ClaimFirst),
-        Some(Rule::DeleteWhereRefused),
-        Some(Rule::AcknowledgeLast),
-        Some(Rule::DeleteAtLeaderFirst),
-        Some(Rule::CopyFromLeaderOnly),
-        Some(Rule::CompareAndSwap),
-        Some(Rule::ReadLeaderAgain),
-        Some(Rule::TryAgain),
+        Some(Rule::AnnounceFirst),
+        Some(Rule::AnnounceAgain),
+        Some(Rule::DeleteOnce),
+        Some(Rule::YieldToClaims),
+        Some(Rule::FinishAtFollowers),
+        Some(Rule::DeleteWhereDisturbed),
+        Some(Rule::CopyAsksSource),
     ] {
-        let (mut states, mut wrong) = (0, None);
-        for mix in &mixes(most) {
-            let (more, found) = Design {
+        let mut states = 0;
+        let mut runs = mixes.iter().flat_map(|mix| weathers.map(|weather| (mix, weather)));
+        let wrong = runs.find_map(|(mix, weather)| {
+            // Three writes in a storm have too many states.
+            let writes = mix.iter().filter(|kind| **kind != Kind::Copy).count();
+            let is_ordered = mix.is_sorted_by_key(|kind| *kind as u8);
+            match weather {
+                Weather::Storm if writes > 2 => return None,
+                Weather::Calm | Weather::Evictions | Weather::Death if !is_ordered => return None,
+                _ => {}
+            }
+            let design = Design {
                 servers,
+                weather,
                 without,
                 mix,
-            }
-            .explore();
+            };
+            let (more, wrong) = design.explore();
             states += more;
-            wrong = found;
-            if wrong.is_some() {
-                break;
-            }
-        }
+            wrong
+        });
         let name = without.map_or("all rules".to_owned(), |rule| format!("without {rule:?}"));
         let outcome = wrong.as_ref().map_or("holds", |(wrong, _)| wrong);
         let is_expected = wrong.is_some() == without.is_some();
