@@ -160,6 +160,8 @@ worker_counters! {
         "Gets that shared the request of another client (CoalesceRoute)";
     background_dropped "router_detached_dropped_total" ["background_dropped"]
         "Background requests that were dropped because too many were in progress";
+    overdue_requests "router_overdue_requests_total" []
+        "Requests that got an error because they waited inside the router beyond their deadline";
     suspended_requests "router_suspended_requests" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
     dev_null "" ["dev_null_requests"] "Requests that a NullRoute answered";
     flushes "" ["cmd_flush"] "Times a client flushed all servers";

@@ -16,6 +16,7 @@ use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::reloads::ConfigId;
+use crate::route::engine::deadline::SERVER_WAITS_MAX;
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
@@ -236,6 +237,8 @@ impl Core {
             }
             id
         };
+        let slowest = config.servers().map(|(_, server)| server.server_timeout.max(server.connect_timeout));
+        worker.allowed_wait.set(slowest.max().unwrap_or_default().saturating_mul(SERVER_WAITS_MAX));
         let mut builder = Builder {
             connect: &mut connect,
             invalidations: Arc::clone(&shared.invalidations),
@@ -361,7 +364,7 @@ impl Core {
         self.end_crowding();
         self.flush_clients();
         self.share_client_memory();
-        self.nearest = nearer(self.nearest, self.calls.worker.next_timer());
+        self.nearest = nearer(self.nearest, self.next_task_timer());
         if self.has_work() {
             self.ready.requeue(Token::Unfinished);
         }
@@ -393,6 +396,7 @@ impl Core {
 
     pub(super) fn on_time(&mut self) {
         self.calls.worker.on_time();
+        walk::check_tasks(self);
         let mut dead = Vec::new();
         let all: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
         for id in all {
@@ -445,10 +449,11 @@ impl Core {
             .iter()
             .filter_map(|(_, upstream)| upstream.deadline())
             .min();
-        nearer(
-            nearer(servers, self.client_memory.check_at),
-            self.calls.worker.next_timer(),
-        )
+        nearer(nearer(servers, self.client_memory.check_at), self.next_task_timer())
+    }
+
+    fn next_task_timer(&self) -> Option<Micros> {
+        nearer(self.calls.worker.next_timer(), self.calls.next_check())
     }
 }
 

@@ -19,7 +19,7 @@ use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{Attempt, ClientId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
+use crate::wire::ids::{Attempt, ClientId, FrameId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -115,7 +115,12 @@ impl RequestSink for Core {
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match target.to {
             ReplyTo::Client { id, seq } => self.sessions.answer_client((id, seq), target, reply),
-            ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
+            ReplyTo::Frame(id) => {
+                if matches!(reply, ReplyRef::Failed { .. }) {
+                    self.forget_untouched(id);
+                }
+                self.sessions.answer_frame(id, target, reply);
+            }
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
             ReplyTo::Discard => self.sessions.count_discarded_reply(target, reply),
             ReplyTo::Superseded => self.calls.worker.discard_late(target.expect, reply),
@@ -134,6 +139,9 @@ impl RequestSink for Core {
     }
 
     fn client(&self, to: ReplyTo) -> Option<ClientId> {
+        if let Some(client) = self.calls.client_of_task(to) {
+            return Some(client);
+        }
         match self.calls.origin(to) {
             ReplyTo::Client { id, .. } => Some(id),
             ReplyTo::Frame(id) => self.sessions.awaited.get(id).map(|awaited| awaited.client),
@@ -204,7 +212,6 @@ impl RequestSink for Core {
 
     fn holds_task(&mut self, id: TaskId, to: ReplyTo, request: &OwnedRequest) -> bool {
         let seq = match self.calls.origin(to) {
-            _ if request.op.is_get() => return false,
             ReplyTo::Client { seq, .. } => Some(seq),
             ReplyTo::Frame(frame) => self.sessions.awaited.get(frame).map(|frame| frame.seq),
             ReplyTo::Discard => None,
@@ -216,10 +223,6 @@ impl RequestSink for Core {
         else {
             return false;
         };
-        // A get's own writes, such as that of a marker, do not wait.
-        if seq.is_some_and(|seq| client.queue.is_read(seq)) {
-            return false;
-        }
         let key = (request.expect != ReplyFormat::Flush).then_some(&request.key[..]);
         let mut reads = client.queue.open_reads(key);
         reads.retain(|read| seq.is_none_or(|seq| seq.wrapping_sub(*read).cast_signed() > 0));
@@ -278,7 +281,7 @@ fn refused(
     }
     upstream.counters.requests.add(1);
     upstream.counters.errors.count(error);
-    if request.op.leaves_old(false) {
+    if request.op.needs_delete_at(server, request.key, error) {
         invalidations.miss(server, request.key);
     }
     Err((error, request.op.failure_at(server)))
@@ -309,6 +312,16 @@ impl Core {
             self.shared
                 .invalidations
                 .when_kept_for(&upstream.account, entries, ack);
+        }
+    }
+
+    /// Deletes the key of a failed binary touch whose client gets "not found".
+    #[cold]
+    fn forget_untouched(&mut self, id: FrameId) {
+        let frame = self.sessions.awaited.get(id).filter(|frame| frame.touch_misses);
+        let key = frame.map(|frame| frame.key.clone()).unwrap_or_default();
+        if let Ok(key) = protocol::Key::new(&key) {
+            self.forget(key);
         }
     }
 
@@ -681,7 +694,7 @@ impl Core {
                 if let ReplyTo::Discard = to {
                     core.crowding.silent_ended();
                 }
-                if entry.tag.op.leaves_old(error.may_have_been_done()) {
+                if entry.tag.op.needs_delete_at(&server, note, error) {
                     core.shared.invalidations.miss(&server, note);
                     core.write_failed(id, (entry.tag.op, to), error);
                 }

@@ -7,6 +7,7 @@
 //! A handle exists in two forms: a [`Blueprint`], validated once and shared by all workers, and the instance
 //! that each worker builds from it.
 
+pub(crate) mod deadline;
 pub(crate) mod explanation;
 mod lost_tokens;
 pub(crate) mod own_deletes;
@@ -61,7 +62,8 @@ pub(crate) trait Route {
         0
     }
 
-    /// Whether a write must wait for its client's earlier gets, because these can take several steps.
+    /// Whether the task begins only when its client's earlier gets that take [several steps](walk::Way) have ended. It
+    /// must be the root of a tree: a handle above it could hold something that those gets wait for.
     fn keeps_order_of_reads(&self) -> bool {
         false
     }

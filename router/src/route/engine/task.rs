@@ -45,6 +45,8 @@ pub(crate) struct Task {
     pub to: ReplyTo,
     pub quiet: bool,
     pub request: Rc<OwnedRequest>,
+    pub client: Option<ClientId>,
+    pub began: Micros,
 }
 
 /// The replies to a task's subrequests, in request order. Each is removed when it is read.
@@ -92,6 +94,8 @@ pub(crate) struct WorkerContext {
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
+    /// What the configuration adds to the [deadline](super::deadline) of each task.
+    pub allowed_wait: Cell<Duration>,
     /// How many misses have begun to wait for the miss limiter.
     pub misses_held: Cell<u64>,
     /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.
@@ -290,6 +294,11 @@ impl WorkerContext {
             inherited.insert(name.to_owned(), Rc::<S>::downgrade(&state));
             state
         })
+    }
+
+    /// Extends the [deadline](super::deadline) of all tasks by a wait that the configuration asks for.
+    pub(crate) fn allow_wait(&self, wait: Duration) {
+        self.allowed_wait.update(|sum| sum.saturating_add(wait));
     }
 
     /// Counts a failover.

@@ -23,8 +23,10 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 use protocol::meta::KeyScratch;
+use servers::clock::Micros;
 use servers::server::FailureReply;
 
+use super::deadline::Deadlines;
 use super::step::{Beside, Detached, RouteContext, Step, Tried};
 use super::task::{Origin, PendingWrite, Task, TaskContext, WorkerContext};
 use super::{Handle, own_deletes};
@@ -163,6 +165,7 @@ pub(crate) struct RequestTable {
     spares: Vec<SpareBuffers>,
     /// The tasks that have received a reply and must be polled.
     woken: Vec<TaskId>,
+    deadlines: Deadlines,
 }
 
 impl RequestTable {
@@ -174,12 +177,26 @@ impl RequestTable {
             frames: Vec::new(),
             spares: Vec::new(),
             woken: Vec::new(),
+            deadlines: Deadlines::default(),
         }
     }
 
     /// Whether no task is ready to be polled.
     pub(crate) fn is_idle(&self) -> bool {
         self.woken.is_empty() && self.worker.woken.borrow().is_empty() && self.worker.mailbox.is_empty()
+    }
+
+    /// When [`check_tasks`] is due.
+    pub(crate) const fn next_check(&self) -> Option<Micros> {
+        self.deadlines.next_check()
+    }
+
+    /// The client of the task that gets this reply. Unlike [`Self::origin`], it is known for `noreply` too.
+    pub(crate) fn client_of_task(&self, to: ReplyTo) -> Option<ClientId> {
+        match self.end(to) {
+            ReplyTo::Task { id, .. } => self.tasks.get(id)?.client,
+            _ => None,
+        }
     }
 
     /// Number of running tasks.
@@ -337,6 +354,15 @@ fn fail<C: RequestSink>(sink: &mut C, to: ReplyTo) {
     }
 }
 
+/// How a request reaches its servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// It is in the buffer of its only server, so no later request for the key can overtake it.
+    Direct,
+    /// A handle may send it again, or to another server.
+    InSteps,
+}
+
 /// Starts routing a request at `handle`.
 pub(crate) fn begin<C: RequestSink>(
     sink: &mut C,
@@ -344,9 +370,10 @@ pub(crate) fn begin<C: RequestSink>(
     request: &RequestRef<'_>,
     to: ReplyTo,
     quiet: bool,
-) {
+) -> Way {
     if request.from == FROM_ROUTER {
-        return begin_own(sink, handle, request, (to, quiet));
+        begin_own(sink, handle, request, (to, quiet));
+        return Way::InSteps;
     }
     let mut detached = None;
     let mut here = handle;
@@ -372,7 +399,9 @@ pub(crate) fn begin<C: RequestSink>(
             step => break step,
         }
     };
+    let mut way = Way::InSteps;
     if let Step::Send(server) = step {
+        way = Way::Direct;
         let sent = match watch {
             None => sink.send(server, request, to, quiet),
             Some((_, watcher)) => {
@@ -423,6 +452,7 @@ pub(crate) fn begin<C: RequestSink>(
     if let Some(detached) = detached {
         begin_detached(sink, request, detached);
     }
+    way
 }
 
 #[inline]
@@ -498,9 +528,9 @@ fn not_sent<C: RequestSink>(
 #[cold]
 fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detached: Vec<Detached>) {
     for beside in detached {
-        contain(sink, ReplyTo::Discard, |sink| match &beside.request {
-            Some(other) => begin(sink, &beside.handle, &other.into(), ReplyTo::Discard, false),
-            None => begin(sink, &beside.handle, request, ReplyTo::Discard, false),
+        contain(sink, ReplyTo::Discard, |sink| {
+            let other = beside.request.as_ref().map(RequestRef::from);
+            begin(sink, &beside.handle, other.as_ref().unwrap_or(request), ReplyTo::Discard, false);
         });
     }
 }
@@ -790,8 +820,11 @@ pub(crate) fn begin_task<C: RequestSink>(
             to,
             quiet,
             request: Rc::clone(&request),
+            client,
+            began: worker.now.get(),
         }
     });
+    sink.calls().deadlines.task_began(worker.now.get());
     sink.task_began(id, to, &request);
     // Poll immediately, so that the task's first subrequests are queued before the client's next request.
     if !(handle.keeps_order_of_reads() && sink.holds_task(id, to, &request)) {
@@ -813,6 +846,33 @@ pub(crate) fn run_tasks<C: RequestSink>(sink: &mut C) {
     }
 }
 
+/// Fails the tasks that have reached [their deadline](super::deadline), and wakes the others that last long.
+pub(crate) fn check_tasks<C: RequestSink>(sink: &mut C) {
+    let calls = sink.calls();
+    let tasks = calls.tasks.iter().map(|(id, task)| (id, task.began));
+    let Some(due) = calls.deadlines.check(tasks, &calls.worker) else {
+        return;
+    };
+    calls.woken.extend(due.lasting);
+    for id in due.overdue {
+        let Some(task) = sink.calls().tasks.get(id) else { continue };
+        let to = task.to;
+        if !matches!(sink.calls().end(to), ReplyTo::Task { .. }) {
+            sink.calls().worker.counters.overdue_requests.add(1);
+        }
+        end_task(sink, id, Reply::server_error("the request has waited too long inside the router"));
+    }
+}
+
+fn end_task<C: RequestSink>(sink: &mut C, id: TaskId, reply: Reply) {
+    let Some(task) = sink.calls().tasks.remove(id) else { return };
+    sink.task_ended(id);
+    contain(sink, task.to, |sink| {
+        let whom = (task.to, task.quiet);
+        conclude(sink, &RequestRef::from(&task.request), whom, Some(reply.as_ref()));
+    });
+}
+
 fn poll<C: RequestSink>(sink: &mut C, id: TaskId) {
     let calls = sink.calls();
     let Some(mut answer) = calls.tasks.get_mut(id).and_then(|task| task.answer.take()) else {
@@ -821,20 +881,14 @@ fn poll<C: RequestSink>(sink: &mut C, id: TaskId) {
     let polled = catch_unwind(AssertUnwindSafe(|| {
         answer.as_mut().poll(&mut Context::from_waker(Waker::noop()))
     }));
-    if let Ok(Poll::Pending) = polled {
-        if let Some(task) = calls.tasks.get_mut(id) {
-            task.answer = Some(answer);
+    match polled {
+        Ok(Poll::Pending) => {
+            if let Some(task) = calls.tasks.get_mut(id) {
+                task.answer = Some(answer);
+            }
         }
-    } else if let Some(task) = calls.tasks.remove(id) {
-        sink.task_ended(id);
-        let reply = match polled {
-            Ok(Poll::Ready(reply)) => reply,
-            _ => AFTER_A_BUG,
-        };
-        contain(sink, task.to, |sink| {
-            let whom = (task.to, task.quiet);
-            conclude(sink, &RequestRef::from(&task.request), whom, Some(reply.as_ref()));
-        });
+        Ok(Poll::Ready(reply)) => end_task(sink, id, reply),
+        Err(_) => end_task(sink, id, AFTER_A_BUG),
     }
     let worker = Rc::clone(&sink.calls().worker);
     for pending_writes in worker.pending_writes.take() {

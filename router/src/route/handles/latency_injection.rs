@@ -63,7 +63,10 @@ pub(crate) fn build(settings: LatencyInjection, checker: &mut Checker<'_>) -> Bu
     if latencies == Latencies::default() {
         return Ok(settings.child);
     }
+    let drawn = latencies.percentiles.iter().map(|(_, latency)| *latency).max();
+    let longest = latencies.before + latencies.after + latencies.total + drawn.unwrap_or_default();
     Ok(Blueprint::new(move |builder| {
+        builder.worker.allow_wait(longest);
         Rc::new(LatencyInjectionRoute {
             child: builder.once(&settings.child),
             latencies: latencies.clone(),

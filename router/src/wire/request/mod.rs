@@ -11,8 +11,11 @@ mod rewrite;
 mod view;
 
 use bytes::{BufMut, BytesMut};
+use super::failure::UpstreamError;
+
 pub(crate) use client::ReplyFormat;
 use protocol::encode;
+use invalidation::is_routers_item;
 use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Get, Key, Request, Store, StoreVerb, Touch};
 use servers::server::{FailureReply, Server};
@@ -142,6 +145,16 @@ impl Op {
             Self::Get | Self::Gets | Self::Gat | Self::Gats => false,
             Self::Cas | Self::Incr | Self::Decr | Self::Touch => false,
         }
+    }
+
+    /// Whether this operation needs a pending delete of `key` if it fails at `server`. A client that gets "not found"
+    /// in place of the error relies on that too.
+    pub(crate) fn needs_delete_at(self, server: &Server, key: &[u8], error: UpstreamError) -> bool {
+        let is_hidden = || {
+            let is_write = !self.is_get() && !key.is_empty() && !is_routers_item(key);
+            is_write && error.leaves_pending() && self.failure_at(server) == FailureReply::NotStored
+        };
+        self.leaves_old(error.may_have_been_done()) || is_hidden()
     }
 
     /// Whether the operation can bring back an old value if it reaches the server after a newer write. A

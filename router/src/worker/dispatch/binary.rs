@@ -3,7 +3,6 @@
 //!
 //! Consecutive quiet gets are the binary protocol's multiget, and are routed as one.
 
-use std::rc::Rc;
 use std::sync::Once;
 
 use bytes::Bytes;
@@ -28,7 +27,6 @@ use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
 use crate::worker::sessions::binary::reply;
 use crate::worker::sessions::binary::request::Spelling;
 use crate::worker::sessions::portion::share_keys;
-use crate::worker::sessions::replies::Reads;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -134,10 +132,10 @@ impl Core {
         outcome
     }
 
-    /// Deletes the key after a `set` with an oversized value, so that the old value does not survive the
-    /// failed write.
+    /// Deletes the key in the background, so that its old value does not survive a failed write, such as a `set` with an
+    /// oversized value.
     #[cold]
-    pub(super) fn forget(&mut self, key: Key<'_>) {
+    pub(crate) fn forget(&mut self, key: Key<'_>) {
         if key.is_text() {
             self.detach(&KeyRequest::Delete(Delete { key, noreply: true }), key.as_bytes());
         } else if let Some(delete) = Spelling::default().delete(key) {
@@ -256,21 +254,22 @@ impl Core {
                 .sessions
                 .answer_now(id, |out| reply::item(out, tag, key, &reply));
         }
-        let from = self.sessions.clients.get(id).map_or(0, |client| client.from);
+        let client = self.sessions.clients.get(id);
+        let (from, has_reads) = client.map_or((0, false), |client| (client.from, client.queue.has_reads()));
         let to = self.awaited(id, tag, key, cost);
         let request = RequestRef::new(single, key, from);
         if screening::is_suspect(single, key)
             && let Some(reply) = self.refusal(id, single, key)
         {
-            return walk::begin(self, &fixed::route(reply), &request, to, false);
+            walk::begin(self, &fixed::route(reply), &request, to, false);
+            return;
         }
         self.sessions.counters.requests.count(request.op, 1);
         if self.calls.worker.hot_keys.seen(key) {
             self.sessions.sample(to, request.op, key, cost);
         }
         self.sessions.follow(to, single, key, self.now);
-        let root = Rc::clone(&self.root);
-        walk::begin(self, &root, &request, to, false);
+        self.route_in_order((id, has_reads), &request, (to, false));
     }
 
     /// Whether a value for this client would probably count as a large reply.
@@ -294,23 +293,15 @@ impl Core {
         let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
             return ReplyTo::Discard;
         };
-        if let Some(session) = self
-            .sessions
-            .clients
-            .get_mut(client)
-            .filter(|_| reply::reads(tag))
-        {
-            session.queue.note_reads(Reads::key(key));
-            if self.expects_large(client) {
-                self.sessions.expect_reply(client);
-            }
+        if reply::reads(tag) && self.expects_large(client) {
+            self.sessions.expect_reply(client);
         }
-        let key = if tag.wants_key() {
+        let touch_misses = self.shared.settings.defaults.set_errors == SetErrors::Miss && reply::is_touch(tag);
+        let key = if tag.wants_key() || touch_misses {
             key.into()
         } else {
             Box::default()
         };
-        let touch_misses = self.shared.settings.defaults.set_errors == SetErrors::Miss;
         ReplyTo::Frame(self.sessions.awaited.insert_with(|_| PendingFrame {
             client,
             seq,

@@ -2,11 +2,8 @@
 //!
 //! Servers add modulo 2^64, so the replies to all of them follow from the last.
 
-use std::rc::Rc;
-
 use protocol::{Arith, ArithVerb, Request};
 
-use crate::route::engine::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
@@ -55,11 +52,8 @@ impl Core {
         };
         self.sessions.counters.requests.count(Op::Incr, count);
         self.serving = first.noreply.then_some(id);
-        let (root, all) = (
-            Rc::clone(&self.root),
-            KeyRequest::Arith(Arith { delta, ..*first }),
-        );
-        walk::begin(self, &root, &RequestRef::new(&all, key, from), to, false);
+        let all = KeyRequest::Arith(Arith { delta, ..*first });
+        self.route_in_order((id, true), &RequestRef::new(&all, key, from), (to, false));
         self.serving = None;
         Some(used)
     }

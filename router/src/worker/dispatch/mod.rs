@@ -11,13 +11,13 @@ mod listings;
 mod local;
 mod merged_stats;
 pub(super) mod multiget_send;
+mod order;
 mod protocol_detection;
 mod relay;
 mod screening;
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use protocol::meta::KeyScratch;
 use protocol::{AdminVerb, ProtocolError, Request, Step};
 
@@ -26,7 +26,6 @@ use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, RequestRef, one_key};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
-use crate::worker::sessions::replies::Reads;
 use crate::worker::sessions::session::ClientProtocol;
 
 /// The result of parsing a client's input.
@@ -131,26 +130,6 @@ impl Core {
         }
     }
 
-    /// Whether a request must wait for the client's earlier write of the same key, which is still running as
-    /// a task. This gives clients read-your-writes on every route.
-    fn has_to_wait(&mut self, id: ClientId, request: &Request<'_>) -> bool {
-        let Some(client) = self.sessions.clients.get_mut(id) else {
-            return false;
-        };
-        if client.writes.is_empty() {
-            return false;
-        }
-        let writes = &client.writes;
-        let copy = |key: &[u8]| writes.include(key).then(|| Bytes::copy_from_slice(key));
-        client.waits_for = match request {
-            Request::Get(get) => get.keys.into_iter().find_map(|key| copy(key.as_bytes())),
-            Request::FlushAll(_) => Some(Bytes::new()),
-            request => KeyRequest::of(request).and_then(|single| copy(single.key(&mut KeyScratch::new()))),
-        };
-        client.has_waited |= client.waits_for.is_some() && matches!(request, Request::Arith(_));
-        client.waits_for.is_some()
-    }
-
     /// Whether the `incr` or `decr` that is dispatched now has waited for an earlier write of its key.
     fn has_waited(&mut self, id: ClientId) -> bool {
         let client = self.sessions.clients.get_mut(id);
@@ -221,13 +200,12 @@ impl Core {
         if client.hung_up && matches!(single, KeyRequest::Get { touch: None, .. }) {
             return;
         }
-        let from = client.from;
+        let (from, has_reads) = (client.from, client.queue.has_reads());
         let to = if single.noreply() {
             ReplyTo::Discard
         } else {
             let seq = client.queue.reserve_reply_slot(raw.len());
             if matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_)) {
-                client.queue.note_reads(Reads::key(key));
                 let reply_bytes = client.next_reply(self.sessions.first_reply);
                 if self.sessions.flight.is_large(reply_bytes) {
                     self.sessions.expect_reply(id);
@@ -249,8 +227,7 @@ impl Core {
         self.sessions.follow(to, single, key, self.now);
         // A `noreply` write has no reply target, so record its client here.
         self.serving = single.noreply().then_some(id);
-        let root = Rc::clone(&self.root);
-        walk::begin(self, &root, &request, to, single.quiet());
+        self.route_in_order((id, has_reads), &request, (to, single.quiet()));
         self.serving = None;
         if single.noreply() && self.has_much_silent() {
             self.hold_up(id);

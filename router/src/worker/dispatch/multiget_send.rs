@@ -11,7 +11,7 @@ use invalidation::own_items::is_own_name;
 use protocol::{Get, Key, encode};
 
 use super::{admin_gets, screening};
-use crate::route::engine::walk;
+use crate::route::engine::walk::{self, Way};
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
@@ -232,7 +232,6 @@ pub(super) struct Opened {
 pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Option<Opened> {
     let session = core.sessions.clients.get_mut(client)?;
     let (seq, from) = (session.queue.reserve_reply_slot(cost), session.from);
-    session.queue.note_reads(Reads::ANY_KEY);
     let retrieval = match core.sessions.spare_multigets.pop() {
         Some(mut retrieval) => {
             retrieval.renew(client, seq, op);
@@ -267,7 +266,7 @@ fn route(
         touch: get.touch,
         key: 0,
     });
-    let has_nul = screening::has_nul(get.keys.as_wire());
+    let (has_nul, mut takes_steps) = (screening::has_nul(get.keys.as_wire()), false);
     for key in get.keys {
         let Some(number) = core.sessions.multigets.get_mut(id).map(Multiget::key) else {
             break;
@@ -296,13 +295,17 @@ fn route(
             }
             let single = one_key(get, key);
             let request = RequestRef::new(&single, bytes, from);
-            walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false);
+            takes_steps |= walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false) == Way::InSteps;
         }
         if after_key(core) == Fill::Full {
             break;
         }
     }
     core.batch = None;
+    if takes_steps && let Some(retrieval) = core.sessions.multigets.get(id) {
+        let (id, seq) = (retrieval.client, retrieval.seq);
+        core.note_read(ReplyTo::Client { id, seq }, Reads::ANY_KEY);
+    }
 }
 
 /// Closes a multiget to new keys and completes its unfinished request lines.

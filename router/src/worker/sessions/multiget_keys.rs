@@ -41,7 +41,7 @@ pub(crate) struct Earlier {
 }
 
 impl Rest {
-    /// Whether the remaining keys are plain reads, which can be dropped if the client disconnects.
+    /// Whether the remaining keys are plain reads, which can be repeated.
     pub(crate) const fn only_reads(&self) -> bool {
         self.touch.is_none()
     }

@@ -28,7 +28,7 @@ pub(crate) struct ReplyQueue {
     /// [`ReplyQueue::take_arrived`].
     expected: usize,
     arrived: usize,
-    /// False if no get is outstanding. A long pipeline of writes then needs no search.
+    /// False if no get in several steps is outstanding. A long pipeline of writes then needs no search.
     has_reads: bool,
 }
 
@@ -93,17 +93,18 @@ impl ReplyQueue {
         self.first.wrapping_add(at)
     }
 
-    /// Records that the client's newest request is a get.
+    /// Records that the request with this sequence number is a get that takes several steps.
     #[inline]
-    pub(crate) fn note_reads(&mut self, reads: Reads) {
-        if let Some(place) = self.places.back_mut() {
+    pub(crate) fn note_reads(&mut self, number: u32, reads: Reads) {
+        if let Some(place) = self.places.get_mut(number.wrapping_sub(self.first) as usize) {
             (place.reads, self.has_reads) = (reads, true);
         }
     }
 
-    pub(crate) fn is_read(&self, number: u32) -> bool {
-        let place = self.places.get(number.wrapping_sub(self.first) as usize);
-        place.is_some_and(|place| place.reads != Reads::NOTHING)
+    /// False if no such get is outstanding.
+    #[inline]
+    pub(crate) const fn has_reads(&self) -> bool {
+        self.has_reads
     }
 
     /// The sequence numbers of the gets that may read `key`, and have no reply yet. `None` stands for all keys.

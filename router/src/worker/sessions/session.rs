@@ -288,9 +288,7 @@ impl Client {
     fn hang_up(&mut self) {
         self.hung_up = true;
         self.relay = None;
-        if self.rest.as_ref().is_some_and(Rest::only_reads) {
-            self.rest = None;
-        }
+        self.rest = None;
         self.ready.queue();
     }
 }

@@ -287,10 +287,6 @@ impl Route for CopiesRoute {
         }
     }
 
-    fn keeps_order_of_reads(&self) -> bool {
-        true
-    }
-
     fn sees_past_claims(&self) -> bool {
         true
     }

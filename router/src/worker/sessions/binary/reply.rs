@@ -18,12 +18,15 @@ pub(crate) const fn reads(tag: Tag) -> bool {
     )
 }
 
+pub(crate) fn is_touch(tag: Tag) -> bool {
+    Operation::from_opcode(tag.opcode) == Some(Operation::Touch)
+}
+
 /// Appends the reply frame for a request. A quiet write gets none on success, and a quiet get none on a miss.
 pub(crate) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<'_>) {
     let PendingFrame { tag, ref key, .. } = *awaited;
-    let is_touch = || Operation::from_opcode(tag.opcode) == Some(Operation::Touch);
     match reply {
-        ReplyRef::Failed { .. } if awaited.touch_misses && is_touch() => {
+        ReplyRef::Failed { .. } if awaited.touch_misses => {
             encode::error(out, tag, Status::NotFound)
         }
         _ => write(out, tag, key, reply),
