@@ -58,14 +58,14 @@ impl Client {
     /// out.
     async fn ask<T>(
         &mut self,
-        request: &str,
+        request: impl AsRef<[u8]>,
         read: impl AsyncFnOnce(Exchange<'_>) -> io::Result<T>,
     ) -> Option<T> {
         let (world, router) = (&*self.world, self.router);
         let began = world.history.borrow_mut().now();
         let mut stream = self.stream.take()?;
         let exchange = async {
-            stream.write_all(request.as_bytes()).await?;
+            stream.write_all(request.as_ref()).await?;
             read(Exchange {
                 world,
                 router,
@@ -87,7 +87,8 @@ impl Client {
             }
         };
         if answer.is_err() && world.routers[router].frozen_until.get() < began.time {
-            let request = request.lines().next().unwrap_or_default();
+            let request = String::from_utf8_lossy(request.as_ref());
+            let request = request.lines().next().unwrap_or_default().escape_debug();
             world.fail(
                 Broken::NoAnswer,
                 format!("router {router} has not answered `{request}`"),
@@ -96,6 +97,27 @@ impl Client {
         let answer = answer.ok()?.ok()?;
         self.stream = Some(stream);
         Some(answer)
+    }
+
+    /// Sends requests, and passes what arrives to `receive`, which returns how many replies are still missing. Each
+    /// reply has its own time limit. Returns false if the connection has ended.
+    pub(super) async fn pipeline(&mut self, mut requests: &[u8], mut receive: impl FnMut(&[u8]) -> usize) -> bool {
+        while let missing @ 1.. = receive(&[]) {
+            let read = async |exchange: Exchange<'_>| loop {
+                let bytes = exchange.stream.fill_buf().await?;
+                let (length, is_answered) = (bytes.len(), receive(bytes) < missing);
+                exchange.stream.consume(length);
+                match length {
+                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                    _ if is_answered => return Ok(()),
+                    _ => {}
+                }
+            };
+            if self.ask(std::mem::take(&mut requests), read).await.is_none() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Connects if needed. As behind a load balancer, only a router that has started gets new clients.

@@ -39,6 +39,12 @@ impl Situations {
         self.0.iter().any(|(noted, ..)| *noted == situation)
     }
 
+    /// Returns a situation that lay at least partly between two times.
+    pub(super) fn between(&self, since: Duration, at: Duration) -> Option<Situation> {
+        let overlapping = self.0.iter().find(|(_, from, until)| since <= *until && at >= *from);
+        overlapping.map(|(situation, ..)| *situation)
+    }
+
     /// Returns the situation that made this outdated read unavoidable, if any. The newer write must have
     /// been acknowledged before the situation ended, and the read must have begun after it began.
     pub(super) fn excuse(&self, cluster: &Cluster, old: &OldRead) -> Option<Situation> {

@@ -28,6 +28,7 @@ mod faults;
 mod machines;
 mod operator;
 
+mod commands;
 mod load;
 mod prefix;
 

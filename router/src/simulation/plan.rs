@@ -16,6 +16,8 @@ pub(super) struct Plan {
     pub seed: u64,
     pub cluster: Cluster,
     pub events: Vec<Event>,
+    /// Whether further clients send [every command](super::commands). They double the cost of a run.
+    pub has_commands: bool,
 }
 
 /// The kind of faults in a simulation run. The milder the faults, the stronger the guarantees that are
@@ -288,6 +290,7 @@ impl Plan {
             seed,
             cluster,
             events,
+            has_commands: true,
         }
     }
 }

@@ -66,6 +66,7 @@ fn keeps_the_promises_with(
             seed,
             cluster,
             events,
+            has_commands: false,
         };
         let verdict = Runner::default().run(&plan);
         let is_unavoidable = |excuse: &Situation| match excuse {

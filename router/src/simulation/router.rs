@@ -28,6 +28,8 @@ use crate::worker::listener::Listeners;
 use crate::worker::{self, Worker, WorkerHandle};
 
 pub(super) const PORT: u16 = 11211;
+/// The keys of the clients that send every command. No route keeps their values in the router, or drops their deletes.
+pub(super) const CHECKED_PREFIX: &str = "any:";
 pub(super) const POOL: &str = "main";
 pub(super) const SECOND_POOL: &str = "second";
 /// No real folder can have this path, so code that bypasses the simulated disk fails.
@@ -66,11 +68,12 @@ impl File {
         } else {
             route
         };
+        let beside = |other| json!({"type": "PrefixSelectorRoute", "policies": {CHECKED_PREFIX: route}, "wildcard": other});
         let route = match cluster.extra {
             Extra::Nothing => route,
             Extra::NearCache => {
                 let ttl_ms = NEAR_CACHE_TTL.as_secs() * 1000;
-                json!({"type": "NearCacheRoute", "target": route, "admit": "all", "ttl_ms": ttl_ms})
+                beside(json!({"type": "NearCacheRoute", "target": route, "admit": "all", "ttl_ms": ttl_ms}))
             }
             Extra::Failover => {
                 let (main, spare) = self.servers.split_at(self.servers.len() - 1);
@@ -85,7 +88,7 @@ impl File {
             }
             Extra::Rows => json!({"type": "ModifyKeyRoute", "target": route, "ensure_key_prefix": "app:"}),
             Extra::RowsAndRateLimit => {
-                json!({"type": "RateLimitRoute", "target": route, "rates": {"deletes_rate": 1}})
+                beside(json!({"type": "RateLimitRoute", "target": route, "rates": {"deletes_rate": 1}}))
             }
         };
         pools[POOL]["connect_timeout"] = (1000 + self.edits).into();

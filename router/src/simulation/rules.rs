@@ -120,6 +120,11 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
     }),
 ];
 
+/// Whether only the clients that send every command notice that the rule is missing.
+pub(super) const fn needs_commands(_rule: Rule) -> bool {
+    false
+}
+
 type Kind = fn(&What) -> bool;
 
 fn has(plan: &Plan, kind: Kind) -> bool {

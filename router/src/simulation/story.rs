@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::client::{Client, Write};
 use super::cures;
+use super::commands::Commands;
 use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
@@ -55,7 +56,7 @@ struct Story {
 pub(super) async fn tell(plan: Plan) -> Verdict {
     let mut dice = Dice(!plan.seed);
     let world = World::new(plan.cluster, &mut dice);
-    let mut longest_gap = Duration::ZERO;
+    let (mut longest_gap, mut excused) = (Duration::ZERO, BTreeSet::new());
     if start(&world).await {
         let (faults, operator) = (Faults::new(&world), Operator::new(&world, &plan));
         let story = Rc::new(Story {
@@ -79,6 +80,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         for router in (0..routers).filter(|_| plan.cluster.weather == Weather::Calm) {
             spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
         }
+        let commands = plan.has_commands.then(|| Commands::begin(&world, Dice(dice.roll())));
         story.faults.back_up();
         let mut events = JoinSet::new();
         for event in &plan.events {
@@ -91,11 +93,15 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             longest_gap = longest_gap.max(probe.await.unwrap());
         }
         read_everything(&world).await;
+        if let Some(commands) = commands {
+            commands.read_all().await;
+            excused.extend(commands.check(&plan));
+        }
         if plan.has_only_trusted_contents() {
             expect_no_distrust(&world);
         }
     }
-    let (history, mut broken, mut excused) = (world.history.borrow(), world.broken.take(), BTreeSet::new());
+    let (history, mut broken) = (world.history.borrow(), world.broken.take());
     for old in &history.old_reads {
         match world.situations.borrow().excuse(&world.cluster, old) {
             Some(situation) => drop(excused.insert(situation)),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use host::Rule;
 
 use super::plan::{Plan, Weather};
-use super::rules::RULES;
+use super::rules::{RULES, needs_commands};
 use super::runner::Runner;
 use super::story::Verdict;
 use super::world::Broken;
@@ -105,9 +105,10 @@ fn broken_only_without(rule: Rule, plan: &Plan) -> Option<Broken> {
 }
 
 /// The plan of a seed, with other delays in the network and other requests of the clients unless `timing` is 0.
-fn timed((seed, timing): (u64, u64)) -> Plan {
+fn timed(rule: Rule, (seed, timing): (u64, u64)) -> Plan {
     Plan {
         seed: seed ^ (timing << 32),
+        has_commands: needs_commands(rule),
         ..Plan::of(seed)
     }
 }
@@ -116,7 +117,7 @@ fn timed((seed, timing): (u64, u64)) -> Plan {
 fn the_saved_seed_of_each_rule_fails_without_it() {
     let passing = RULES
         .iter()
-        .filter(|(rule, saved, _)| broken_only_without(*rule, &timed(*saved)).is_none());
+        .filter(|(rule, saved, _)| broken_only_without(*rule, &timed(*rule, *saved)).is_none());
     let passing = Vec::from_iter(passing.map(|(rule, ..)| rule));
     assert!(
         passing.is_empty(),
@@ -140,7 +141,7 @@ fn the_simulation_notices_each_missing_rule() {
             .into_iter()
             .chain(timings)
             .chain(others.map(|seed| (seed, 0)));
-        let first = runs.find_map(|run| Some((run, broken_only_without(rule, &timed(run))?)));
+        let first = runs.find_map(|run| Some((run, broken_only_without(rule, &timed(rule, run))?)));
         println!("without {rule:?}: {first:?}");
         unnoticed.extend(first.is_none().then_some(rule));
     }

@@ -23,6 +23,8 @@ use super::router::{self, File, RouterProcess, Running, Start};
 pub(super) enum Broken {
     Panic,
     OldValue,
+    /// One server could not have given this reply.
+    WrongReply,
     LateStore,
     ForeignValue,
     NoAnswer,
