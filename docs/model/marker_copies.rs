@@ -1,7 +1,7 @@
 //! Changes of a marker of which several servers hold copies, as `router/src/route/pool/copies/at_once.rs` makes them.
 //!
 //! Each writer adds one event. It first stores on all servers at once, on a guess of what they hold. If one refuses, it
-//! takes the ordered steps that `writes.rs` checks. The leader may die at any moment, so every copy must be good. A
+//! takes a turn, as in `writes.rs`. The leader may die at any moment, so every copy must be good. A
 //! marker of another birth is good too, because the router's backup notices it. A design is
 //!
 //! - STALE if a server's marker lacks an acknowledged event of the same birth;
@@ -19,7 +19,7 @@ enum Rule {
     AcknowledgeLast,
     CatchUp,
     TakeBackAtLeader,
-    ClaimInLastRound,
+    GuardFirstOwner,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -34,20 +34,20 @@ const CLAIM: Marker = Marker {
     birth: u8::MAX,
     events: 0,
 };
-const LEADER: u8 = 1;
-/// How often a writer tries to store the leader's marker at a follower.
-const STORES: u8 = 3;
+const FIRST_OWNER: u8 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
     AtOnce,
     TakeBack,
-    /// Reads the leader's marker, after a copy from a follower if it has none.
+    Take,
+    /// Reads every server. The first one with a marker is the leader.
     Find,
+    Claim,
     Decide,
-    Look,
     Read,
     Store,
+    Release,
     Ended,
 }
 
@@ -62,7 +62,10 @@ struct Writer {
     todo: u8,
     took: u8,
     unchanged: u8,
-    stores: u8,
+    leader: usize,
+    /// Whether its event is in the leader's marker, and whether this turn has met a marker that it had not read.
+    has_added: bool,
+    is_overtaken: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -70,6 +73,7 @@ struct State {
     markers: Vec<Option<Marker>>,
     writers: Vec<Writer>,
     acknowledged: u8,
+    is_turn_taken: bool,
 }
 
 impl State {
@@ -92,7 +96,12 @@ impl State {
     /// Adds the writer's event on a server that still holds the base.
     fn add_event(&mut self, number: usize, server: usize, compares: bool) -> bool {
         let Writer { base, unchanged, .. } = self.writers[number];
-        let is_same = base.map_or(self.markers[server].is_none(), |_| unchanged >> server & 1 != 0);
+        let is_guess = base.is_none() && self.writers[number].step == Step::AtOnce;
+        let is_same = if is_guess {
+            self.markers[server].is_none()
+        } else {
+            unchanged >> server & 1 != 0
+        };
         let birth = base.map_or(number as u8 + 1, |base| base.birth);
         let events = base.map_or(0, |base| base.events) | 1 << number;
         self.writers[number].birth = birth;
@@ -133,23 +142,28 @@ impl Design {
                 state.put(server, None, number);
                 state.writers[number].took &= !bit;
             }
+            Step::Take if state.is_turn_taken => return,
+            Step::Take | Step::Release => state.is_turn_taken = writer.step == Step::Take,
             Step::Find => {
-                let found = state.copies().next();
-                if state.markers[0] != found {
-                    state.put(0, found, number);
+                let (found, writer) = (state.markers[server], &mut state.writers[number]);
+                writer.unchanged |= bit;
+                if found.is_some() && (writer.base.is_none() || server < writer.leader) {
+                    (writer.base, writer.leader) = (found, server);
                 }
-                (state.writers[number].base, state.writers[number].unchanged) = (found, LEADER);
             }
-            Step::Decide => took = state.add_event(number, 0, true),
-            Step::Look if writer.stores == STORES - 1 && self.has(Rule::ClaimInLastRound) => {
+            Step::Claim if server == 0 && state.markers[0].is_some() && self.has(Rule::GuardFirstOwner) => {
+                state.writers[number].is_overtaken = true;
+            }
+            Step::Claim => {
                 state.put(server, Some(CLAIM), number);
-            }
-            Step::Look => state.writers[number].unchanged |= bit,
-            Step::Read => state.writers[number].value = state.markers[0],
-            Step::Store if is_unchanged => {
-                state.put(server, writer.value, number);
                 took = true;
             }
+            Step::Decide => {
+                state.writers[number].has_added = state.add_event(number, server, true);
+                state.writers[number].took &= !bit;
+            }
+            Step::Read => state.writers[number].value = state.markers[server].filter(|found| *found != CLAIM),
+            Step::Store if is_unchanged => state.put(server, writer.value, number),
             Step::TakeBack | Step::Store | Step::Ended => {}
         }
         let writer = &mut state.writers[number];
@@ -158,34 +172,36 @@ impl Design {
         if writer.todo == 0 {
             self.advance(writer);
         }
+        if matches!(writer.step, Step::Take | Step::Ended) {
+            (writer.base, writer.value, writer.unchanged, writer.took) = (None, None, 0, 0);
+            (writer.leader, writer.is_overtaken) = (0, false);
+        }
         if writer.step == Step::Ended {
-            (writer.base, writer.value, writer.unchanged, writer.stores) = (None, None, 0, 0);
             state.acknowledged |= 1 << number;
         }
     }
 
     /// Goes on when a step has reached all its servers.
     fn advance(&self, writer: &mut Writer) {
-        let (lacking, leads) = (self.all() & !writer.took, writer.took & LEADER != 0);
+        let (leads, leader) = (writer.took & FIRST_OWNER != 0, 1 << writer.leader);
         let may_hide = writer.base.is_none() && self.has(Rule::TakeBackAtLeader);
-        writer.stores += u8::from(writer.step == Step::Store);
         (writer.step, writer.todo) = match writer.step {
-            _ if lacking == 0 && writer.step != Step::TakeBack => (Step::Ended, 0),
+            Step::AtOnce if writer.took == self.all() => (Step::Ended, 0),
             Step::AtOnce if writer.took != 0 && (!leads || may_hide) => (Step::TakeBack, writer.took),
             Step::AtOnce if leads && !self.has(Rule::CatchUp) => (Step::Ended, 0),
-            Step::AtOnce | Step::TakeBack | Step::Decide if leads => {
-                writer.took = LEADER;
-                (Step::Look, self.all() & !LEADER)
+            Step::AtOnce | Step::TakeBack => {
+                writer.has_added = leads;
+                (Step::Take, FIRST_OWNER)
             }
-            Step::AtOnce | Step::TakeBack | Step::Decide => {
-                writer.took = 0;
-                (Step::Find, LEADER)
-            }
-            Step::Find => (Step::Decide, LEADER),
-            Step::Look => (Step::Read, LEADER),
-            Step::Read => (Step::Store, lacking),
-            Step::Store if writer.stores < STORES => (Step::Look, lacking),
-            Step::Store | Step::Ended => (Step::Ended, 0),
+            Step::Take => (Step::Find, self.all()),
+            Step::Find if writer.base.is_none() && !writer.has_added => (Step::Claim, self.all()),
+            Step::Find => (Step::Claim, self.all() & !leader),
+            Step::Claim if !writer.has_added && !writer.is_overtaken => (Step::Decide, leader),
+            Step::Claim | Step::Decide => (Step::Read, leader),
+            Step::Read if writer.took != 0 => (Step::Store, writer.took),
+            Step::Read | Step::Store => (Step::Release, FIRST_OWNER),
+            Step::Release if !writer.has_added || writer.is_overtaken => (Step::Take, FIRST_OWNER),
+            Step::Release | Step::Ended => (Step::Ended, 0),
         };
     }
 
@@ -221,13 +237,16 @@ impl Design {
             todo: self.all(),
             took: 0,
             unchanged: if number == 0 { holders & knows } else { 0 },
-            stores: 0,
+            leader: 0,
+            has_added: false,
+            is_overtaken: false,
         };
         let marker = |server: usize| (holders >> server & 1 != 0).then_some(FIRST);
         State {
             markers: (0..self.servers).map(marker).collect(),
             writers: (0..writers).map(writer).collect(),
             acknowledged: 0,
+            is_turn_taken: false,
         }
     }
 
@@ -269,7 +288,7 @@ fn main() {
         Some(Rule::AcknowledgeLast),
         Some(Rule::CatchUp),
         Some(Rule::TakeBackAtLeader),
-        Some(Rule::ClaimInLastRound),
+        Some(Rule::GuardFirstOwner),
     ] {
         let (design, mut states) = (Design { servers, without }, 0);
         let all = design.all();

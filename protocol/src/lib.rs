@@ -71,6 +71,8 @@ pub mod encode;
 mod parse;
 
 mod decoder;
+#[doc(hidden)]
+pub mod internal;
 
 #[doc(hidden)]
 #[expect(

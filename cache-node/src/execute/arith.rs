@@ -1,5 +1,6 @@
 //! Increment and decrement of numeric values.
 
+use protocol::internal::stored_number;
 use protocol::{ArithVerb, Exptime};
 
 use super::{Context, Found, Outcome, Status, assigned};
@@ -68,7 +69,7 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
         if compared.is_some_and(|unique| unique != item.cas()) {
             return refuse(Status::Exists);
         }
-        let Some(old) = number(old_text) else {
+        let Some(old) = stored_number(old_text) else {
             return refuse(Status::NonNumeric);
         };
         let new = apply(request.verb, old, request.delta);
@@ -124,28 +125,6 @@ fn digits(number: u64, old_len: usize, room: &mut [u8; DIGITS_MAX]) -> &[u8] {
     &room[..old_len.clamp(text.len(), DIGITS_MAX)]
 }
 
-/// Parses a stored value for `incr` or `decr` as memcached does. It accepts leading whitespace and a `+`,
-/// then an unsigned decimal that ends at whitespace, a NUL or the end of the value.
-fn number(value: &[u8]) -> Option<u64> {
-    let start = value.iter().position(|byte| !is_blank(*byte))?;
-    let rest = &value[start..];
-    let rest = rest.strip_prefix(b"+").unwrap_or(rest);
-    let digits = rest
-        .iter()
-        .position(|byte| !byte.is_ascii_digit())
-        .unwrap_or(rest.len());
-    if digits == 0
-        || rest
-            .get(digits)
-            .is_some_and(|byte| *byte != 0 && !is_blank(*byte))
-    {
-        return None;
-    }
-    rest[..digits].iter().try_fold(0_u64, |number, digit| {
-        number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
-    })
-}
-
 /// `incr` wraps at 2^64; `decr` stops at 0.
 fn apply(verb: ArithVerb, number: u64, delta: u64) -> u64 {
     match verb {
@@ -154,14 +133,9 @@ fn apply(verb: ArithVerb, number: u64, delta: u64) -> u64 {
     }
 }
 
-/// Whether the byte is whitespace, as defined by C's `isspace`.
-fn is_blank(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t'..=b'\r')
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{DIGITS_MAX, apply, digits, number};
+    use super::{DIGITS_MAX, apply, digits, stored_number};
     use protocol::ArithVerb::{Decr, Incr};
 
     #[test]
@@ -180,7 +154,7 @@ mod tests {
             (b"x", None),
             (b"+", None),
         ] {
-            assert_eq!(number(value), expected, "{}", value.escape_ascii());
+            assert_eq!(stored_number(value), expected, "{}", value.escape_ascii());
         }
     }
 

@@ -40,6 +40,12 @@ pub enum Rule {
     RoutersShareContents,
     StrangersAreLeftAlone,
     RecordsNeverGoBack,
+    WritesWaitForEarlierGets,
+    WritesWaitAtTheRoot,
+    WritesTakeTurns,
+    MissedServersAreAnnouncedFirst,
+    HiddenErrorsDelete,
+    ItemsMoveBeforeWrites,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

@@ -52,5 +52,16 @@ pub use tasks::contents::Origin;
 pub use tasks::matching::MatchingError;
 pub use tasks::sweep::{Pace, SweepOrder, Swept};
 
+/// Items that only cross the crates of Hearth. They promise nothing.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::keys::own_items::turns::{is_turn, turn_of};
+
+    /// Whether the router may read from this server as far as its leases go.
+    pub fn has_read_lease(ledger: &crate::Ledger, server: &crate::ServerBacklog) -> bool {
+        server.has_read_lease() && !ledger.check_lease().is_zero()
+    }
+}
+
 #[cfg(test)]
 mod tests;

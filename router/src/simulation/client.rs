@@ -101,7 +101,11 @@ impl Client {
 
     /// Sends requests, and passes what arrives to `receive`, which returns how many replies are still missing. Each
     /// reply has its own time limit. Returns false if the connection has ended.
-    pub(super) async fn pipeline(&mut self, mut requests: &[u8], mut receive: impl FnMut(&[u8]) -> usize) -> bool {
+    pub(super) async fn pipeline(
+        &mut self,
+        mut requests: &[u8],
+        mut receive: impl FnMut(&[u8]) -> usize,
+    ) -> bool {
         while let missing @ 1.. = receive(&[]) {
             let read = async |exchange: Exchange<'_>| loop {
                 let bytes = exchange.stream.fill_buf().await?;

@@ -40,7 +40,11 @@ impl Commands {
         });
         let routers = world.cluster.routers - usize::from(world.cluster.idle_router.is_some());
         for client in 0..CLIENTS {
-            let protocol = if client == 0 { Protocol::Binary } else { Protocol::Text };
+            let protocol = if client == 0 {
+                Protocol::Binary
+            } else {
+                Protocol::Text
+            };
             spawn_local(Rc::clone(&commands).work(client % routers, protocol, Dice(dice.roll())));
         }
         spawn_local(Rc::clone(&commands).conduct(dice));
@@ -70,8 +74,13 @@ impl Commands {
                 _ if elapsed() < began + BUSY_FOR => 600,
                 _ => 3000,
             };
-            (hurries, due) = (usize::saturating_sub(hurries, 1), elapsed() + dice.millis_up_to(pause_ms));
-            self.workload.borrow_mut().shift_focus(&mut |limit| dice.below(limit));
+            (hurries, due) = (
+                usize::saturating_sub(hurries, 1),
+                elapsed() + dice.millis_up_to(pause_ms),
+            );
+            self.workload
+                .borrow_mut()
+                .shift_focus(&mut |limit| dice.below(limit));
             self.start.notify_waiters();
         }
     }
@@ -109,7 +118,10 @@ impl Commands {
             let mut client = Client::new(&self.world, router);
             if client.is_connected().await {
                 let mut connection = self.workload.borrow_mut().connect(Protocol::Text);
-                let requests = self.workload.borrow_mut().send_last_reads(&mut connection, elapsed());
+                let requests = self
+                    .workload
+                    .borrow_mut()
+                    .send_last_reads(&mut connection, elapsed());
                 self.exchange(&mut client, &mut connection, &requests).await;
             }
         }
@@ -129,7 +141,8 @@ impl Commands {
 }
 
 fn allowances(plan: &Plan) -> Allowances {
-    let changes_copies = plan.has(|what| matches!(what, What::Copies(..) | What::Routes(Edit::OtherKindOfPool)));
+    let changes_copies =
+        plan.has(|what| matches!(what, What::Copies(..) | What::Routes(Edit::OtherKindOfPool)));
     let ends_router = plan.has(|what| matches!(what, What::Restart(Process::Router(_), ..)));
     Allowances {
         has_copies: plan.cluster.has_copies() || changes_copies,

@@ -1,103 +1,23 @@
 //! What clients wait for, measured in virtual time: round trips, and writes beside a copy that is dead or slow.
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use host::simulation::{self, Dice, Link, Setup, Stream, connect, elapsed};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use host::simulation::{Link, elapsed};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
-use super::plan::{Cluster, Coordinator, Extra, Plan, Pool, Process, ServerKind, Weather};
-use super::router::PORT;
-use super::story;
+use super::plan::{Cluster, Extra};
+use super::script::{SECOND, Talk, cluster, in_cluster, set_links};
 use super::world::World;
-use crate::OnPartition;
 
 const ROUND_TRIP: Duration = Duration::from_millis(4);
-const SECOND: Duration = Duration::from_secs(1);
-
-fn cluster(routers: usize, copies: usize) -> Cluster {
-    Cluster {
-        weather: Weather::Calm,
-        routers,
-        workers: 1,
-        coordinator: match routers {
-            1 => Coordinator::None,
-            _ => Coordinator::Separate,
-        },
-        on_partition: OnPartition::Serve,
-        pool: Pool::Sharded,
-        copies,
-        zones: 0,
-        extra: Extra::Nothing,
-        servers: 3,
-        server_kind: ServerKind::Node,
-        server_timeout: SECOND,
-        latency_max_ms: 0,
-        clocks_differ_ms: 0,
-        names_ttl: None,
-        has_second_pool: false,
-        idle_router: None,
-        ..Plan::draw(0).cluster
-    }
-}
-
-/// Runs `script` in a cluster that has started and come to rest.
-fn in_cluster<T: 'static>(cluster: Cluster, script: impl AsyncFnOnce(Rc<World>) -> T + 'static) -> T {
-    let setup = Setup {
-        seed: 0,
-        latency_max_ms: 0,
-        without: None,
-        prints_traffic: false,
-    };
-    simulation::run(setup, async move {
-        let world = World::new(cluster, &mut Dice(0));
-        assert!(story::start(&world).await, "{:?}", world.broken.borrow());
-        sleep(5 * SECOND).await;
-        script(world).await
-    })
-}
-
-/// Sets the links from all routers to a server.
-fn set_links(world: &World, server: usize, link: Link) {
-    for router in &world.routers {
-        router
-            .machine
-            .set_link(world.machine(Process::Server(server)), link);
-    }
-}
 
 fn is_set_aside(world: &World) -> bool {
     let pending = world.running(0).unwrap().shared.pending();
     pending.iter().any(|server| server.replica.is_set_aside())
 }
 
-struct Talk(BufReader<Stream>);
-
 impl Talk {
-    async fn with(world: &World, router: usize) -> Self {
-        let address = (world.routers[router].machine.address(), PORT);
-        Self(BufReader::new(connect(address.into()).await.unwrap()))
-    }
-
-    /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
-    async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
-        let (began, mut lines) = (elapsed(), Vec::<String>::new());
-        self.0
-            .write_all(requests.replace('~', "\r\n").as_bytes())
-            .await
-            .unwrap();
-        while replies > 0 {
-            let mut line = String::new();
-            assert!(self.0.read_line(&mut line).await.unwrap() > 0);
-            let follows_header = lines.last().is_some_and(|last| last.starts_with("VALUE"));
-            replies -= usize::from(!line.starts_with("VALUE") && !follows_header);
-            lines.push(line.trim_end().to_owned());
-        }
-        (lines, elapsed() - began)
-    }
-
     /// Sets thirty keys to `value` again and again for `time`. Returns the time of the slowest set.
     async fn write_for(&mut self, time: Duration, value: char) -> Duration {
         let (until, mut slowest) = (elapsed() + time, Duration::ZERO);
@@ -161,9 +81,9 @@ fn requests_take_the_round_trips_that_the_manual_names() {
     ];
     let expected = [
         "miss 1, set 1, hit 1, incr 1, 20 incr 1, delete 1, add 1, 50 misses 1",
-        "miss 2, set 3, hit 1, incr 3, 20 incr 6, delete 3, add 3, 50 misses 2",
+        "miss 2, set 3, hit 1, incr 4, 20 incr 8, delete 3, add 4, 50 misses 2",
         "miss 2, set 3, hit 1, incr 1, 20 incr 1, delete 2, add 2, 50 misses 2",
-        "miss 3, set 5, hit 1, incr 3, 20 incr 8, delete 4, add 4, 50 misses 3",
+        "miss 3, set 5, hit 1, incr 4, 20 incr 8, delete 4, add 5, 50 misses 3",
     ];
     assert_eq!(found, expected);
 }
@@ -275,22 +195,6 @@ fn busy_counters_survive_the_death_of_any_server() {
             }
         });
     }
-}
-
-#[test]
-fn a_pipelined_read_never_sees_the_write_behind_it() {
-    in_cluster(cluster(1, 2), async |world| {
-        // The get of a late server is repeated at another one, when the set could have arrived there.
-        set_links(&world, 1, Link::Slow(Duration::from_millis(15)));
-        let mut talk = Talk::with(&world, 0).await;
-        for (number, read) in (0..60).zip(["get", "gets"].into_iter().cycle()) {
-            let key = format!("order:{number}");
-            let requests = format!("{read} {key}~set {key} 0 0 1~1~{read} {key}~set {key} 0 0 1~2~");
-            let (mut lines, _) = talk.ask(&requests, 4).await;
-            lines.retain(|line| !line.starts_with("VALUE"));
-            assert_eq!(lines, ["END", "STORED", "1", "END", "STORED"], "{read} {key}");
-        }
-    });
 }
 
 #[test]

@@ -41,7 +41,10 @@ impl Situations {
 
     /// Returns a situation that lay at least partly between two times.
     pub(super) fn between(&self, since: Duration, at: Duration) -> Option<Situation> {
-        let overlapping = self.0.iter().find(|(_, from, until)| since <= *until && at >= *from);
+        let overlapping = self
+            .0
+            .iter()
+            .find(|(_, from, until)| since <= *until && at >= *from);
         overlapping.map(|(situation, ..)| *situation)
     }
 

@@ -35,7 +35,9 @@ mod prefix;
 mod story;
 
 mod runner;
+mod script;
 
 mod costs;
 mod regressions;
+mod replies;
 mod tests;

@@ -106,6 +106,8 @@ pub(super) struct Cluster {
     pub has_second_pool: bool,
     /// A router that has no clients while the events happen.
     pub idle_router: Option<usize>,
+    /// Whether the routers run with `--set-errors miss`. No seed chooses it.
+    pub hides_errors: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -366,6 +368,7 @@ impl Cluster {
             has_tags: false,
             has_second_pool: false,
             idle_router: None,
+            hides_errors: false,
         }
     }
 

@@ -14,6 +14,7 @@ use host::disk::Disk;
 use host::random;
 use host::simulation::{Listener, Machine, without_files};
 use serde_json::{Value, json};
+use servers::server::SetErrors;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -309,6 +310,11 @@ fn options(start: &Start, machine: Machine) -> Options {
         server_timeout: cluster.server_timeout,
         lost_router_after: cluster.router_dead_after,
         spool_sync: cluster.sync,
+        set_errors: if cluster.hides_errors {
+            SetErrors::Miss
+        } else {
+            DEFAULTS.set_errors
+        },
         invalidation_rules: cluster.has_rows().then(|| rules.into()),
         ..DEFAULTS.clone()
     }

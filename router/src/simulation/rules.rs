@@ -10,7 +10,7 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
+pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
     (Rule::ContentsAreChecked, (169, 0), |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -118,11 +118,29 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 36] = [
                 matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))
             })
     }),
+    (Rule::WritesWaitForEarlierGets, (0, 0), |plan| {
+        plan.cluster.weather == Weather::Calm && has(plan, lists)
+    }),
+    (Rule::ItemsMoveBeforeWrites, (0, 0), |plan| {
+        plan.cluster.weather == Weather::Calm && !plan.cluster.has_copies() && has(plan, lists)
+    }),
+    (Rule::WritesTakeTurns, (0, 0), |plan| {
+        plan.cluster.weather == Weather::Calm && plan.cluster.has_copies() && has(plan, lists)
+    }),
+    (Rule::MissedServersAreAnnouncedFirst, (0, 0), |plan| {
+        plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
+    }),
 ];
 
 /// Whether only the clients that send every command notice that the rule is missing.
-pub(super) const fn needs_commands(_rule: Rule) -> bool {
-    false
+pub(super) const fn needs_commands(rule: Rule) -> bool {
+    matches!(
+        rule,
+        Rule::WritesWaitForEarlierGets
+            | Rule::ItemsMoveBeforeWrites
+            | Rule::WritesTakeTurns
+            | Rule::MissedServersAreAnnouncedFirst
+    )
 }
 
 type Kind = fn(&What) -> bool;

@@ -12,8 +12,8 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use super::client::{Client, Write};
-use super::cures;
 use super::commands::Commands;
+use super::cures;
 use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
@@ -80,7 +80,9 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         for router in (0..routers).filter(|_| plan.cluster.weather == Weather::Calm) {
             spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
         }
-        let commands = plan.has_commands.then(|| Commands::begin(&world, Dice(dice.roll())));
+        let commands = plan
+            .has_commands
+            .then(|| Commands::begin(&world, Dice(dice.roll())));
         story.faults.back_up();
         let mut events = JoinSet::new();
         for event in &plan.events {

@@ -15,8 +15,8 @@ use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
-use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::deadline::SERVER_WAITS_MAX;
+use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
@@ -237,8 +237,12 @@ impl Core {
             }
             id
         };
-        let slowest = config.servers().map(|(_, server)| server.server_timeout.max(server.connect_timeout));
-        worker.allowed_wait.set(slowest.max().unwrap_or_default().saturating_mul(SERVER_WAITS_MAX));
+        let slowest = config
+            .servers()
+            .map(|(_, server)| server.server_timeout.max(server.connect_timeout));
+        worker
+            .allowed_wait
+            .set(slowest.max().unwrap_or_default().saturating_mul(SERVER_WAITS_MAX));
         let mut builder = Builder {
             connect: &mut connect,
             invalidations: Arc::clone(&shared.invalidations),
@@ -449,7 +453,10 @@ impl Core {
             .iter()
             .filter_map(|(_, upstream)| upstream.deadline())
             .min();
-        nearer(nearer(servers, self.client_memory.check_at), self.next_task_timer())
+        nearer(
+            nearer(servers, self.client_memory.check_at),
+            self.next_task_timer(),
+        )
     }
 
     fn next_task_timer(&self) -> Option<Micros> {

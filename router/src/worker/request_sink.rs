@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
 use invalidation::AckOutcome;
+use invalidation::internal::is_turn;
 use invalidation::{Entries, Ledger};
 use servers::server::FailureReply;
 
 use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
-use super::sessions::writes::HeldWrite;
+use super::sessions::reads::HeldRequest;
 use crate::route::engine::step::Tried;
-use crate::route::engine::task::{Origin, PendingWrite, TaskWaker, unix};
+use crate::route::engine::task::{Origin, PendingWrite, TaskWaker};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
@@ -196,40 +197,42 @@ impl RequestSink for Core {
     }
 
     fn task_began(&mut self, id: TaskId, to: ReplyTo, request: &Rc<OwnedRequest>) {
-        // Make the client's later requests for this key wait for this one, unless it is a classic get. Meta
-        // reads count too: one may wait for the server's `version` reply, and the client's later delete must
-        // not overtake it.
-        let is_classic_get = request.op.is_get() && request.expect == ReplyFormat::Retrieval;
-        if is_classic_get && (matches!(request.op, Op::Get | Op::Gets) || !request.expires_at_once(unix())) {
+        // The client's later requests for this key wait for this one, unless it is a classic get or a step of another
+        // task. Meta reads count: one may wait for the server's `version` reply, and a later get must not overtake it.
+        let is_read = matches!(request.op, Op::Get | Op::Gets);
+        let is_step = request.expect == ReplyFormat::MetaPeek || is_turn(&request.key);
+        if is_read && request.expect == ReplyFormat::Retrieval || is_step {
             return;
         }
         let client = self.client(to);
         if let Some(client) = client.and_then(|client| self.sessions.clients.get_mut(client)) {
-            client.writes.begin(&request.key);
-            self.writers.insert(id.index(), (client.id, request.key.clone()));
+            let key = self.calls.original_key(to).unwrap_or(&request.key);
+            client.writes.begin(key);
+            self.writers.insert(id.index(), (client.id, key.clone()));
         }
     }
 
     fn holds_task(&mut self, id: TaskId, to: ReplyTo, request: &OwnedRequest) -> bool {
-        let seq = match self.calls.origin(to) {
-            ReplyTo::Client { seq, .. } => Some(seq),
-            ReplyTo::Frame(frame) => self.sessions.awaited.get(frame).map(|frame| frame.seq),
-            ReplyTo::Discard => None,
-            _ => return false,
-        };
-        let Some(client) = self
-            .client(to)
-            .and_then(|client| self.sessions.clients.get_mut(client))
-        else {
+        let client = self.client(to);
+        let Some(client) = client.and_then(|client| self.sessions.clients.get_mut(client)) else {
             return false;
         };
-        let key = (request.expect != ReplyFormat::Flush).then_some(&request.key[..]);
-        let mut reads = client.queue.open_reads(key);
-        reads.retain(|read| seq.is_none_or(|seq| seq.wrapping_sub(*read).cast_signed() > 0));
-        let is_held = !reads.is_empty();
+        let gets = match request.expect {
+            ReplyFormat::Flush => {
+                client.gets.begin_request(None, &client.queue);
+                client.gets.all(&client.queue)
+            }
+            _ => Vec::from_iter(
+                client
+                    .gets
+                    .last_of(self.calls.original_key(to).unwrap_or(&request.key), &client.queue)
+                    .map(|get| get.seq),
+            ),
+        };
+        let is_held = !gets.is_empty();
         if is_held {
             let task = TaskWaker::new(id, &self.calls.worker);
-            client.held_writes.push(HeldWrite { reads, task });
+            client.gets.held.push(HeldRequest { gets, task });
         }
         is_held
     }
@@ -275,7 +278,7 @@ fn refused(
 ) -> Result<(), (UpstreamError, FailureReply)> {
     let server = &upstream.destination;
     if error == UpstreamError::Enqueued
-        && (request.op.ignores_item() || invalidations.may_read(server, request.key))
+        && (request.op.ignores_item() || is_turn(request.key) || invalidations.may_read(server, request.key))
     {
         return Ok(());
     }

@@ -30,7 +30,8 @@ pub(crate) fn encode(request: &Request) -> Vec<u8> {
     let key = request.keys[0].as_bytes();
     let (opcode, extras, data, unique): (u8, Vec<u8>, &str, _) = match &request.command {
         Command::Get if request.keys.len() > 1 => {
-            let get = |(place, key): (usize, &String)| frame(QUIET_GET, (place, 0), [&[], key.as_bytes(), &[]]);
+            let get =
+                |(place, key): (usize, &String)| frame(QUIET_GET, (place, 0), [&[], key.as_bytes(), &[]]);
             let gets = request.keys.iter().enumerate().flat_map(get);
             return gets.chain(frame(NOOP, (0, 0), [&[]; 3])).collect();
         }
@@ -62,7 +63,9 @@ pub(crate) fn encode(request: &Request) -> Vec<u8> {
 }
 
 fn big_endian(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+    bytes
+        .iter()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 pub(crate) fn parse(request: &Request, input: &[u8]) -> Parsed {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use todc_utils::linearizability::history::{Action, History as Actions};
 use todc_utils::linearizability::WGLChecker;
+use todc_utils::linearizability::history::{Action, History as Actions};
 use todc_utils::specifications::Specification;
 
 use crate::command::{Command, Outcome};
@@ -33,7 +33,10 @@ impl Record {
     /// The reply, if it had come at `now` and says what has happened. After a fault, a router reports some errors of
     /// gets as misses.
     fn certain(&self, now: u64, faults: Faults) -> Option<&(Moment, Outcome)> {
-        let is_get = matches!(self.command, Command::GetAndTouch(_) | Command::Lease | Command::Touch(_));
+        let is_get = matches!(
+            self.command,
+            Command::GetAndTouch(_) | Command::Lease | Command::Touch(_)
+        );
         self.answer.as_ref().filter(|(at, outcome)| match outcome {
             Outcome::Error(_) => false,
             Outcome::Absent if is_get && faults != Faults::None && !self.text.starts_with("touch") => false,
@@ -71,12 +74,18 @@ pub(crate) struct History {
 impl History {
     /// Whether the replies up to `now` fit one server.
     fn fits(&self, now: u64, allowances: Allowances) -> bool {
-        let end = |record: &Record| record.certain(now, allowances.faults).map_or(u64::MAX, |(at, _)| at.order);
+        let end = |record: &Record| {
+            record
+                .certain(now, allowances.faults)
+                .map_or(u64::MAX, |(at, _)| at.order)
+        };
         // A write that got an error may happen later, but excuses only what overlaps the wait for its reply.
         let answered = |record: &Record| record.answer.as_ref().map_or(u64::MAX, |(at, _)| at.order);
         let mut actions = Vec::new();
         for (number, record) in self.records.iter().enumerate() {
-            let outcome = record.certain(now, allowances.faults).map(|(_, outcome)| outcome.clone());
+            let outcome = record
+                .certain(now, allowances.faults)
+                .map(|(_, outcome)| outcome.clone());
             if record.sent.order > now || outcome.is_none() && record.command == Command::Get {
                 continue;
             }
@@ -84,7 +93,9 @@ impl History {
                 let mut others = self.records.iter().filter(|other| is_meant(&other.command));
                 others.any(|other| {
                     let is_pipelined = other.connection == record.connection;
-                    !is_pipelined && other.sent.order < answered(record) && record.sent.order < answered(other)
+                    !is_pipelined
+                        && other.sent.order < answered(record)
+                        && record.sent.order < answered(other)
                 })
             };
             let earlier = self.records[..number].iter().rposition(|earlier| {
@@ -98,7 +109,9 @@ impl History {
                 connection: record.connection,
                 follows: earlier,
                 overlaps_write: overlaps(|command| *command != Command::Get),
-                overlaps_touch: overlaps(|command| matches!(command, Command::Touch(_) | Command::GetAndTouch(_))),
+                overlaps_touch: overlaps(|command| {
+                    matches!(command, Command::Touch(_) | Command::GetAndTouch(_))
+                }),
                 allowances,
             };
             actions.push((record.sent.order, number, Action::Call(operation.clone())));
@@ -112,10 +125,17 @@ impl History {
     /// Returns the first reply that one server could not have given.
     pub(crate) fn first_wrong(&self, allowances: Allowances) -> Option<(Moment, usize)> {
         let answers = self.records.iter().enumerate();
-        let mut answers = Vec::from_iter(answers.filter_map(|(number, record)| Some((record.answer.as_ref()?.0, number))));
+        let mut answers =
+            Vec::from_iter(answers.filter_map(|(number, record)| Some((record.answer.as_ref()?.0, number))));
         answers.sort();
-        let is_error = |(_, number): &&(Moment, usize)| matches!(self.records[*number].answer, Some((_, Outcome::Error(_))));
-        if let Some(error) = answers.iter().find(is_error).filter(|_| allowances.faults == Faults::None) {
+        let is_error = |(_, number): &&(Moment, usize)| {
+            matches!(self.records[*number].answer, Some((_, Outcome::Error(_))))
+        };
+        if let Some(error) = answers
+            .iter()
+            .find(is_error)
+            .filter(|_| allowances.faults == Faults::None)
+        {
             return Some(*error);
         }
         if self.fits(u64::MAX - 1, allowances) {
@@ -134,9 +154,18 @@ impl History {
             if number + SHOWN_MAX < wrong && !is_open {
                 continue;
             }
-            let Record { text, connection, sent, .. } = record;
+            let Record {
+                text,
+                connection,
+                sent,
+                ..
+            } = record;
             let mark = if number == wrong { "=>" } else { "  " };
-            let _ = write!(story, "\n    {mark} {:.4?} #{} connection {connection}: {text} ", sent.time, sent.order);
+            let _ = write!(
+                story,
+                "\n    {mark} {:.4?} #{} connection {connection}: {text} ",
+                sent.time, sent.order
+            );
             let _ = match &record.answer {
                 Some((at, outcome)) => write!(story, "-> {:.4?} #{} {outcome:?}", at.time, at.order),
                 None => write!(story, "-> no reply"),

@@ -109,7 +109,10 @@ fn execute(command: &Command, item: Option<Item>) -> (Outcome, Option<Item>) {
             Command::Count {
                 initial: Some(initial),
                 ..
-            } => (Outcome::Number(*initial), Some(Item::created(initial.to_string()))),
+            } => (
+                Outcome::Number(*initial),
+                Some(Item::created(initial.to_string())),
+            ),
             _ => (Outcome::Absent, None),
         };
     };
@@ -154,7 +157,10 @@ impl Operation {
             0 => left == -1,
             _ => (ttl * 9 / 10 - AGE_MAX..=ttl + 10).contains(&left),
         });
-        let has_mark = hit.is_stale.zip(item.is_stale).is_none_or(|(seen, is)| seen == is);
+        let has_mark = hit
+            .is_stale
+            .zip(item.is_stale)
+            .is_none_or(|(seen, is)| seen == is);
         let has_token = hit.is_stale != Some(false) || hit.has_won == is_created;
         // memcached pads a number that has become shorter.
         hit.data.trim_end() == data && hit.flags == *flags && has_ttl && has_mark && has_token

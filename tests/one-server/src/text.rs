@@ -13,7 +13,10 @@ pub(crate) fn encode(request: &Request) -> String {
 }
 
 fn classic(request: &Request) -> String {
-    let (key, unique) = (request.keys.join(" "), if request.wants_unique { "s" } else { "" });
+    let (key, unique) = (
+        request.keys.join(" "),
+        if request.wants_unique { "s" } else { "" },
+    );
     match &request.command {
         Command::GetAndTouch(ttl) => format!("gat{unique} {ttl} {key}\r\n"),
         Command::Touch(ttl) => format!("touch {key} {ttl}\r\n"),
@@ -26,10 +29,15 @@ fn classic(request: &Request) -> String {
                 Mode::Prepend => ("prepend", String::new()),
                 Mode::Cas(unique) => ("cas", format!(" {}", unique.number)),
             };
-            format!("{verb} {key} {flags} {ttl} {}{compared}\r\n{data}\r\n", data.len())
+            format!(
+                "{verb} {key} {flags} {ttl} {}{compared}\r\n{data}\r\n",
+                data.len()
+            )
         }
         Command::Delete(_) | Command::Invalidate => format!("delete {key}\r\n"),
-        Command::Count { delta: delta @ 0.., .. } => format!("incr {key} {delta}\r\n"),
+        Command::Count {
+            delta: delta @ 0.., ..
+        } => format!("incr {key} {delta}\r\n"),
         Command::Count { delta, .. } => format!("decr {key} {}\r\n", -delta),
         Command::Get | Command::Lease => format!("get{unique} {key}\r\n"),
     }

@@ -183,7 +183,13 @@ impl Workload {
         }
     }
 
-    fn record(&mut self, connection: &mut Connection, request: Request, keys: &[usize], time: Duration) -> Vec<u8> {
+    fn record(
+        &mut self,
+        connection: &mut Connection,
+        request: Request,
+        keys: &[usize],
+        time: Duration,
+    ) -> Vec<u8> {
         let (bytes, text) = match connection.protocol {
             Protocol::Text => {
                 let text = text::encode(&request);
@@ -255,9 +261,15 @@ impl Workload {
             let now = self.now(time);
             for ((key, source), reply) in places.iter().copied().zip(replies) {
                 let key = &mut self.keys[key];
-                let has_item = matches!(reply.outcome, Outcome::Hit(_) | Outcome::Done | Outcome::Number(_));
+                let has_item = matches!(
+                    reply.outcome,
+                    Outcome::Hit(_) | Outcome::Done | Outcome::Number(_)
+                );
                 let is_delete = matches!(request.command, Command::Delete(_));
-                if let Some(number) = reply.unique.filter(|number| *number != 0 && has_item && !is_delete) {
+                if let Some(number) = reply
+                    .unique
+                    .filter(|number| *number != 0 && has_item && !is_delete)
+                {
                     key.uniques.push_front(Unique { number, source });
                     key.uniques.truncate(2);
                 }
@@ -275,7 +287,11 @@ impl Workload {
             Some(Violation {
                 since: key.history.records[0].sent.time,
                 at: wrong.0.time,
-                story: format!("no server gives these replies for {}:{}", key.name, key.history.tell(wrong)),
+                story: format!(
+                    "no server gives these replies for {}:{}",
+                    key.name,
+                    key.history.tell(wrong)
+                ),
             })
         };
         self.keys.iter().filter_map(violation).collect()

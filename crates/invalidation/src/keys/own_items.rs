@@ -5,6 +5,7 @@
 //! | `hearth.debts`, `hearth.debts.lock` | stale flags |
 //! | `hearth.notices.…` | notices of pending deletes, the records in force, and receipts |
 //! | `hearth.routers` | the server lists of routers without a coordinator |
+//! | `hearth.turn.…` | the turn to write a key, in a pool with copies |
 //! | `KEY\|#\|hearth.misses` | the marker of `KEY`, against late stores |
 //!
 //! A router refuses these names to its clients. Another router in front of it needs them, and first gets [`HELLO`].
@@ -24,6 +25,8 @@ pub const HELLO: &str = "hearth.routers.hello";
 /// A router's reply to a client that writes one of these items.
 pub const RESERVED: &str = "SERVER_ERROR the key is reserved for routers\r\n";
 
+const TURN: &str = "hearth.turn.";
+
 /// Whether the key names an item in which routers keep their own state. Markers are none, because they move with
 /// their keys.
 #[inline]
@@ -31,6 +34,7 @@ pub fn is_routers_item(key: &[u8]) -> bool {
     key.strip_prefix(b"hearth.").is_some_and(|name| {
         matches!(name, b"debts" | b"debts.lock" | b"routers")
             || name.starts_with(b"notices.")
+            || turns::is_turn(key)
             || key == HELLO.as_bytes()
     })
 }
@@ -42,7 +46,7 @@ pub(crate) fn routers_items() -> Selection {
     Selection::Any(
         names
             .into_iter()
-            .chain([Selection::beginning_with(b"hearth.notices.")])
+            .chain([b"hearth.notices.", TURN.as_bytes()].map(Selection::beginning_with))
             .collect(),
     )
 }
@@ -68,5 +72,17 @@ pub async fn say_hello(connection: &mut Connection) -> io::Result<()> {
             Err(io::Error::other(format!("the server has an item {HELLO}")))
         }
         _miss_or_error => Ok(()),
+    }
+}
+
+pub(crate) mod turns {
+    /// The name of the item that a router stores while it writes `key`. All routers must agree on it.
+    pub fn turn_of(key: &[u8]) -> String {
+        format!("{}{:016x}", super::TURN, cluster::spooky64(key))
+    }
+
+    #[inline]
+    pub fn is_turn(key: &[u8]) -> bool {
+        key.starts_with(super::TURN.as_bytes())
     }
 }

@@ -1,6 +1,7 @@
 //! Copies one batch of items between two servers: claims the keys at the new one, reads them at the old one, and
 //! stores them under their claims.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use cluster::transition::LEASE;
-use invalidation::Ledger;
+use invalidation::{Ledger, MARKER_SUFFIX};
 use servers::plain::Connection;
 use servers::server::Server;
 use tokio::time::sleep;
@@ -17,11 +18,12 @@ use super::listed::Listed;
 use super::new_owner::NewOwner;
 use super::progress::Copying;
 use crate::route::engine::task::unix;
-use crate::route::pool::copies::{FOLLOWER_WAIT, LAST_SECONDS};
+use crate::route::pool::held::LAST_SECONDS;
 use crate::route::pool::transition::Moving;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{
-    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_claim, write_meta_get, write_store_under,
+    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_ask_for_turn, write_claim, write_meta_get,
+    write_store_under,
 };
 
 /// How often a batch tries the keys that another copy has claimed, and the pause in between. The rest waits for
@@ -46,7 +48,7 @@ pub(super) struct Batches<'a> {
     pub moving: &'a Moving,
     pub copying: &'a Copying,
     pub has_copies: bool,
-    /// Whether the new server counts as full, so that writes rely on [`FOLLOWER_WAIT`].
+    /// Whether the new server counts as full. Markers are then stored without a turn, and must not be copied.
     pub is_mending: bool,
 }
 
@@ -56,8 +58,9 @@ impl Batches<'_> {
         &self,
         from: &mut Connection,
         to: &mut NewOwner,
-        items: Vec<Listed>,
+        mut items: Vec<Listed>,
     ) -> io::Result<Result<u64, Missed>> {
+        items.retain(|item| !(self.is_mending && item.key.ends_with(MARKER_SUFFIX)));
         let listed = items.len();
         let Ok(items) = to.would_keep(items).await else {
             return Ok(Err(Missed::NewOwner));
@@ -127,9 +130,14 @@ impl Batches<'_> {
             Some((*key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
         });
         let (keys, claims): (Vec<&[u8]>, Vec<u64>) = claimed.unzip();
-        if self.is_mending && !keys.is_empty() {
-            sleep(FOLLOWER_WAIT).await;
-        }
+        // A write that has the key's turn may already have claimed or announced the new server. The key is tried again.
+        let Ok(mut busy) = self.turns(to, &keys).await else {
+            self.moving.lose_claim();
+            return Ok(Err(Missed::NewOwner));
+        };
+        let at_source = self.turns(from, &keys).await;
+        let mut failure = at_source.map(|taken| busy.extend(taken)).err();
+        occupied.extend(&busy);
         // Check for pending deletes only after claiming the keys. A write that missed the old server before the
         // claim has a pending delete by now, and a later write removes the claim.
         // Routers without a coordinator flag a whole replica instead, which only the second check sees.
@@ -142,12 +150,11 @@ impl Batches<'_> {
         let is_open = !is_closed && replica.is_readable();
         // With the flag `u`, the read does not make the item popular at the old server.
         let read = |key: &[u8], wire: &mut BytesMut| {
-            (is_open || may_read(key)).then(|| peek(wire, key, b"tfcvu"))?
+            (failure.is_none() && !busy.contains(key) && (is_open || may_read(key)))
+                .then(|| peek(wire, key, b"tfcvu"))?
         };
-        let (found, mut failure) = match ask_each(from, keys.iter().copied(), read).await {
-            Ok(found) => (found, None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
+        let found = ask_each(from, keys.iter().copied(), read).await;
+        let found = found.map_err(|error| failure = Some(error)).unwrap_or_default();
         let items = Vec::from_iter(found.iter().map(|reply| reply.as_ref()?.item()));
         if items.iter().flatten().any(|item| item.is_stale) {
             failure = return_tokens(from, keys.iter().copied(), &found).await.err();
@@ -158,6 +165,20 @@ impl Batches<'_> {
             None if is_closed => Ok(Err(Missed::Closed)),
             None => Ok(stored.ok_or(Missed::NewOwner)),
         }
+    }
+
+    /// Returns those of `keys` whose turn some write has taken at this server.
+    async fn turns<'k>(&self, at: &mut Connection, keys: &[&'k [u8]]) -> io::Result<BTreeSet<&'k [u8]>> {
+        let ask = |key: &&[u8], wire: &mut BytesMut| {
+            write_ask_for_turn(wire, key);
+            Some(ReplyFormat::MetaPeek)
+        };
+        let replies = ask_each(at, keys.iter().filter(|_| self.has_copies), ask).await?;
+        let taken = keys
+            .iter()
+            .zip(replies)
+            .filter(|(_, reply)| reply.as_ref().is_some_and(Reply::is_hit));
+        Ok(taken.map(|(key, _)| *key).collect())
     }
 
     /// Ends each claim: stores the item, or gives the claim back if there is none. Returns how many copies were

@@ -1,9 +1,7 @@
 //! The control loop's view of pools that keep several copies of each key: which keys each server has missed,
 //! and how many complete copies each pool has.
 
-use coordination::records::KNOWS_FOLLOWERS;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use cluster::transition::Server;
 use control::{Copies, Job};
@@ -46,9 +44,7 @@ impl Driver {
 
     /// Lets the workers know which servers are being refilled.
     pub(super) fn show_filling(&self) {
-        let do_all_wait = self.view.routers().all(|router| router.knows >= KNOWS_FOLLOWERS);
         let filling = &self.shared.live.filling;
-        filling.do_routers_wait.store(do_all_wait, Ordering::Relaxed);
         filling.update(|pool, address| {
             let record = self
                 .layout

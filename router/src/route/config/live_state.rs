@@ -20,6 +20,7 @@ use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
 use crate::route::state::near_caches::NearCaches;
+use crate::route::state::write_versions::WriteVersions;
 
 /// The runtime state that routes need in addition to their settings. It is kept across configuration reloads.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +41,8 @@ pub(crate) struct LiveState {
     pub filling: Filling,
     /// Leases that were granted by a failover child other than the first.
     pub leases: Arc<Leases>,
+    /// The writes that have passed a failover route.
+    pub failover_writes: Arc<WriteVersions>,
     /// The limiters that cap how many cache misses clients may fill from the database at a time.
     pub guards: Arc<Guards>,
     /// What the handles that drop late stores share.

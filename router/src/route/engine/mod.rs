@@ -11,6 +11,7 @@ pub(crate) mod deadline;
 pub(crate) mod explanation;
 mod lost_tokens;
 pub(crate) mod own_deletes;
+pub(crate) mod queues;
 pub(crate) mod reloads;
 pub(crate) mod step;
 pub(crate) mod task;

@@ -96,4 +96,6 @@ impl RouteContext<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Tried {
     pub last: Option<Reply>,
+    /// See [`RouteContext::memo`].
+    pub memo: u64,
 }

@@ -47,6 +47,8 @@ pub(crate) struct Task {
     pub request: Rc<OwnedRequest>,
     pub client: Option<ClientId>,
     pub began: Micros,
+    /// False while it waits for its client's earlier gets.
+    pub has_run: bool,
 }
 
 /// The replies to a task's subrequests, in request order. Each is removed when it is read.
@@ -442,11 +444,6 @@ impl TaskContext {
 
     pub(crate) fn worker(&self) -> &WorkerContext {
         &self.worker
-    }
-
-    /// Returns the current route to the pool with this id, which stores each key on several servers.
-    pub(crate) fn pool(&self, id: PoolId) -> Option<Handle> {
-        self.worker.pool(id)
     }
 
     /// Number of this worker's server connections that have closed. While it is unchanged, requests use the

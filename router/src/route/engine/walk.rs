@@ -21,7 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use protocol::meta::KeyScratch;
 use servers::clock::Micros;
 use servers::server::FailureReply;
@@ -227,6 +227,28 @@ impl RequestTable {
                 None => ReplyTo::Discard,
             },
             to => to,
+        }
+    }
+
+    /// The key as the client has sent it, if a handle has changed it on the way to the request that replies to `to`.
+    pub(crate) fn original_key(&self, mut to: ReplyTo) -> Option<&Bytes> {
+        let mut key = None;
+        loop {
+            let (request, above) = match to {
+                ReplyTo::Call(id) => match self.calls.get(id) {
+                    Some(SuspendedRequest {
+                        request: StoredRequest::Whole(request),
+                        to,
+                        ..
+                    }) => (Some(request), *to),
+                    call => (None, call.map_or(ReplyTo::Discard, |call| call.to)),
+                },
+                ReplyTo::Task { id, .. } if let Some(task) = self.tasks.get(id) => {
+                    (Some(&task.request), task.to)
+                }
+                _ => return key,
+            };
+            (key, to) = (request.map(|request| &request.key).or(key), above);
         }
     }
 
@@ -530,7 +552,13 @@ fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detach
     for beside in detached {
         contain(sink, ReplyTo::Discard, |sink| {
             let other = beside.request.as_ref().map(RequestRef::from);
-            begin(sink, &beside.handle, other.as_ref().unwrap_or(request), ReplyTo::Discard, false);
+            begin(
+                sink,
+                &beside.handle,
+                other.as_ref().unwrap_or(request),
+                ReplyTo::Discard,
+                false,
+            );
         });
     }
 }
@@ -744,6 +772,7 @@ fn descend<'l, C: RequestSink>(
                 };
                 let tried = Tried {
                     last: last.into_reply(),
+                    memo: at.memo,
                 };
                 contain(sink, to, |sink| {
                     begin_task(sink, at.here, tried, request.owned(), (to, quiet));
@@ -822,6 +851,7 @@ pub(crate) fn begin_task<C: RequestSink>(
             request: Rc::clone(&request),
             client,
             began: worker.now.get(),
+            has_run: false,
         }
     });
     sink.calls().deadlines.task_began(worker.now.get());
@@ -853,19 +883,28 @@ pub(crate) fn check_tasks<C: RequestSink>(sink: &mut C) {
     let Some(due) = calls.deadlines.check(tasks, &calls.worker) else {
         return;
     };
-    calls.woken.extend(due.lasting);
+    let has_run = |id: &TaskId| calls.tasks.get(*id).is_some_and(|task| task.has_run);
+    calls.woken.extend(due.lasting.into_iter().filter(has_run));
     for id in due.overdue {
-        let Some(task) = sink.calls().tasks.get(id) else { continue };
+        let Some(task) = sink.calls().tasks.get(id) else {
+            continue;
+        };
         let to = task.to;
         if !matches!(sink.calls().end(to), ReplyTo::Task { .. }) {
             sink.calls().worker.counters.overdue_requests.add(1);
         }
-        end_task(sink, id, Reply::server_error("the request has waited too long inside the router"));
+        end_task(
+            sink,
+            id,
+            Reply::server_error("the request has waited too long inside the router"),
+        );
     }
 }
 
 fn end_task<C: RequestSink>(sink: &mut C, id: TaskId, reply: Reply) {
-    let Some(task) = sink.calls().tasks.remove(id) else { return };
+    let Some(task) = sink.calls().tasks.remove(id) else {
+        return;
+    };
     sink.task_ended(id);
     contain(sink, task.to, |sink| {
         let whom = (task.to, task.quiet);
@@ -884,7 +923,7 @@ fn poll<C: RequestSink>(sink: &mut C, id: TaskId) {
     match polled {
         Ok(Poll::Pending) => {
             if let Some(task) = calls.tasks.get_mut(id) {
-                task.answer = Some(answer);
+                (task.answer, task.has_run) = (Some(answer), true);
             }
         }
         Ok(Poll::Ready(reply)) => end_task(sink, id, reply),

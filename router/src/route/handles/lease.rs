@@ -84,7 +84,9 @@ fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<
     let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
     Blueprint::new(move |builder| {
         let target = builder.once(&target);
-        builder.worker.allow_wait(2 * Duration::from_micros(limit.settings().wait_us));
+        builder
+            .worker
+            .allow_wait(2 * Duration::from_micros(limit.settings().wait_us));
         if let Some(values) = &last_values {
             let quiet = clock::unix() + write_time;
             values.used_by(epoch, u64::try_from(quiet.as_micros()).unwrap_or(u64::MAX));

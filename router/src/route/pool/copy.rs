@@ -3,7 +3,6 @@
 //! was read:
 //!
 //! ```text
-//! to    mg KEY f                   miss
 //! to    ms KEY 0 ME F… T5 c        HD c92: we hold claim 92. ERROR: the server cannot hold claims and gets no copies
 //! from  mg KEY t f v               read only after claiming
 //! to    ms KEY … C92               fails if the key was written meanwhile. With nothing to copy: md KEY C92
@@ -27,40 +26,20 @@ use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Ste
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CLAIM_FLAGS, CopiedItem, Op, OwnedRequest, ReplyFormat, RequestRef, Value};
 
-/// Maximum attempts to claim a key when concurrent writes keep winning the race.
-const TRIES: usize = 4;
 /// After this many lost races, a change of a value runs unguarded. Such a key is hardly ever missing.
 const CHANGE_TRIES: usize = 16;
 
 /// The state of a key at the destination of a copy.
 #[derive(Debug)]
 pub(crate) enum Place {
-    Item(CopiedItem),
     /// The key has no item, and this request has stored a claim (placeholder item) for it. The caller must
     /// call [`Claim::end`].
     Ours(Claim),
-    /// Another request has stored a claim (placeholder item) for the key. Holds the claim's cas unique.
-    Theirs(u64),
     /// The key has no item, and the server does not support claims (placeholder items), so nothing is copied
     /// to it.
     Unclaimable,
     /// The request failed. The key's state is unknown, and a claim may be left on the server.
     Failed(Reply),
-}
-
-/// Reads the key, and claims it for `span` if it is missing.
-pub(crate) async fn claim(at: &Handle, request: &OwnedRequest, span: Duration, cx: &TaskContext) -> Place {
-    for _ in 0..TRIES {
-        match read_key_state(at, request, cx).await {
-            Ok(None) => {}
-            Ok(Some(place)) => return place,
-            Err(failed) => return Place::Failed(failed),
-        }
-        if let Some(place) = claim_missing(at, request, span, cx).await {
-            return place;
-        }
-    }
-    Place::Failed(Reply::server_error("the key is written too often: try again"))
 }
 
 /// Claims a key that was just found missing. Returns `None` if another request stored it first.
@@ -78,38 +57,6 @@ pub(crate) async fn claim_missing(
         Err(reply) if reply.kind() == Kind::NotStored => None,
         Err(reply) if reply.failed() => Some(Place::Failed(reply)),
         Err(_) => Some(Place::Unclaimable),
-    }
-}
-
-/// Reads the state of a key. Returns `Ok(None)` on a miss.
-pub(crate) async fn read_key_state(
-    at: &Handle,
-    request: &OwnedRequest,
-    cx: &TaskContext,
-) -> Result<Option<Place>, Reply> {
-    let Some(look) = request.read_with_cas() else {
-        return Ok(Some(Place::Unclaimable));
-    };
-    let reply = cx.ask(at, &Rc::new(look)).await;
-    match reply.kind() {
-        // A hit without an item is a claim, possibly one that an older router created with `mg … N`.
-        Kind::Hit => Ok(Some(reply.item().map_or_else(
-            || Place::Theirs(reply.meta_flag(b'c').unwrap_or(0)),
-            Place::Item,
-        ))),
-        Kind::Miss => Ok(None),
-        // The server has no meta commands and so no claims. Fall back to a plain `get`.
-        Kind::UnknownCommand => {
-            let Some(get) = request.get() else {
-                return Ok(Some(Place::Unclaimable));
-            };
-            let reply = cx.ask(at, &Rc::new(get)).await;
-            match reply.failed() {
-                true => Err(reply),
-                false => Ok(Some(reply.item().map_or(Place::Unclaimable, Place::Item))),
-            }
-        }
-        _ => Err(reply),
     }
 }
 

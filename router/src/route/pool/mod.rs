@@ -9,6 +9,7 @@ pub(crate) mod dialect;
 pub(crate) mod error;
 pub(crate) mod fixed;
 pub(crate) mod hash;
+pub(crate) mod held;
 pub(crate) mod keep_prefix;
 pub(crate) mod null;
 pub(crate) mod server;

@@ -25,6 +25,12 @@ pub(crate) struct WriteVersions {
 /// A key's write count plus the flush count. Both only grow, so the sum is unchanged only if both are.
 pub(crate) type WriteVersion = u64;
 
+impl Default for WriteVersions {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl WriteVersions {
     pub(crate) fn new() -> Self {
         Self {

@@ -171,6 +171,14 @@ impl Reply {
         (!self.settles_delete(), self.severity())
     }
 
+    /// Sets what the client gets if this is a failure.
+    pub(crate) fn failing_as(self, gets: FailureReply) -> Self {
+        match self {
+            Self::Failed { error, .. } => Self::Failed { error, gets },
+            reply @ Self::Encoded { .. } => reply,
+        }
+    }
+
     /// Creates the reply `SERVER_ERROR <why>`.
     pub(crate) fn server_error(why: &str) -> Self {
         Self::Encoded {

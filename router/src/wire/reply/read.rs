@@ -210,6 +210,26 @@ impl Reply {
         }
     }
 
+    /// Replaces the cas unique of a `VALUE` line or a meta reply, if it has one.
+    pub(crate) fn with_cas_changed(self, change: impl FnOnce(u64) -> u64) -> Self {
+        let Some(bytes) = self.bytes().filter(|bytes| bytes.starts_with(b"VALUE ")) else {
+            return match self.meta_flag(b'c').map(|cas| (cas, change(cas))) {
+                Some((cas, changed)) if changed != cas => self.with_cas(changed),
+                _ => self,
+            };
+        };
+        let (line, rest) = bytes.split_at(memchr::memchr(b'\r', bytes).unwrap_or(0));
+        let (Some(cas), Some(space)) = (self.cas(), memchr::memrchr(b' ', line)) else {
+            return self;
+        };
+        Self::Encoded {
+            kind: self.kind(),
+            bytes: [&line[..=space], change(cas).to_string().as_bytes(), rest]
+                .concat()
+                .into(),
+        }
+    }
+
     /// The cas unique of a classic `VALUE` reply, if it has one.
     pub(crate) fn cas(&self) -> Option<u64> {
         match responses(self.bytes()?).next()? {

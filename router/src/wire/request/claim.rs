@@ -101,6 +101,25 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Cas, ReplyFormat::MetaSet, wire))
     }
 
+    /// Like [`Self::store_under`], and asks for the copy's cas unique. `assigned` chooses it.
+    pub(crate) fn store_copy(
+        &self,
+        claim: u64,
+        (flags, exptime, data): &Value,
+        assigned: Option<u64>,
+    ) -> Option<Self> {
+        let mut wire = BytesMut::with_capacity(self.key.len() + data.len() + 2 * AROUND_BYTES);
+        encode::meta::begin_set(&mut wire, self.sendable(&mut Base64Scratch::new())?, data.len());
+        encode::meta::flag_number(&mut wire, b'C', claim);
+        encode::meta::flag_number(&mut wire, b'F', u64::from(*flags));
+        encode::meta::flag_signed(&mut wire, b'T', exptime.0);
+        assigned.inspect(|unique| encode::meta::flag_number(&mut wire, b'E', *unique));
+        encode::meta::flag(&mut wire, b'c');
+        encode::meta::end_with_data(&mut wire, data);
+        // A set also goes to a server with a pending delete for the key. Skipping it would only add another one.
+        Some(self.with_meta(Op::Set, ReplyFormat::MetaSet, wire))
+    }
+
     /// Builds a request that stores the marker of late stores under this key. It replaces the item with the cas
     /// unique `cas`, or else is stored only if the key is missing.
     pub(crate) fn store_marker(&self, cas: Option<u64>, lasts: Duration, data: &[u8]) -> Option<Self> {
@@ -132,10 +151,10 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Delete, ReplyFormat::MetaDelete, wire))
     }
 
-    /// Rewrites an `add` so that it replaces the placeholder with the cas unique `lease`, instead of failing
-    /// on it. Returns `None` for other commands.
+    /// Rewrites a store that creates its item, so that it replaces the placeholder with the cas unique `lease`
+    /// instead of failing on it. Returns `None` for other commands.
     pub(crate) fn add_under(&self, lease: u64) -> Option<Self> {
-        if self.op != Op::Add {
+        if !self.creates_item() {
             return None;
         }
         self.read(|single| match single {
@@ -147,12 +166,15 @@ impl OwnedRequest {
                 }))
             }),
             KeyRequest::MetaSet(set) => {
-                let wire = flags_with(set.flags, b'C', lease);
+                let mut wire = flags_with(set.flags, b'C', lease);
+                if let Some(exptime) = set.vivify.filter(|_| set.mode != meta::SetMode::Add) {
+                    wire = flags_with(Flags::parse(&wire).ok()?, b'T', exptime.0);
+                }
                 // Drop the mode flag that makes this `ms` an add. An add would fail, because the placeholder
                 // already occupies the key.
                 let kept: Vec<&[u8]> = wire
                     .split(|byte| *byte == b' ')
-                    .filter(|flag| !flag.starts_with(b"M"))
+                    .filter(|flag| !matches!(flag.first(), Some(b'M' | b'N')))
                     .collect();
                 let wire = kept.join(&b' ');
                 let flags = Flags::parse(&wire).ok()?;
@@ -197,10 +219,26 @@ impl OwnedRequest {
     /// with the flag `N` do.
     pub(crate) fn creates_item(&self) -> bool {
         let creates = |single: KeyRequest<'_>| match single {
-            KeyRequest::MetaSet(set) => set.flags.has(b'N') || set.mode == meta::SetMode::Add,
+            KeyRequest::MetaSet(set) => {
+                set.vivify.is_some() && self.extends_item() || set.mode == meta::SetMode::Add
+            }
             _ => false,
         };
         self.op == Op::Add || self.makes_item() || self.read(creates).unwrap_or(false)
+    }
+
+    /// Whether this is an `append` or a `prepend`, also with a cas unique.
+    pub(crate) fn extends_item(&self) -> bool {
+        let extends = |single: KeyRequest<'_>| matches!(single, KeyRequest::MetaSet(set) if matches!(set.mode, meta::SetMode::Append | meta::SetMode::Prepend));
+        matches!(self.op, Op::Append | Op::Prepend) || self.op == Op::Cas && self.read(extends) == Some(true)
+    }
+
+    /// Rewrites a delete so that it removes or changes only the item with this cas unique.
+    pub(crate) fn delete_under(&self, cas: u64) -> Option<Self> {
+        match self.expect.is_meta() {
+            true => self.with_cas_compared(cas),
+            false => self.give_back(cas),
+        }
     }
 
     /// Whether this is an `md` that marks the item as stale or empties it, and leaves it in place.
@@ -214,13 +252,7 @@ impl OwnedRequest {
 
     /// Whether this is a `touch`, `gat` or `mg` whose new exptime makes the item expire immediately.
     pub(crate) fn expires_at_once(&self, now: UnixSeconds) -> bool {
-        let exptime = self.read(|single| match single {
-            KeyRequest::Get { touch, .. } | KeyRequest::MetaGet(meta::Get { touch, .. }) => touch,
-            KeyRequest::Touch(touch) => Some(touch.exptime),
-            _ => None,
-        });
-        exptime
-            .flatten()
+        self.new_exptime()
             .is_some_and(|exptime| exptime.expiry(now) == Expiry::Immediately)
     }
 

@@ -8,14 +8,15 @@ mod classic;
 mod item;
 mod owned;
 mod rewrite;
+mod turn;
 mod view;
 
-use bytes::{BufMut, BytesMut};
 use super::failure::UpstreamError;
+use bytes::{BufMut, BytesMut};
 
 pub(crate) use client::ReplyFormat;
-use protocol::encode;
 use invalidation::is_routers_item;
+use protocol::encode;
 use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Get, Key, Request, Store, StoreVerb, Touch};
 use servers::server::{FailureReply, Server};
@@ -23,6 +24,7 @@ use servers::server::{FailureReply, Server};
 pub(crate) use claim::{CLAIM_FLAGS, Condition, write_claim, write_store_under};
 pub(crate) use item::{CopiedItem, Value, write_meta_get};
 pub(crate) use owned::OwnedRequest;
+pub(crate) use turn::{TURN_LEASE, write_ask_for_turn};
 pub(crate) use view::RequestRef;
 
 /// The client address hash (`from`) that marks a request as made by the router itself.
@@ -152,7 +154,11 @@ impl Op {
     pub(crate) fn needs_delete_at(self, server: &Server, key: &[u8], error: UpstreamError) -> bool {
         let is_hidden = || {
             let is_write = !self.is_get() && !key.is_empty() && !is_routers_item(key);
-            is_write && error.leaves_pending() && self.failure_at(server) == FailureReply::NotStored
+            let is_missing = error.leaves_pending() || error == UpstreamError::Enqueued;
+            is_write
+                && is_missing
+                && !host::without(host::Rule::HiddenErrorsDelete)
+                && self.failure_at(server) == FailureReply::NotStored
         };
         self.leaves_old(error.may_have_been_done()) || is_hidden()
     }

@@ -1,10 +1,12 @@
 //! Rewrites a request's key, exptime, value or flags.
 
-use bytes::Bytes;
+use std::rc::Rc;
+
+use bytes::{Bytes, BytesMut};
 use protocol::meta::{self, Base64Scratch, Flags, MetaKey};
 use protocol::{Exptime, Key, Store, StoreVerb, Touch};
 
-use super::{KeyRequest, OwnedRequest, ReplyFormat, Value};
+use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 
 impl OwnedRequest {
     /// Returns the same request for another key, or `None` if `key` is not valid for this command.
@@ -63,11 +65,11 @@ impl OwnedRequest {
                 }
                 KeyRequest::MetaGet(meta::Get {
                     touch: Some(exptime), ..
-                }) => return self.with_flag(single, b'T', change(exptime).0),
+                }) => return self.with_meta_flag(b'T', change(exptime).0),
                 KeyRequest::MetaArith(meta::Arith {
                     exptime: Some(exptime),
                     ..
-                }) => return self.with_flag(single, b'T', change(exptime).0),
+                }) => return self.with_meta_flag(b'T', change(exptime).0),
                 _ => return None,
             };
             Some(self.like(&changed))
@@ -76,29 +78,97 @@ impl OwnedRequest {
         .unwrap_or_else(|| self.clone())
     }
 
-    /// Returns the same `cas`, `ms` or `md` with the cas unique that it compares set to `cas`.
+    /// Returns the same `cas` or meta command with the cas unique that it compares set to `cas`.
     pub(crate) fn with_cas_compared(&self, cas: u64) -> Option<Self> {
-        self.read(|single| {
-            let of = |flags: Flags<'_>| flags_with(flags, b'C', cas);
-            match single {
-                KeyRequest::Store(store) if matches!(store.verb, StoreVerb::Cas(_)) => {
-                    let verb = StoreVerb::Cas(cas);
-                    Some(self.like(&KeyRequest::Store(Store { verb, ..store })))
-                }
-                KeyRequest::MetaSet(set) => {
-                    let wire = of(set.flags);
-                    let flags = Flags::parse(&wire).ok()?;
-                    Some(self.like(&KeyRequest::MetaSet(meta::Set { flags, ..set })))
-                }
-                KeyRequest::MetaDelete(delete) => {
-                    let wire = of(delete.flags);
-                    let flags = Flags::parse(&wire).ok()?;
-                    Some(self.like(&KeyRequest::MetaDelete(meta::Delete { flags, ..delete })))
-                }
-                _ => None,
+        let classic = |single: KeyRequest<'_>| match single {
+            KeyRequest::Store(store) if matches!(store.verb, StoreVerb::Cas(_)) => {
+                let verb = StoreVerb::Cas(cas);
+                Some(self.like(&KeyRequest::Store(Store { verb, ..store })))
             }
+            _ => None,
+        };
+        match self.expect.is_meta() {
+            true => self.with_meta_flag(b'C', cas),
+            false => self.read(classic).flatten(),
+        }
+    }
+
+    /// Returns the same meta command with the flags that `change` makes of its own.
+    fn with_flags(&self, change: impl FnOnce(Flags<'_>) -> Vec<u8>) -> Option<Self> {
+        let changed = |single: KeyRequest<'_>| {
+            let wire = change(meta_flags(&single)?);
+            let flags = Flags::parse(&wire).ok()?;
+            let mut request = self.like(&match single {
+                KeyRequest::MetaGet(get) => KeyRequest::MetaGet(meta::Get { flags, ..get }),
+                KeyRequest::MetaSet(set) => KeyRequest::MetaSet(meta::Set { flags, ..set }),
+                KeyRequest::MetaDelete(delete) => KeyRequest::MetaDelete(meta::Delete { flags, ..delete }),
+                KeyRequest::MetaArith(arith) => KeyRequest::MetaArith(meta::Arith { flags, ..arith }),
+                _ => return None,
+            });
+            request.needs_server = self.needs_server;
+            Some(request)
+        };
+        self.read(changed).flatten()
+    }
+
+    pub(crate) fn with_meta_flag(&self, letter: u8, number: impl std::fmt::Display) -> Option<Self> {
+        self.with_flags(|flags| flags_with(flags, letter, number))
+    }
+
+    pub(crate) fn has_flag(&self, letter: u8) -> bool {
+        let has = |single: KeyRequest<'_>| meta_flags(&single).is_some_and(|flags| flags.has(letter));
+        self.expect.is_meta() && self.read(has) == Some(true)
+    }
+
+    /// Returns the same command without the meta flag `N`, so that it creates no missing item.
+    pub(crate) fn without_creating(self: &Rc<Self>) -> Rc<Self> {
+        let without = |flags: Flags<'_>| {
+            let kept = flags.iter().filter(|flag| !matches!(flag.letter, b'N' | b'J'));
+            Vec::from_iter(kept.map(|flag| [&[flag.letter], flag.arg].concat())).join(&b' ')
+        };
+        let plain = self.has_flag(b'N').then(|| self.with_flags(without));
+        plain.flatten().map_or_else(|| Rc::clone(self), Rc::new)
+    }
+
+    /// Builds a request that changes the time to live as this `touch`, `gat` or `mg` does, and returns no value.
+    pub(crate) fn bare_touch(&self) -> Option<Self> {
+        let exptime = self.new_exptime()?;
+        self.touch(exptime).or_else(|| {
+            let mut wire = BytesMut::new();
+            protocol::encode::meta::begin_get(&mut wire, self.sendable(&mut Base64Scratch::new())?);
+            protocol::encode::meta::flag_signed(&mut wire, b'T', exptime.0);
+            protocol::encode::meta::end(&mut wire);
+            Some(self.with_meta(Op::Gat, ReplyFormat::MetaPeek, wire))
         })
-        .flatten()
+    }
+
+    /// The exptime that a `touch`, `gat` or `mg` gives its item.
+    pub(crate) fn new_exptime(&self) -> Option<Exptime> {
+        let exptime = self.read(|single| match single {
+            KeyRequest::Get { touch, .. } | KeyRequest::MetaGet(meta::Get { touch, .. }) => touch,
+            KeyRequest::Touch(touch) => Some(touch.exptime),
+            _ => None,
+        });
+        exptime.flatten()
+    }
+
+    /// The cas unique that the item gets from the meta flag `E`.
+    pub(crate) fn cas_assigned(&self) -> Option<u64> {
+        let assigned = |single: KeyRequest<'_>| {
+            let flag = meta_flags(&single)?.iter().find(|flag| flag.letter == b'E')?;
+            std::str::from_utf8(flag.arg).ok()?.parse().ok()
+        };
+        self.expect.is_meta().then(|| self.read(assigned))??
+    }
+
+    /// The cas unique that the item must have. memcached ignores that of an add, and 0 in `ma` and in an append.
+    pub(crate) fn cas_checked(&self) -> Option<u64> {
+        let compared = self.has_condition().then(|| self.cas_compared())??;
+        let is_ignored = match self.extends_item() || self.expect == ReplyFormat::MetaArith {
+            true => compared == 0,
+            false => self.creates_item(),
+        };
+        (!is_ignored).then_some(compared)
     }
 
     /// The cas unique that a conditional command compares against.
@@ -114,21 +184,6 @@ impl OwnedRequest {
             _ => None,
         })
         .flatten()
-    }
-
-    fn with_flag(&self, single: KeyRequest<'_>, letter: u8, number: i64) -> Option<Self> {
-        let (KeyRequest::MetaGet(meta::Get { flags, .. }) | KeyRequest::MetaArith(meta::Arith { flags, .. })) =
-            single
-        else {
-            return None;
-        };
-        let wire = flags_with(flags, letter, number);
-        let flags = Flags::parse(&wire).ok()?;
-        Some(self.like(&match single {
-            KeyRequest::MetaGet(get) => KeyRequest::MetaGet(meta::Get { flags, ..get }),
-            KeyRequest::MetaArith(arith) => KeyRequest::MetaArith(meta::Arith { flags, ..arith }),
-            _ => return None,
-        }))
     }
 
     /// Returns the client flags, exptime and data that the item has after this store succeeds. `None` if they
@@ -257,6 +312,16 @@ impl OwnedRequest {
             _ => (self.key.clone(), false),
         })
         .unwrap_or_else(|| (self.key.clone(), false))
+    }
+}
+
+const fn meta_flags<'a>(single: &KeyRequest<'a>) -> Option<Flags<'a>> {
+    match single {
+        KeyRequest::MetaGet(meta::Get { flags, .. })
+        | KeyRequest::MetaSet(meta::Set { flags, .. })
+        | KeyRequest::MetaDelete(meta::Delete { flags, .. })
+        | KeyRequest::MetaArith(meta::Arith { flags, .. }) => Some(*flags),
+        _ => None,
     }
 }
 

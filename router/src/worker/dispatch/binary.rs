@@ -3,6 +3,7 @@
 //!
 //! Consecutive quiet gets are the binary protocol's multiget, and are routed as one.
 
+use std::rc::Rc;
 use std::sync::Once;
 
 use bytes::Bytes;
@@ -254,9 +255,12 @@ impl Core {
                 .sessions
                 .answer_now(id, |out| reply::item(out, tag, key, &reply));
         }
-        let client = self.sessions.clients.get(id);
-        let (from, has_reads) = client.map_or((0, false), |client| (client.from, client.queue.has_reads()));
         let to = self.awaited(id, tag, key, cost);
+        let Some(client) = self.sessions.clients.get_mut(id) else {
+            return;
+        };
+        let (from, seq) = (client.from, Some(client.queue.newest()));
+        let may_wait = client.gets.begin_request(seq, &client.queue);
         let request = RequestRef::new(single, key, from);
         if screening::is_suspect(single, key)
             && let Some(reply) = self.refusal(id, single, key)
@@ -269,7 +273,8 @@ impl Core {
             self.sessions.sample(to, request.op, key, cost);
         }
         self.sessions.follow(to, single, key, self.now);
-        self.route_in_order((id, has_reads), &request, (to, false));
+        let root = Rc::clone(&self.root);
+        self.route_in_order((id, seq, may_wait), &root, &request, (to, false));
     }
 
     /// Whether a value for this client would probably count as a large reply.
@@ -296,7 +301,8 @@ impl Core {
         if reply::reads(tag) && self.expects_large(client) {
             self.sessions.expect_reply(client);
         }
-        let touch_misses = self.shared.settings.defaults.set_errors == SetErrors::Miss && reply::is_touch(tag);
+        let touch_misses =
+            self.shared.settings.defaults.set_errors == SetErrors::Miss && reply::is_touch(tag);
         let key = if tag.wants_key() || touch_misses {
             key.into()
         } else {

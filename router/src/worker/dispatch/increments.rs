@@ -2,8 +2,11 @@
 //!
 //! Servers add modulo 2^64, so the replies to all of them follow from the last.
 
+use std::rc::Rc;
+
 use protocol::{Arith, ArithVerb, Request};
 
+use crate::route::engine::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
@@ -53,7 +56,9 @@ impl Core {
         self.sessions.counters.requests.count(Op::Incr, count);
         self.serving = first.noreply.then_some(id);
         let all = KeyRequest::Arith(Arith { delta, ..*first });
-        self.route_in_order((id, true), &RequestRef::new(&all, key, from), (to, false));
+        // It has waited for an earlier write of its key, which came after all gets.
+        let root = Rc::clone(&self.root);
+        walk::begin(self, &root, &RequestRef::new(&all, key, from), to, false);
         self.serving = None;
         Some(used)
     }

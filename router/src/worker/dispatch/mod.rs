@@ -200,11 +200,10 @@ impl Core {
         if client.hung_up && matches!(single, KeyRequest::Get { touch: None, .. }) {
             return;
         }
-        let (from, has_reads) = (client.from, client.queue.has_reads());
-        let to = if single.noreply() {
-            ReplyTo::Discard
-        } else {
-            let seq = client.queue.reserve_reply_slot(raw.len());
+        let from = client.from;
+        let seq = (!single.noreply()).then(|| client.queue.reserve_reply_slot(raw.len()));
+        let may_wait = client.gets.begin_request(seq, &client.queue);
+        let to = if let Some(seq) = seq {
             if matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_)) {
                 let reply_bytes = client.next_reply(self.sessions.first_reply);
                 if self.sessions.flight.is_large(reply_bytes) {
@@ -212,6 +211,8 @@ impl Core {
                 }
             }
             ReplyTo::Client { id, seq }
+        } else {
+            ReplyTo::Discard
         };
         let request = RequestRef::spelled(single, key, from, raw);
         if matches!(
@@ -227,7 +228,8 @@ impl Core {
         self.sessions.follow(to, single, key, self.now);
         // A `noreply` write has no reply target, so record its client here.
         self.serving = single.noreply().then_some(id);
-        self.route_in_order((id, has_reads), &request, (to, single.quiet()));
+        let root = Rc::clone(&self.root);
+        self.route_in_order((id, seq, may_wait), &root, &request, (to, single.quiet()));
         self.serving = None;
         if single.noreply() && self.has_much_silent() {
             self.hold_up(id);

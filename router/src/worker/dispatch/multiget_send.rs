@@ -11,7 +11,6 @@ use invalidation::own_items::is_own_name;
 use protocol::{Get, Key, encode};
 
 use super::{admin_gets, screening};
-use crate::route::engine::walk::{self, Way};
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
@@ -21,7 +20,6 @@ use crate::worker::sessions::Multiget;
 use crate::worker::sessions::flight::Room;
 use crate::worker::sessions::multiget_keys::{Batch, Earlier, Rest};
 use crate::worker::sessions::portion::{Fill, LATER_KEYS_MAX, Portion, UNSEEN_VALUE_BYTES, share_keys};
-use crate::worker::sessions::replies::Reads;
 use crate::worker::sessions::typical_size::TypicalSize;
 
 /// A line of a portion has at most this many keys. The router buffers the whole reply to a line before it can
@@ -223,7 +221,10 @@ fn ask_for_all(
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Opened {
     pub id: MultigetId,
+    client: ClientId,
     seq: u32,
+    /// Whether an earlier get of the client may still be open.
+    may_wait: bool,
     /// The hash of the requesting client's [address](super::Client::from).
     from: u64,
 }
@@ -232,6 +233,7 @@ pub(super) struct Opened {
 pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Option<Opened> {
     let session = core.sessions.clients.get_mut(client)?;
     let (seq, from) = (session.queue.reserve_reply_slot(cost), session.from);
+    let may_wait = session.gets.begin_request(Some(seq), &session.queue);
     let retrieval = match core.sessions.spare_multigets.pop() {
         Some(mut retrieval) => {
             retrieval.renew(client, seq, op);
@@ -240,7 +242,13 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
         None => Multiget::new(client, seq, op),
     };
     let id = core.sessions.multigets.insert_with(|_| retrieval);
-    Some(Opened { id, seq, from })
+    Some(Opened {
+        id,
+        client,
+        seq,
+        may_wait,
+        from,
+    })
 }
 
 /// Counts and routes all keys of `get`.
@@ -254,7 +262,13 @@ pub(super) fn ask(core: &mut Core, opened: Opened, get: &Get<'_>) {
 /// unfinished `get` line.
 fn route(
     core: &mut Core,
-    Opened { id, from, .. }: Opened,
+    Opened {
+        id,
+        client,
+        seq,
+        from,
+        may_wait,
+    }: Opened,
     get: &Get<'_>,
     mut after_key: impl FnMut(&mut Core) -> Fill,
 ) {
@@ -266,7 +280,7 @@ fn route(
         touch: get.touch,
         key: 0,
     });
-    let (has_nul, mut takes_steps) = (screening::has_nul(get.keys.as_wire()), false);
+    let has_nul = screening::has_nul(get.keys.as_wire());
     for key in get.keys {
         let Some(number) = core.sessions.multigets.get_mut(id).map(Multiget::key) else {
             break;
@@ -295,17 +309,14 @@ fn route(
             }
             let single = one_key(get, key);
             let request = RequestRef::new(&single, bytes, from);
-            takes_steps |= walk::begin(core, &root, &request, ReplyTo::Key { id, key: number }, false) == Way::InSteps;
+            let to = ReplyTo::Key { id, key: number };
+            core.route_in_order((client, Some(seq), may_wait), &root, &request, (to, false));
         }
         if after_key(core) == Fill::Full {
             break;
         }
     }
     core.batch = None;
-    if takes_steps && let Some(retrieval) = core.sessions.multigets.get(id) {
-        let (id, seq) = (retrieval.client, retrieval.seq);
-        core.note_read(ReplyTo::Client { id, seq }, Reads::ANY_KEY);
-    }
 }
 
 /// Closes a multiget to new keys and completes its unfinished request lines.

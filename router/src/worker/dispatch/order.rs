@@ -4,21 +4,23 @@
 //! |---|---|---|
 //! | goes straight to one server | any | nothing, because the server keeps the order |
 //! | a write that runs as a task | any | the client's connection |
-//! | a get that takes several steps | a write | only the write, before it enters the route tree |
+//! | a get that takes several steps | any | only that request, before it enters the route tree |
 
 use std::borrow::Cow;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use host::Rule;
 use protocol::Request;
 use protocol::meta::KeyScratch;
 
 use crate::route::engine::walk::{self, Way};
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::wire::ids::{ClientId, ReplyTo};
-use crate::wire::request::{KeyRequest, Op, OwnedRequest, RequestRef};
+use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 use crate::worker::Core;
-use crate::worker::sessions::replies::Reads;
+use crate::worker::sessions::reads::SharedGet;
 
 impl Core {
     /// Whether a request must wait for the client's earlier write of the same key, which is still running as
@@ -41,47 +43,64 @@ impl Core {
         client.waits_for.is_some()
     }
 
-    /// Routes a client's request for one key. `has_reads` is false if the client has no get in several steps.
+    /// Routes a client's request for one key, or one key of its multiget. `seq` is the place of the reply.
+    /// `may_wait` comes from [`OpenGets::begin_request`](crate::worker::sessions::reads::OpenGets::begin_request).
     #[inline]
     pub(super) fn route_in_order(
         &mut self,
-        (id, has_reads): (ClientId, bool),
+        (id, seq, may_wait): (ClientId, Option<u32>, bool),
+        root: &Handle,
         request: &RequestRef<'_>,
         (to, quiet): (ReplyTo, bool),
     ) {
-        let root = match has_reads && self.would_overtake(id, request) {
-            true => Rc::new(AfterReads(Rc::clone(&self.root))),
-            false => Rc::clone(&self.root),
-        };
-        if walk::begin(self, &root, request, to, quiet) == Way::InSteps && request.op.is_get() {
-            self.note_read(to, Reads::key(request.key));
-        }
-    }
-
-    #[cold]
-    fn would_overtake(&mut self, id: ClientId, request: &RequestRef<'_>) -> bool {
-        let changes_item = !matches!(request.op, Op::Get | Op::Gets) || request.asks_for_lease();
-        let client = self.sessions.clients.get_mut(id).filter(|_| changes_item);
-        client.is_some_and(|client| !client.queue.open_reads(Some(request.key)).is_empty())
-    }
-
-    /// Records that the reply for `to` is that of a get in several steps.
-    pub(super) fn note_read(&mut self, to: ReplyTo, reads: Reads) {
-        let slot = match to {
-            ReplyTo::Client { id, seq } => Some((id, seq)),
-            ReplyTo::Frame(frame) => self.sessions.awaited.get(frame).map(|frame| (frame.client, frame.seq)),
-            _ => None,
-        };
-        if let Some((id, seq)) = slot
-            && let Some(client) = self.sessions.clients.get_mut(id)
+        let held = may_wait.then(|| self.behind_gets(id, root, request)).flatten();
+        let (route, shared) = held.unzip();
+        if walk::begin(self, route.as_ref().unwrap_or(root), request, to, quiet) == Way::InSteps
+            && request.op.is_get()
+            && let Some((seq, client)) = seq.zip(self.sessions.clients.get_mut(id))
         {
-            client.queue.note_reads(seq, reads);
+            client.gets.note(seq, request.key, shared.flatten());
         }
+    }
+
+    /// The route for a request that must wait for an earlier get of its key, and the reply that it shares.
+    #[inline(never)]
+    fn behind_gets(
+        &self,
+        id: ClientId,
+        root: &Handle,
+        request: &RequestRef<'_>,
+    ) -> Option<(Handle, Option<Rc<SharedGet>>)> {
+        let waits =
+            !host::without(Rule::WritesWaitForEarlierGets) && !host::without(Rule::WritesWaitAtTheRoot);
+        let client = self.sessions.clients.get(id).filter(|_| waits)?;
+        let last = client.gets.last_of(request.key, &client.queue)?;
+        let is_plain = matches!(request.op, Op::Get | Op::Gets) && request.expect == ReplyFormat::Retrieval;
+        let is_same =
+            |get: &Rc<SharedGet>| !get.has_begun.get() && get.op == request.op && *get.key == *request.key;
+        let shared = is_plain.then(|| {
+            last.shared.clone().filter(is_same).unwrap_or_else(|| {
+                Rc::new(SharedGet {
+                    key: request.key.into(),
+                    op: request.op,
+                    has_begun: Cell::new(false),
+                    reply: OnceCell::new(),
+                })
+            })
+        });
+        let route = Rc::new(AfterReads {
+            root: Rc::clone(root),
+            shared: shared.clone(),
+        });
+        Some((route, shared))
     }
 }
 
-/// Passes a write to the route tree when its client's earlier gets have ended.
-struct AfterReads(Handle);
+/// Passes a request to the route tree when its client's earlier gets of the key have ended.
+struct AfterReads {
+    root: Handle,
+    shared: Option<Rc<SharedGet>>,
+}
 
 impl Route for AfterReads {
     fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
@@ -89,7 +108,17 @@ impl Route for AfterReads {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        Box::pin(async move { cx.ask(&self.0, &request).await })
+        Box::pin(async move {
+            let Some(shared) = &self.shared else {
+                return cx.ask(&self.root, &request).await;
+            };
+            if let Some(reply) = shared.reply.get() {
+                return reply.clone();
+            }
+            shared.has_begun.set(true);
+            let reply = cx.ask(&self.root, &request).await;
+            shared.reply.get_or_init(|| reply).clone()
+        })
     }
 
     fn keeps_order_of_reads(&self) -> bool {

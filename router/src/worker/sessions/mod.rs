@@ -9,6 +9,7 @@ pub(crate) mod follower;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
 pub(crate) mod portion;
+pub(crate) mod reads;
 pub(crate) mod replies;
 pub(crate) mod samples;
 pub(crate) mod session;
@@ -129,8 +130,8 @@ impl Sessions {
         let Some(client) = self.clients.get_mut(id) else {
             return;
         };
-        if !client.held_writes.is_empty() {
-            writes::release(&mut client.held_writes, seq);
+        if !client.gets.held.is_empty() {
+            client.gets.release(seq);
         }
         if client.usual.is_unknown() {
             self.first_reply.learn(len_bytes);

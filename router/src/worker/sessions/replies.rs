@@ -28,8 +28,6 @@ pub(crate) struct ReplyQueue {
     /// [`ReplyQueue::take_arrived`].
     expected: usize,
     arrived: usize,
-    /// False if no get in several steps is outstanding. A long pipeline of writes then needs no search.
-    has_reads: bool,
 }
 
 #[derive(Debug)]
@@ -38,23 +36,6 @@ struct ReplySlot {
     /// The expected size in bytes if the reply is large, otherwise 0.
     expected: u32,
     ready: Option<(usize, usize)>,
-    reads: Reads,
-}
-
-/// Stands for the keys that a request reads, in one byte. Other keys can have the same.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Reads(u8);
-
-impl Reads {
-    const NOTHING: Self = Self(0);
-    pub(crate) const ANY_KEY: Self = Self(u8::MAX);
-
-    /// Depends on the end of the key, where keys usually differ.
-    #[inline]
-    pub(crate) fn key(key: &[u8]) -> Self {
-        let end = key.last_chunk().map_or(0, |end| u32::from_le_bytes(*end));
-        Self(end.wrapping_mul(0x9E37_79B1).to_be_bytes()[0] | 1)
-    }
 }
 
 impl ReplyQueue {
@@ -88,41 +69,21 @@ impl ReplyQueue {
             cost,
             expected: 0,
             ready: None,
-            reads: Reads::NOTHING,
         });
         self.first.wrapping_add(at)
     }
 
-    /// Records that the request with this sequence number is a get that takes several steps.
-    #[inline]
-    pub(crate) fn note_reads(&mut self, number: u32, reads: Reads) {
-        if let Some(place) = self.places.get_mut(number.wrapping_sub(self.first) as usize) {
-            (place.reads, self.has_reads) = (reads, true);
-        }
+    /// The sequence number of the request that has reserved a slot last.
+    pub(crate) fn newest(&self) -> u32 {
+        let count = u32::try_from(self.places.len()).unwrap_or(u32::MAX);
+        self.first.wrapping_add(count).wrapping_sub(1)
     }
 
-    /// False if no such get is outstanding.
+    /// Whether the request with this sequence number has no reply yet.
     #[inline]
-    pub(crate) const fn has_reads(&self) -> bool {
-        self.has_reads
-    }
-
-    /// The sequence numbers of the gets that may read `key`, and have no reply yet. `None` stands for all keys.
-    pub(crate) fn open_reads(&mut self, key: Option<&[u8]>) -> Vec<u32> {
-        let (reads, mut open) = (key.map(Reads::key), Vec::new());
-        if std::mem::take(&mut self.has_reads) {
-            for (at, place) in (0..).zip(&self.places).filter(|(_, place)| place.ready.is_none()) {
-                self.has_reads |= place.reads != Reads::NOTHING;
-                let is_affected = match reads {
-                    Some(reads) => place.reads == reads || place.reads == Reads::ANY_KEY,
-                    None => place.reads != Reads::NOTHING,
-                };
-                if is_affected {
-                    open.push(self.first.wrapping_add(at));
-                }
-            }
-        }
-        open
+    pub(crate) fn is_open(&self, number: u32) -> bool {
+        let place = self.places.get(number.wrapping_sub(self.first) as usize);
+        place.is_some_and(|place| place.ready.is_none())
     }
 
     /// Records that the client's newest request expects a large reply of `len_bytes`.

@@ -12,10 +12,11 @@ use tracing::debug;
 use super::binary::conversation::Conversation;
 use super::follower::Followed;
 use super::multiget_keys::Rest;
+use super::reads::OpenGets;
 use super::replies::ReplyQueue;
 use super::typical_size::TypicalSize;
 use super::uploads::Upload;
-use super::writes::{HeldWrite, Writes};
+use super::writes::Writes;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::ids::ClientId;
@@ -60,7 +61,7 @@ pub(crate) struct Client {
     /// The start of an incomplete request or, while the client is paused, its unprocessed requests.
     pub input: BytesMut,
     pub writes: Writes,
-    pub held_writes: Vec<HeldWrite>,
+    pub gets: OpenGets,
     /// The key whose in-flight writes block the client's next request. An empty key means all writes.
     pub waits_for: Option<Bytes>,
     /// Whether the next request is an `incr` or `decr` that has waited for an earlier write of its key.
@@ -134,7 +135,7 @@ impl Client {
             speaks: ClientProtocol::New,
             input: BytesMut::new(),
             writes: Writes::default(),
-            held_writes: Vec::new(),
+            gets: OpenGets::default(),
             waits_for: None,
             has_waited: false,
             clearing: 0,

@@ -1,41 +1,11 @@
 //! Tracks a client's writes that are not sent to their servers immediately. The client's later requests for
-//! the same keys must not overtake them, and they must not overtake its earlier gets.
+//! the same keys must not overtake them.
 
 use ahash::AHashMap;
 use bytes::Bytes;
 
-use crate::route::engine::task::TaskWaker;
-
 /// The map of a client's in-flight writes keeps at most this capacity while it is empty.
 const KEPT: usize = 64;
-
-/// A write whose task begins when the gets with these sequence numbers have their replies, or the client is gone. A
-/// get can ask several servers in turn, and would otherwise find the value of the write at the second one.
-pub(crate) struct HeldWrite {
-    pub reads: Vec<u32>,
-    pub task: TaskWaker,
-}
-
-impl Drop for HeldWrite {
-    fn drop(&mut self) {
-        self.task.wake();
-    }
-}
-
-impl std::fmt::Debug for HeldWrite {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("HeldWrite").field(&self.reads).finish()
-    }
-}
-
-/// Begins the writes that have waited only for the get `answered`.
-#[cold]
-pub(crate) fn release(held: &mut Vec<HeldWrite>, answered: u32) {
-    held.retain_mut(|write| {
-        write.reads.retain(|read| *read != answered);
-        !write.reads.is_empty()
-    });
-}
 
 /// The number of in-flight writes per key. A flush uses the empty key and counts as a write of all keys.
 ///

@@ -25,6 +25,7 @@ use crate::route::engine::{
     Tried,
 };
 use crate::route::state::lease_pairing::{LeasePairing, LeaseUse, Leases};
+use crate::route::state::write_versions::WriteVersions;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
@@ -115,6 +116,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Chec
     if children.len() < 2 {
         return Ok(children.into_iter().next().unwrap_or_else(null::blueprint));
     }
+    let versions = Arc::clone(&checker.live.failover_writes);
     let bucket = format!("failover limit at {}", checker.path());
     Ok(Blueprint::new(move |builder| {
         let children = builder.all(&children);
@@ -124,6 +126,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Chec
             ledger: Arc::clone(&builder.invalidations),
             settings: settings.clone(),
             bucket: builder.worker.inherit(&bucket),
+            versions: Arc::clone(&versions),
         })
     }))
 }
@@ -151,6 +154,7 @@ struct FailoverRoute {
     failures: Box<[Cell<u32>]>,
     settings: Settings,
     ledger: Arc<Ledger>,
+    versions: Arc<WriteVersions>,
 }
 
 impl FailoverRoute {
@@ -336,6 +340,10 @@ impl Route for FailoverRoute {
             if let Some(limit) = self.settings.limit.as_ref().filter(|_| !cx.explains) {
                 limit.request(&self.bucket);
             }
+            if !cx.request.op.is_get() && !cx.explains {
+                self.versions.write(cx.request.key);
+                cx.memo = self.versions.of(cx.request.key, &cx.worker.flushes);
+            }
             return match self
                 .settings
                 .pairing
@@ -353,6 +361,9 @@ impl Route for FailoverRoute {
             // A write continues as a task if a failover child may hold an old value of its key, which must be
             // deleted. Only gets fail over without a task.
             let is_write = !cx.request.op.is_get() && !cx.explains;
+            if is_write {
+                self.versions.write(cx.request.key);
+            }
             return match is_write && cx.worker.gutter_keys.find(cx.request.key, None).is_some() {
                 true => Step::Task,
                 false => Step::Accept,
@@ -377,7 +388,8 @@ impl Route for FailoverRoute {
         let pairing = self.settings.pairing.clone();
         match pairing.and_then(|pairing| Some((pairing, LeaseUse::of(&RequestRef::from(&request))?))) {
             Some((pairing, used)) => Box::pin(self.paired(pairing, (used, tried.last), request, cx)),
-            None => Box::pin(async move { self.ask(tried.last, request, cx).await.1 }),
+            None if request.op.is_get() => Box::pin(async move { self.ask(tried.last, request, cx).await.1 }),
+            None => Box::pin(self.write_again(tried, request, cx)),
         }
     }
 

@@ -3,8 +3,9 @@
 //! | a write | then |
 //! |---|---|
 //! | goes to a later child, a gutter | its key is first recorded in [`GutterKeys`](invalidation::gutter_keys::GutterKeys) |
-//! | succeeds there | the children that failed, and other gutters that may hold the key, delete it |
+//! | is answered there | the children that failed, and other gutters that may hold the key, delete it |
 //! | is answered by the first child | the gutters delete the key if it is recorded |
+//! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write |
 //!
 //! The client gets its reply after these deletes. A child that is down gets a pending delete.
 
@@ -19,9 +20,9 @@ use invalidation::{Ack, AckOutcome};
 use servers::server::FailureReply;
 
 use super::{FailoverRoute, tagged};
-use crate::route::engine::TaskContext;
 use crate::route::engine::own_deletes::least_done;
 use crate::route::engine::task::{Subrequest, join_all};
+use crate::route::engine::{TaskContext, Tried};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{FROM_ROUTER, Op, OwnedRequest};
@@ -40,6 +41,45 @@ impl FailoverRoute {
             route: self.settings.id,
             child,
         }
+    }
+
+    /// Goes on with a write after the first child has replied, with the key's version from before that in the memo.
+    ///
+    /// After a timeout, that child may have executed the write, and clients may have seen and replaced its result. The
+    /// write must not take effect a second time.
+    pub(super) async fn write_again(
+        self: Rc<Self>,
+        tried: Tried,
+        request: Rc<OwnedRequest>,
+        cx: TaskContext,
+    ) -> Reply {
+        let is_overtaken = || self.versions.of(&request.key, &cx.worker().flushes) != tried.memo;
+        let is_doubtful =
+            |first: &&Reply| matches!(first, Reply::Failed { error, .. } if error.may_have_been_done());
+        let doubt = tried.last.as_ref().filter(is_doubtful).cloned();
+        let doubt = doubt.filter(|_| !matches!(request.op, Op::Delete | Op::Touch));
+        let mut reply = match &doubt {
+            Some(failure) if !matches!(request.op, Op::Set | Op::Add) || is_overtaken() => failure.clone(),
+            _ => {
+                Rc::clone(&self)
+                    .ask(tried.last.clone(), Rc::clone(&request), cx.clone())
+                    .await
+                    .1
+            }
+        };
+        if let Some(failure) = doubt.filter(|_| is_overtaken() || !matches!(request.op, Op::Set | Op::Add)) {
+            // The failover children lose the key, as if they had evicted it.
+            let deleted = join_all(self.delete_in(1..self.children.len(), &request, &cx)).await;
+            let is_gone =
+                request.op == Op::Set && is_overtaken() && deleted.iter().all(Reply::settles_delete);
+            reply = match is_gone && self.are_pending_deletes_kept(&cx).await {
+                true => Reply::plain(Kind::Stored, &request),
+                false if reply.failed() => reply,
+                false => failure,
+            };
+        }
+        self.versions.write(&request.key);
+        reply
     }
 
     /// Sends `asked`, which is `request` or its `:failover=1` form, to a child. The key of a write to a
@@ -78,9 +118,10 @@ impl FailoverRoute {
         request: &OwnedRequest,
         cx: &TaskContext,
     ) -> Reply {
-        let is_acknowledged =
-            request.op == Op::Delete || matches!(reply.kind(), Kind::Stored | Kind::Number | Kind::Touched);
-        if request.op.is_get() || child > 0 && !is_acknowledged {
+        // After "not found", too, the client must not see the item that the first child still has.
+        let is_missing = reply.is_miss() || reply.kind() == Kind::NotStored && request.op != Op::Add;
+        let is_answered = is_missing || matches!(reply.kind(), Kind::Stored | Kind::Number | Kind::Touched);
+        if request.op.is_get() || child > 0 && !is_answered && request.op != Op::Delete {
             return reply;
         }
         let keys = cx.gutter_keys();
@@ -172,6 +213,26 @@ mod tests {
     const SET: &str = "set k 0 0 1~x~";
 
     #[test]
+    fn a_write_that_has_timed_out_takes_no_second_effect() {
+        let tree = || tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
+        let says: [(&str, &[&str]); 2] = [("a", &["timeout"]), ("b", &["store or delete"])];
+        for write in ["incr k 1~", "append k 0 0 1~x~", "cas k 0 0 1 7~x~"] {
+            assert_eq!(
+                tree().play(write, &says),
+                format!("a: {write}\nb: delete k~\n=> timeout")
+            );
+        }
+        for (write, reply) in [(SET, "=> STORED~"), ("add k 0 0 1~x~", "=> timeout")] {
+            assert!(tree().play(write, &says).contains(&format!("b: {write}")));
+            let overtaken = tree().play_both(write, "delete k~", &says);
+            assert!(
+                !overtaken.contains(&format!("b: {write}")) && overtaken.contains(reply),
+                "{overtaken}"
+            );
+        }
+    }
+
+    #[test]
     fn every_write_that_a_gutter_acknowledges_deletes_the_key_at_the_first_child() {
         for (write, reply, deletes) in [
             ("add k 0 0 1~x~", "STORED~", true),
@@ -182,7 +243,7 @@ mod tests {
             ("ms k 1 ME~x~", "HD~", true),
             ("ma k N0~", "HD~", true),
             ("add k 0 0 1~x~", "NOT_STORED~", false),
-            ("incr k 1~", "NOT_FOUND~", false),
+            ("incr k 1~", "NOT_FOUND~", true),
         ] {
             let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
             let delete = if deletes { "a: down\n" } else { "" };

@@ -11,11 +11,9 @@
 //! popular a key is, only as many requests compete as there are workers.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
 use ahash::AHashMap;
@@ -27,7 +25,7 @@ use crate::database::backups::{Entry, GRACE};
 use crate::database::marker::lost::{Backup, Birth, Remedy};
 use crate::database::marker::{Event, Marker, Millis, Terms, Verdict};
 use crate::database::markers::Markers;
-use crate::route::engine::task::TaskWaker;
+use crate::route::engine::queues::KeyQueues;
 use crate::route::engine::{Handle, TaskContext, WorkerContext};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
@@ -67,13 +65,6 @@ pub(super) struct Look<'k> {
     request: Rc<OwnedRequest>,
 }
 
-/// An event that waits to be recorded.
-struct Turn {
-    event: Event,
-    noted: Cell<Option<Noted>>,
-    waker: TaskWaker,
-}
-
 /// One worker's access to the markers of one handle.
 pub(super) struct Notes {
     route: Handle,
@@ -82,34 +73,11 @@ pub(super) struct Notes {
     shared: Arc<Markers>,
     worker: Rc<WorkerContext>,
     /// The waiting events by the name of their marker. The task of the first one records them all.
-    queues: RefCell<AHashMap<Bytes, VecDeque<Rc<Turn>>>>,
+    queues: KeyQueues<Event, Noted>,
     /// Whether the last read has shown that the servers can keep markers.
     can_keep: Cell<bool>,
     /// The markers that this worker has just stored, each with its time and the count of closed connections before it.
     stored: RefCell<AHashMap<Bytes, (Read, Millis, u64)>>,
-}
-
-/// Takes a turn out of its queue and wakes the next one, also after a panic.
-struct Queued<'n> {
-    notes: &'n Notes,
-    name: &'n Bytes,
-    turn: Rc<Turn>,
-}
-
-impl Drop for Queued<'_> {
-    fn drop(&mut self) {
-        let mut queues = self.notes.queues.borrow_mut();
-        let Some(queue) = queues.get_mut(self.name) else {
-            return;
-        };
-        if let Some(place) = queue.iter().position(|turn| Rc::ptr_eq(turn, &self.turn)) {
-            queue.remove(place);
-        }
-        match queue.front() {
-            Some(next) => next.waker.wake(),
-            None => drop(queues.remove(self.name)),
-        }
-    }
 }
 
 /// A marker as it was read from a server.
@@ -149,7 +117,7 @@ impl Notes {
             infix,
             shared: Arc::clone(shared),
             worker: Rc::clone(worker),
-            queues: RefCell::default(),
+            queues: KeyQueues::default(),
             can_keep: Cell::new(false),
             stored: RefCell::default(),
         }
@@ -169,7 +137,7 @@ impl Notes {
         name.extend_from_slice(self.infix);
         name.extend_from_slice(MARKER_SUFFIX);
         let request = Rc::new(OwnedRequest {
-            // In a pool with copies, only the leader's cas unique counts.
+            // In a pool with copies, this read begins at the leader.
             op: Op::Gets,
             from,
             ..OwnedRequest::sample(Op::Get, &name).read_with_cas()?
@@ -179,28 +147,13 @@ impl Notes {
 
     /// Records an event in the marker that `look` reads.
     pub(super) async fn note(&self, look: &Look<'_>, event: Event, terms: Terms, cx: &TaskContext) -> Noted {
-        let (name, noted, waker) = (&look.request.key, Cell::default(), cx.waker());
-        let turn = Rc::new(Turn { event, noted, waker });
-        let enter = |queue: &mut VecDeque<_>| queue.push_back(Rc::clone(&turn));
-        enter(self.queues.borrow_mut().entry(name.clone()).or_default());
-        let queued = Queued {
-            notes: self,
-            name,
-            turn,
-        };
-        let is_first = || {
-            let queues = self.queues.borrow();
-            let first = queues.get(name).and_then(VecDeque::front);
-            first.is_none_or(|first| Rc::ptr_eq(first, &queued.turn))
-        };
-        let by_another = std::future::poll_fn(|_| match queued.turn.noted.take() {
-            None if !is_first() => Poll::Pending,
-            noted => Poll::Ready(noted),
-        });
-        if let Some(noted) = by_another.await {
+        let name = &look.request.key;
+        let place = self.queues.join(name, event, cx);
+        if let Some(noted) = place.result().await {
             return noted;
         }
-        let events: Vec<Event> = self.queues.borrow()[name].iter().map(|turn| turn.event).collect();
+        let waiting = place.waiting(usize::MAX);
+        let events = Vec::from_iter(waiting.iter().map(|waiter| waiter.job));
         let all = match self.change(look, &events, terms, cx).await {
             Ok(all) => all,
             Err(noted) => vec![noted; events.len()],
@@ -212,13 +165,7 @@ impl Notes {
                 self.shared.miss_delete(name, self.now());
             }
         }
-        if let Some(queue) = self.queues.borrow_mut().get_mut(name) {
-            for (turn, noted) in queue.drain(..events.len()).zip(all) {
-                turn.noted.set(Some(noted));
-                turn.waker.wake();
-            }
-        }
-        queued.turn.noted.take().unwrap_or(Noted::NoMarker)
+        place.answer(&waiting, all).unwrap_or(Noted::NoMarker)
     }
 
     /// Whether the key may have been deleted since its marker had this stamp.

@@ -7,8 +7,8 @@
 //! |---|---|
 //! | all have stored it | nothing |
 //! | the leader refuses | the followers' copies are taken back |
-//! | a follower refuses an add | it may have a marker that the leader has lost. The new one is taken back, and the add becomes an ordered [change](super::change) |
-//! | a follower refuses a swap | it gets the leader's marker, as in a change |
+//! | a follower refuses an add | it may have a marker that the leader has lost. The new one is taken back, and the add takes a [turn](super::write) |
+//! | a follower refuses a swap | it gets the leader's marker in a turn |
 //!
 //! So a follower can hold a marker for a moment that the leader never had. Clients must not see such a value, but they
 //! do not read markers. `docs/model/marker_copies.rs` checks every schedule.
@@ -21,13 +21,11 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use invalidation::MARKER_SUFFIX;
 
-use super::change::{Change, change};
-use super::decide::is_refused;
-use super::member::{Found, Member, may_have_done};
-use super::owners::Owners;
-use super::restore::Repairs;
+use super::member::{Member, Missed, may_have_done};
+use super::writes::Writes;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::join_all;
+use crate::route::pool::held::Held;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
@@ -55,16 +53,10 @@ pub(super) struct MarkerStores {
 }
 
 impl MarkerStores {
-    pub(super) async fn store(
-        &self,
-        owners: &Owners,
-        repairs: &Repairs,
-        request: &Rc<OwnedRequest>,
-        cx: &TaskContext,
-    ) -> Reply {
-        match self.try_at_once(owners, request, cx).await {
+    pub(super) async fn store(&self, writes: &Writes, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        match self.try_at_once(writes, request, cx).await {
             Some(reply) => reply,
-            None => Box::pin(change(owners, repairs, request, cx)).await,
+            None => Box::pin(writes.write(request, cx)).await,
         }
     }
 
@@ -77,7 +69,9 @@ impl MarkerStores {
     ) -> Option<Vec<Rc<OwnedRequest>>> {
         let last = self.last.borrow_mut().remove(&request.key);
         let is_well = |member: &&Member| {
-            !member.account.is_behind.load(Ordering::Acquire) && member.may_read(&request.key)
+            !member.account.is_behind.load(Ordering::Acquire)
+                && !member.is_filling()
+                && member.may_read(&request.key)
         };
         if !holders.iter().all(is_well) {
             return None;
@@ -100,29 +94,27 @@ impl MarkerStores {
         last.insert(Bytes::copy_from_slice(&request.key), Uniques { of_owners, ended });
     }
 
-    /// Returns `None` if the store has left nothing behind, and needs the ordered steps.
+    /// Returns `None` if the store has left nothing behind, and needs a turn.
     async fn try_at_once(
         &self,
-        owners: &Owners,
+        writes: &Writes,
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Option<Reply> {
-        if !owners.copies_wait(&request.key, &request.hashed) {
-            return None;
-        }
+        // Only a change of servers and a refill copy markers.
+        let owners = Some(&*writes.owners).filter(|owners| !owners.is_changing())?;
         let holders = owners.in_order(&request.key, &request.hashed).holders;
         let (stores, leader) = (self.stores_for(&holders, request, cx)?, holders[0]);
-        let (mut change, ended) = (Change::at(leader, owners, request, cx), cx.connections_ended());
-        let look = Rc::new(request.describe()?);
+        let (mut missed, ended) = (Missed::default(), cx.connections_ended());
         let asked = Vec::from_iter(
             holders
                 .iter()
                 .zip(&stores)
                 .map(|(member, store)| member.ask(store, cx)),
         );
-        // If the leader refuses, this look shows whether it holds a marker or only a claim. A claim counts as
-        // a missing marker, so the ordered steps must then decide.
-        let look = leader.ask(&look, cx);
+        // If the leader refuses, this read shows whether it holds a marker or only a claim. A claim counts as
+        // a missing marker, so a turn must then decide.
+        let held = Held::at(&leader.handle, request, cx);
         let replies = join_all(asked).await;
 
         let (mut written, mut refusing) = (Written::new(), Vec::new());
@@ -130,43 +122,34 @@ impl MarkerStores {
             match (reply.kind(), reply.meta_flag(b'c')) {
                 (Kind::Stored, cas) => written.push((member, cas.unwrap_or(0))),
                 _ if member.place == leader.place && !may_have_done(reply) => {}
-                _ if matches!(reply, Reply::Failed { .. }) => change.miss(member, reply.clone()),
+                _ if matches!(reply, Reply::Failed { .. }) => missed.add(member, reply.clone()),
                 _ => refusing.push(member),
             }
         }
-        let answer = replies.into_iter().next()?;
-        if may_have_done(&answer) {
-            return Some(change.finish(answer).await);
-        }
-        if answer.kind() != Kind::Stored {
-            take_back(&written, &mut change, request, cx).await;
-            let is_final = matches!(answer.kind(), Kind::Exists | Kind::NotStored)
-                && Found::of(look.await).is_ok_and(|found| !found.is_absent() && is_refused(request, found));
-            let answer = change.finish(answer).await;
-            return is_final.then_some(answer);
-        }
-        if request.op == Op::Add
-            && !refusing.is_empty()
-            && take_back(&written, &mut change, request, cx).await
-        {
-            change.finish(answer).await;
-            return None;
-        }
-        if !refusing.is_empty() {
-            return Some(Box::pin(change.catch_up(&holders, answer)).await);
-        }
-        if written.len() == holders.len() {
-            self.remember(request, &written, ended);
-        }
-        if !change.is_quick() {
-            if request.op == Op::Cas {
-                Box::pin(change.expect_no_copy(written)).await;
-            } else if leader.look(request, cx).await.ok().and_then(Found::cas) != Some(written[0].1) {
-                // The add may have reached a follower only after that had evicted a later marker.
-                return Some(Box::pin(change.catch_up(&holders, answer)).await);
+        let mut answer = replies.into_iter().next()?;
+        let is_final = match answer.kind() {
+            _ if may_have_done(&answer) => true,
+            Kind::Stored if request.op == Op::Add && !refusing.is_empty() => {
+                !take_back(&written, &mut missed, request, cx).await
             }
+            Kind::Stored => true,
+            kind => {
+                take_back(&written, &mut missed, request, cx).await;
+                matches!(kind, Kind::Exists | Kind::NotStored)
+                    && held
+                        .await
+                        .is_ok_and(|held| held.is_item() && held.refusal(request).is_some())
+            }
+        };
+        missed.announce(request, cx).await;
+        missed.answer(&mut answer, owners.ledger());
+        // A server that has restarted may have been refilled with an earlier marker.
+        if written.len() == holders.len() && cx.connections_ended() == ended {
+            self.remember(request, &written, ended);
+        } else if is_final && answer.kind() == Kind::Stored {
+            answer = Box::pin(writes.equalize(request, cx)).await.unwrap_or(answer);
         }
-        Some(change.finish(answer).await)
+        is_final.then_some(answer)
     }
 }
 
@@ -174,7 +157,7 @@ impl MarkerStores {
 /// later marker that builds on it.
 async fn take_back<'m>(
     written: &Written<'m>,
-    change: &mut Change<'m>,
+    missed: &mut Missed<'m>,
     request: &OwnedRequest,
     cx: &TaskContext,
 ) -> bool {
@@ -186,7 +169,7 @@ async fn take_back<'m>(
         let reply = reply.await;
         is_gone.get_or_insert(matches!(reply.kind(), Kind::Deleted | Kind::NotFound));
         if reply.failed() {
-            change.miss(member, reply);
+            missed.add(member, reply);
         }
     }
     is_gone.unwrap_or(true)

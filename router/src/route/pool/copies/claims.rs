@@ -3,58 +3,107 @@
 
 use std::rc::Rc;
 
-use super::member::{Member, Missed, ask_all};
+use cluster::transition::LEASE;
+
+use super::member::{Member, Missed};
 use crate::route::engine::TaskContext;
-use crate::route::engine::task::join_all;
+use crate::route::engine::task::Subrequest;
 use crate::route::pool::copy::Claim;
+use crate::route::pool::held::Held;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{Op, OwnedRequest, Value};
+use crate::wire::request::{Op, OwnedRequest};
+
+/// How often the router tries to remove what another write keeps changing, before it deletes the key outright.
+const REMOVALS_MAX: usize = 4;
 
 /// A server whose copy is gone.
 pub(super) struct Claimed<'m> {
     pub member: &'m Member,
     /// `None` if the server cannot hold claims. It then gets no copies.
     pub claim: Option<Claim>,
-    /// Whether a server without claims had the item.
+    /// Whether the claim has replaced the item that the write has read, so that no other write came between.
     pub had_item: bool,
 }
 
-/// Replaces the copies on `members` with claims, and returns the servers that answered, in order.
-pub(super) async fn claim<'m>(
-    members: &[&'m Member],
+/// Claims that are under way.
+pub(super) struct Asked<'m> {
+    replies: Vec<(&'m Member, Held, Subrequest)>,
+    /// The worker's count of closed connections before them.
+    ended: u64,
+}
+
+/// Replaces the copies on these servers with claims. Each comes with what it was seen to hold, if that matters. A
+/// server that was seen without an item keeps what it has got since.
+pub(super) fn ask<'m>(
+    members: impl Iterator<Item = (&'m Member, Held)>,
     request: &OwnedRequest,
-    missed: &mut Missed<'m>,
     cx: &TaskContext,
-) -> Vec<Claimed<'m>> {
-    let Some(mut over) = request.claim_over() else {
-        return Vec::new();
+) -> Asked<'m> {
+    // Like a delete, a claim also goes to a server with a pending delete, and costs only a miss if it arrives late.
+    let as_delete = |claim: OwnedRequest| {
+        Rc::new(OwnedRequest {
+            op: Op::Delete,
+            ..claim
+        })
     };
-    if request.op == Op::Delete {
-        // Like a delete that arrives late, such a claim costs only a miss. It need not be tracked as a late write.
-        over.op = Op::Delete;
-    }
-    let ended = cx.connections_ended();
-    let replies = join_all(ask_all(members, &Rc::new(over), cx)).await;
-    let mut claimed = Vec::with_capacity(members.len());
-    for (&member, reply) in members.iter().zip(replies) {
-        let (claim, had_item) = match Claim::of(reply, ended) {
-            Ok(claim) => (Some(claim), false),
-            Err(failed @ Reply::Failed { .. }) => {
-                missed.add(member, failed);
-                continue;
-            }
-            Err(Reply::Encoded { .. }) => match delete(member, request, missed, cx).await {
-                Some(had_item) => (None, had_item),
-                None => continue,
-            },
+    let over = request.claim_over().or_else(|| request.delete()).map(as_delete);
+    let ask = |(member, held): (&'m Member, Held)| {
+        let conditional = match held {
+            Held::Item(cas @ 1..) | Held::Claim(cas @ 1..) => request.claim_under(cas),
+            Held::Nothing => request.claim_missing(LEASE),
+            _ => None,
         };
-        claimed.push(Claimed {
-            member,
-            claim,
-            had_item,
-        });
+        Some(match conditional.map(as_delete) {
+            Some(claim) => (member, held, member.ask(&claim, cx)),
+            None => (member, Held::Unknown, member.ask(over.as_ref()?, cx)),
+        })
+    };
+    Asked {
+        ended: cx.connections_ended(),
+        replies: members.filter_map(ask).collect(),
     }
-    claimed
+}
+
+impl<'m> Asked<'m> {
+    /// Returns the servers that answered.
+    pub(super) async fn answered(
+        self,
+        request: &OwnedRequest,
+        missed: &mut Missed<'m>,
+        cx: &TaskContext,
+    ) -> Vec<Claimed<'m>> {
+        let (mut claimed, mut changed) = (Vec::with_capacity(self.replies.len()), Vec::new());
+        for (member, held, reply) in self.replies {
+            let (claim, had_item) = match Claim::of(reply.await, self.ended) {
+                Ok(claim) => (Some(claim), held.is_item()),
+                Err(failed @ Reply::Failed { .. }) => {
+                    missed.add(member, failed);
+                    continue;
+                }
+                Err(reply)
+                    if matches!(reply.kind(), Kind::Exists | Kind::NotFound | Kind::NotStored)
+                        && held != Held::Unknown =>
+                {
+                    changed.extend(held.is_item().then_some((member, Held::Unknown)));
+                    continue;
+                }
+                Err(Reply::Encoded { .. }) => match delete(member, request, missed, cx).await {
+                    Some(had_item) => (None, had_item),
+                    None => continue,
+                },
+            };
+            claimed.push(Claimed {
+                member,
+                claim,
+                had_item,
+            });
+        }
+        if !changed.is_empty() {
+            let again = ask(changed.into_iter(), request, cx);
+            claimed.extend(Box::pin(again.answered(request, missed, cx)).await);
+        }
+        claimed
+    }
 }
 
 /// Deletes the key on one server. Returns whether it had an item, or `None` if it did not answer.
@@ -72,36 +121,48 @@ pub(super) async fn delete<'m>(
     Some(reply.kind() == Kind::Deleted)
 }
 
-/// Ends the claims, with the value that `value_for` names or with nothing. Returns the servers on which another
-/// request has come between. They hold nothing afterwards, because its value may differ from the leader's.
-pub(super) async fn end<'m, 'v>(
-    claimed: &[Claimed<'m>],
-    value_for: impl Fn(&Member) -> Option<&'v Value>,
+/// Removes what another request has put in the place of a claim, unless it is the leader's value. That request may
+/// come from an earlier release, which takes no turns, or its turn may have ended.
+///
+/// A `leader` that has failed is `None`. Claims then stay, because they make other writes wait for a set.
+pub(super) async fn remove_foreign<'m>(
+    member: &'m Member,
+    leader: Option<&Member>,
     request: &OwnedRequest,
     missed: &mut Missed<'m>,
     cx: &TaskContext,
-) -> Vec<&'m Member> {
-    let send = |Claimed { member, claim, .. }: &Claimed<'m>| {
-        let mut end = (*claim)?
-            .on(&member.account, cx)
-            .end(request, value_for(member), cx)?;
-        if end.op == Op::Cas {
-            // A set also goes to a server with a pending delete for the key. Skipping it would only add another one.
-            end.op = Op::Set;
-        }
-        let is_planned = (end.op == Op::Set) == value_for(member).is_some();
-        Some((*member, is_planned, member.ask(&Rc::new(end), cx)))
+) {
+    let Some(read) = request
+        .read_with_cas()
+        .map(Rc::new)
+        .filter(|_| member.may_read(&request.key))
+    else {
+        delete(member, request, missed, cx).await;
+        return;
     };
-    let asked: Vec<_> = claimed.iter().filter_map(send).collect();
-    let mut disturbed = Vec::new();
-    for (member, is_planned, reply) in asked {
-        let reply = reply.await;
-        match reply.kind() {
-            Kind::Stored | Kind::Deleted if is_planned => {}
-            Kind::Deleted | Kind::NotFound => disturbed.push(member),
-            _ if matches!(reply, Reply::Failed { .. }) => missed.add(member, reply),
-            _ => disturbed.extend(delete(member, request, missed, cx).await.map(|_| member)),
+    for _ in 0..REMOVALS_MAX {
+        let here = member.ask(&read, cx).await;
+        let cas = match (Held::of(&here), leader) {
+            (Ok(Held::Nothing), _) | (Ok(Held::Claim(_)), None) => return,
+            (Ok(Held::Item(_)), Some(leader)) if leader.is(member) => return,
+            (Ok(Held::Item(cas)), Some(leader)) => {
+                let content = |reply: &Reply| reply.item().map(|item| (item.flags, item.data));
+                if content(&here).is_some() && content(&here) == content(&leader.ask(&read, cx).await) {
+                    return;
+                }
+                cas
+            }
+            (Ok(Held::Claim(cas) | Held::Item(cas)), _) => cas,
+            (Ok(Held::Unknown) | Err(_), _) => break,
+        };
+        let Some(remove) = request.give_back(cas) else {
+            break;
+        };
+        match member.ask(&Rc::new(remove), cx).await.kind() {
+            Kind::Deleted | Kind::NotFound => return,
+            Kind::Exists => {}
+            _ => break,
         }
     }
-    disturbed
+    delete(member, request, missed, cx).await;
 }

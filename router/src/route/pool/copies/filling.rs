@@ -1,5 +1,4 @@
-//! Which servers are still being refilled, and how routers copy. The control task writes it from the records, and the
-//! workers read it.
+//! Which servers are still being refilled. The control task writes it from the records, and the workers read it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +12,6 @@ type Flags = BTreeMap<(String, String), Arc<AtomicBool>>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Filling {
     flags: Arc<Mutex<Flags>>,
-    /// Whether all routers [wait](super::restore::FOLLOWER_WAIT) before they copy from a follower.
-    pub do_routers_wait: Arc<AtomicBool>,
 }
 
 impl Filling {

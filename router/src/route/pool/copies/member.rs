@@ -1,5 +1,6 @@
-//! One server of a pool with copies, and what it holds under a key.
+//! One server of a pool with copies, and the servers that a write has missed.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,20 +11,20 @@ use discovery::round_trips::RoundTrip;
 use futures_util::future::{Either, select};
 use invalidation::{Ledger, ServerBacklog};
 use servers::clock::Micros;
-use servers::server::FailureReply;
+use servers::server::{FailureReply, Server};
 
 use crate::route::engine::task::{Subrequest, join_all};
 use crate::route::engine::{Handle, TaskContext};
+use crate::route::pool::copy::Found;
+use crate::route::pool::held::{LAST_SECONDS, is_done};
 use crate::wire::failure::UpstreamError;
-use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::OwnedRequest;
-
-/// An item with at most this many seconds left is not copied. Servers count seconds in different steps, so copies
-/// back and forth could keep it alive for ever.
-pub(crate) const LAST_SECONDS: u64 = 1;
+use crate::wire::reply::Reply;
+use crate::wire::request::{OwnedRequest, Value};
 
 /// How long a request still waits for a pending delete to be recorded, when its earlier ones have used up its time.
 const LAST_WAIT: Duration = Duration::from_millis(200);
+/// How long writes wait for a read lease that has ended. Later ones do not wait until it has been renewed.
+const LEASE_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) struct Member {
     /// The position among the members of the route.
@@ -31,17 +32,36 @@ pub(super) struct Member {
     pub handle: Handle,
     pub account: Arc<ServerBacklog>,
     pub ledger: Arc<Ledger>,
-    pub get_errors: FailureReply,
-    /// What a client gets if `add`, `incr` or a similar command fails.
-    pub change_errors: FailureReply,
+    pub server: Arc<Server>,
+    /// The order in which all routers take turns at the servers.
+    pub rank: usize,
+    /// See [`uniques`](super::uniques).
+    pub tag: u64,
+    /// Whether this worker's last request for a turn has failed here.
+    pub has_failed: Cell<bool>,
+    /// Since when writes have found that the router has no read lease for the server.
+    pub lease_lacks_since: Cell<Option<Micros>>,
     pub round_trip: RoundTrip,
     pub is_filling: Arc<AtomicBool>,
 }
 
 impl Member {
     #[inline]
+    pub(super) const fn is(&self, other: &Self) -> bool {
+        self.place == other.place
+    }
+
+    #[inline]
     pub(super) fn may_read(&self, key: &[u8]) -> bool {
         self.ledger.may_read_replica(&self.account, key)
+    }
+
+    /// Whether a write that could not read this server should try again, because the read lease is being renewed.
+    pub(super) fn is_readable_soon(&self, key: &[u8], now: Micros) -> bool {
+        let since = self.lease_lacks_since.get().unwrap_or(now);
+        let is_lease = !invalidation::internal::has_read_lease(&self.ledger, &self.account);
+        self.lease_lacks_since.set(is_lease.then_some(since));
+        is_lease && now < since.after(LEASE_WAIT) || self.may_read(key)
     }
 
     /// Whether the server may lack items that the other owners have.
@@ -57,22 +77,14 @@ impl Member {
     }
 
     /// The failure of a request that is not sent because the server has a pending delete for its key.
-    pub(super) const fn unreadable(&self) -> Reply {
+    pub(super) fn unreadable(&self) -> Reply {
         self.failure(UpstreamError::Enqueued)
     }
 
-    pub(super) const fn failure(&self, error: UpstreamError) -> Reply {
+    pub(super) fn failure(&self, error: UpstreamError) -> Reply {
         Reply::Failed {
             error,
-            gets: self.get_errors,
-        }
-    }
-
-    /// Asks what the server holds under the key.
-    pub(super) async fn look(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<Found, Reply> {
-        match request.describe() {
-            Some(describe) => Found::of(self.ask(&Rc::new(describe), cx).await),
-            None => Ok(Found::Unknown),
+            gets: self.server.get_errors,
         }
     }
 }
@@ -82,56 +94,21 @@ pub(super) fn ask_all(members: &[&Member], request: &Rc<OwnedRequest>, cx: &Task
     members.iter().map(|member| member.ask(request, cx)).collect()
 }
 
-/// What a server holds under a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
-    Nothing,
-    /// A claim with this cas unique. A write or a copy is under way.
-    Claim(u64),
-    Item {
-        cas: u64,
-        /// Whether it has no more than [`LAST_SECONDS`] left.
-        is_ending: bool,
-    },
-    /// The server has no meta commands.
-    Unknown,
+/// The value in the reply to [`OwnedRequest::read_with_cas`], if another server may get a copy of it.
+pub(super) fn copyable(reply: &Reply) -> Option<Value> {
+    let item = reply
+        .item()
+        .filter(|item| item.ttl.is_none_or(|ttl| ttl > LAST_SECONDS))?;
+    Found::with_ttl(item).value(None)
 }
 
-impl Found {
-    /// Reads the reply to [`OwnedRequest::describe`].
-    pub(super) fn of(reply: Reply) -> Result<Self, Reply> {
-        let cas = reply.meta_flag(b'c').unwrap_or(0);
-        match reply.kind() {
-            Kind::Hit if reply.is_claim() => Ok(Self::Claim(cas)),
-            Kind::Hit => {
-                let is_ending = reply.meta_flag(b't').is_some_and(|ttl| ttl <= LAST_SECONDS);
-                Ok(Self::Item { cas, is_ending })
-            }
-            Kind::Miss => Ok(Self::Nothing),
-            Kind::ServerError => Err(reply),
-            _ => Ok(Self::Unknown),
-        }
-    }
-
-    /// The cas unique of the item or claim, unless the server has none.
-    pub(super) const fn cas(self) -> Option<u64> {
-        match self {
-            Self::Claim(cas @ 1..) | Self::Item { cas: cas @ 1.., .. } => Some(cas),
-            _ => None,
-        }
-    }
-
-    pub(super) const fn is_absent(self) -> bool {
-        matches!(self, Self::Nothing | Self::Claim(_))
-    }
-}
-
-/// The servers that a write has missed, and whether their pending deletes could be recorded.
+/// The servers that a write has missed. To *announce* one is to record a pending delete for it, and to wait until no
+/// router reads the key there.
 #[derive(Default)]
 pub(super) struct Missed<'m> {
-    waiting: Vec<&'m Member>,
-    /// How many of them [`Missed::record_early`] has recorded already.
-    recorded_early: usize,
+    members: Vec<&'m Member>,
+    /// How many of them have been announced.
+    announced: usize,
     /// The first failure of a server.
     pub failure: Option<Reply>,
     /// Why a pending delete could not be saved, or the other routers could not be notified.
@@ -143,86 +120,86 @@ pub(super) struct Missed<'m> {
 impl<'m> Missed<'m> {
     pub(super) fn add(&mut self, member: &'m Member, failure: Reply) {
         if !self.has(member) {
-            self.waiting.push(member);
+            self.members.push(member);
         }
         self.failure.get_or_insert(failure);
     }
 
     pub(super) fn has(&self, member: &Member) -> bool {
-        self.waiting.iter().any(|known| known.place == member.place)
+        self.members.iter().any(|known| known.is(member))
     }
 
-    /// Forgets a server that has failed once, and then answered.
-    pub(super) fn spare(&mut self, member: &Member) {
-        self.waiting.retain(|known| known.place != member.place);
+    /// Announces the servers, unless none was added since the last time.
+    pub(super) async fn announce(&mut self, request: &OwnedRequest, cx: &TaskContext) {
+        if self.announced < self.members.len() {
+            self.announce_again(request, cx).await;
+        }
     }
 
-    /// Records a pending delete for each server that was added, and waits until no router reads the key there. After
-    /// one failure the request fails anyway, so it does not wait again.
-    pub(super) async fn record(&mut self, request: &OwnedRequest, cx: &TaskContext) {
-        if self.waiting.is_empty() {
+    pub(super) async fn announce_again(&mut self, request: &OwnedRequest, cx: &TaskContext) {
+        if self.members.is_empty() {
             return;
         }
-        let members = std::mem::take(&mut self.waiting);
-        let is_first = std::mem::take(&mut self.recorded_early) < members.len();
-        self.enqueue(&members, request, cx).await;
+        let is_new = std::mem::replace(&mut self.announced, self.members.len()) < self.members.len();
+        self.enqueue(request, cx).await;
         // One server may have deleted the key before all routers knew of the others. It could then have got a
-        // copy from one of them. This router does not always see that, so it records them at least twice.
-        if members.len() > 1 && (is_first || members.iter().any(|member| member.may_read(&request.key))) {
-            self.enqueue(&members, request, cx).await;
+        // copy from one of them. This router does not always see that, so it announces them at least twice.
+        if self.members.len() > 1
+            && (is_new || self.members.iter().any(|member| member.may_read(&request.key)))
+        {
+            self.enqueue(request, cx).await;
         }
     }
 
-    async fn enqueue(&mut self, members: &[&Member], request: &OwnedRequest, cx: &TaskContext) {
-        let pending = members
+    /// After one failure the request fails anyway, so it does not wait again.
+    async fn enqueue(&mut self, request: &OwnedRequest, cx: &TaskContext) {
+        let pending = self
+            .members
             .iter()
             .map(|member| cx.enqueue(&member.account, &request.key));
         let pending = pending.collect();
         if self.unrecorded.is_some() {
             return;
         }
-        let (now, patience) = (cx.now(), members[0].ledger.patience());
+        let (now, patience) = (cx.now(), self.members[0].ledger.patience());
         let deadline = *self.deadline.get_or_insert(now.after(patience));
         let late = cx.sleep_until(deadline.max(now.after(LAST_WAIT)));
         self.unrecorded = match select(pin!(join_all(pending)), late).await {
             Either::Left((replies, _)) => replies.into_iter().find(Reply::failed),
             Either::Right(_) => Some(Reply::Failed {
                 error: UpstreamError::NotSpooled,
-                gets: members[0].get_errors,
+                gets: FailureReply::Error,
             }),
         };
     }
 
-    /// Like [`Missed::record`], before the leader is written. The next call records the same servers again, because
-    /// they may get a copy of the leader's old value in between.
-    pub(super) async fn record_early(&mut self, request: &OwnedRequest, cx: &TaskContext) {
-        let members = self.waiting.clone();
-        self.recorded_early = members.len();
-        if !members.is_empty() {
-            self.enqueue(&members, request, cx).await;
+    /// Replaces a success with an error if its pending deletes should have been saved and were not.
+    pub(super) fn answer(&self, reply: &mut Reply, ledger: &Ledger) {
+        if let Some(error) = self
+            .unrecorded
+            .as_ref()
+            .filter(|_| ledger.survive() && is_done(reply))
+        {
+            reply.clone_from(error);
         }
     }
 
-    /// Forgets the servers that were added, because the request has changed nothing.
-    pub(super) fn forget(&mut self) {
-        self.waiting.clear();
+    /// The same for a reply that says "not found", or that a client may get as that.
+    pub(super) fn answer_missing(&self, reply: Reply, ledger: &Ledger) -> Reply {
+        self.unrecorded
+            .clone()
+            .filter(|_| ledger.survive())
+            .unwrap_or(reply)
     }
 
-    /// Returns `reply`, unless it is a success whose pending deletes should have been saved and were not.
-    pub(super) fn answer(self, reply: Reply, ledger: &Ledger) -> Reply {
-        match self.unrecorded {
-            Some(error) if ledger.survive() && is_done(&reply) => error,
-            _ => reply,
+    /// A delete fails unless its pending deletes are saved, also in a router that cannot save any.
+    pub(super) fn answer_delete(&self, reply: Reply, ledger: &Ledger) -> Reply {
+        match (&self.unrecorded, &self.failure) {
+            (Some(_), Some(failure)) if !ledger.survive() => failure.clone().failing_as(FailureReply::Error),
+            (Some(unrecorded), _) => unrecorded.clone(),
+            (None, _) => reply,
         }
     }
-}
-
-/// Whether a server has executed the command, so that the other owners must follow.
-pub(super) fn is_done(reply: &Reply) -> bool {
-    matches!(
-        reply.kind(),
-        Kind::Stored | Kind::Number | Kind::Touched | Kind::Hit | Kind::Deleted
-    )
 }
 
 /// Whether a failed request may have been executed, or may still be.

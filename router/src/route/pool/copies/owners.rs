@@ -1,6 +1,6 @@
 //! Which servers hold a key, also while the servers or the number of copies change.
 //!
-//! | phase | leader | written and read | only cleared by writes |
+//! | phase | first owner | written and read | only cleared by writes |
 //! |---|---|---|---|
 //! | fence | old | the old owners | the new owners |
 //! | pull | new | the new and the old owners | |
@@ -9,7 +9,6 @@
 //! Routers are at most one phase apart. So every write reaches each server that any router reads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::transition::Phase;
 use invalidation::Ledger;
@@ -64,14 +63,18 @@ pub(super) struct Team<'m> {
     pub cleared: Vec<&'m Member>,
 }
 
+impl<'m> Team<'m> {
+    pub(super) fn everyone(&self) -> Vec<&'m Member> {
+        [&self.holders[..], &self.cleared].concat()
+    }
+}
+
 pub(super) struct Owners {
     pub members: Box<[Member]>,
     phase: Phase,
     /// The list whose first owner leads, and the other list of a change.
     leading: Side,
     other: Option<Side>,
-    /// Whether all routers wait before they copy from a follower.
-    do_routers_wait: Arc<AtomicBool>,
 }
 
 impl Owners {
@@ -81,7 +84,6 @@ impl Owners {
         ring: &Arc<KeyRing>,
         before: Option<(Phase, &Arc<KeyRing>)>,
         zone: Option<&str>,
-        do_routers_wait: Arc<AtomicBool>,
     ) -> Self {
         let side = |ring| Side::new(ring, &members, zone);
         let (phase, leading, other) = match before {
@@ -94,7 +96,6 @@ impl Owners {
             phase,
             leading,
             other,
-            do_routers_wait,
         }
     }
 
@@ -104,14 +105,6 @@ impl Owners {
 
     pub(super) const fn is_changing(&self) -> bool {
         self.other.is_some()
-    }
-
-    /// Whether every copy of this key from a follower waits first. Those of a refill and of a change of servers do not.
-    pub(super) fn copies_wait(&self, key: &[u8], hashed: &[u8]) -> bool {
-        self.do_routers_wait.load(Ordering::Relaxed)
-            && !self.is_changing()
-            && !(self.leading.owners(key, hashed))
-                .any(|place| self.members[place].is_filling() && self.members[place].may_read(key))
     }
 
     /// The servers of a key, in an order that depends only on the lists.
@@ -139,16 +132,18 @@ impl Owners {
         team
     }
 
-    /// The server that leads the key while it is well.
+    /// The key's first owner, which leads its writes while it is well and has the item.
     pub(super) fn leader(&self, request: &RequestRef<'_>) -> &Member {
         &self.members[self.leading.leader(request.key, request.hashed)]
     }
 
-    /// Whether routers may disagree about the key's leader until the next phase.
-    pub(super) fn awaits_leader(&self, key: &[u8], hashed: &[u8]) -> bool {
-        let leader = |side: &Side| side.leader(key, hashed);
-        let next = self.other.as_ref().filter(|_| self.phase == Phase::Fence);
-        next.is_some_and(|next| leader(next) != leader(&self.leading))
+    /// What a server's [cas uniques](super::uniques) for this key are combined with.
+    #[inline]
+    pub(super) fn tag(&self, member: &Member, key: &[u8], hashed: &[u8]) -> u64 {
+        match self.leading.leader(key, hashed) == member.place {
+            true => 0,
+            false => member.tag,
+        }
     }
 
     /// The list whose servers have the items. New owners have them when `pull` is over.

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use servers::clock::Micros;
 
-use super::member::{Member, is_done};
+use super::member::Member;
 use super::owners::Owners;
 use crate::route::engine::TaskContext;
+use crate::route::pool::held::is_done;
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;
 

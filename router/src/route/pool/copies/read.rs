@@ -1,18 +1,19 @@
 //! Reads a key. A get goes to one owner, in the router's zone if there is one. After a miss, a failure or a late
 //! answer it goes on to the others in order. An owner that has missed gets a copy in the background.
 //!
-//! Reads whose reply depends on the server, such as the cas unique of `gets`, begin at the leader.
+//! Any copy may answer, because [writes](super::write) never leave two readable copies different.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use invalidation::ServerBacklog;
+use invalidation::{MARKER_SUFFIX, ServerBacklog};
 use servers::clock::Micros;
 
-use super::member::{Member, Missed};
+use super::member::Member;
 use super::owners::Owners;
-use super::restore::{Repairs, find, is_held_by};
+use super::restore::Repairs;
+use super::uniques::tagged;
 use crate::counters::hot_keys;
 use crate::route::engine::{Handle, RouteContext, Step, TaskContext};
 use crate::wire::failure::UpstreamError;
@@ -56,7 +57,9 @@ pub(crate) struct Reading {
 struct Search {
     /// The position among the members of the server that was asked first.
     first: u16,
-    /// How many of the other owners have had their turn.
+    /// The same for the server that was asked last.
+    last: u16,
+    /// How many of the other owners have been asked or skipped. It takes 12 bits.
     passed: u16,
     /// A bit for each of the other owners that has its turn before the rest, because it is near. It is set once,
     /// so that new estimates of distances cannot change the order in the middle of a read.
@@ -70,17 +73,27 @@ struct Search {
 
 impl Search {
     fn from(first: usize) -> Self {
+        let first = u16::try_from(first).unwrap_or(u16::MAX);
         Self {
-            first: u16::try_from(first).unwrap_or(u16::MAX),
+            first,
+            last: first,
             ..Self::default()
         }
     }
 
+    /// The memo of a read that now asks `member`.
+    fn asking(self, member: &Member) -> u64 {
+        let last = u16::try_from(member.place).unwrap_or(u16::MAX);
+        Self { last, ..self }.memo()
+    }
+
     const fn read(memo: u64) -> Self {
-        let [a, b, c, d, e, f, flags, _] = memo.to_le_bytes();
+        let [a, b, c, d, e, f, g, h] = memo.to_le_bytes();
+        let flags = h >> 4;
         Self {
             first: u16::from_le_bytes([a, b]),
-            passed: u16::from_le_bytes([c, d]),
+            last: u16::from_le_bytes([c, d]),
+            passed: u16::from_le_bytes([g, h & 0x0F]),
             nearby: u16::from_le_bytes([e, f]),
             has_first_missed: flags & 1 != 0,
             has_missed: flags & 2 != 0,
@@ -95,7 +108,8 @@ impl Search {
             | u64::from(self.has_missed) << 1
             | u64::from(self.was_late) << 2
             | u64::from(self.is_patient) << 3;
-        u64::from(self.first) | u64::from(self.passed) << 16 | u64::from(self.nearby) << 32 | flags << 48
+        let places = u64::from(self.first) | u64::from(self.last) << 16 | u64::from(self.nearby) << 32;
+        places | u64::from(self.passed) << 48 | flags << 60
     }
 }
 
@@ -106,24 +120,41 @@ pub(super) fn after_attempt(owners: &Owners, server: &ServerBacklog) -> u64 {
     Search::from(place.unwrap_or(usize::MAX)).memo()
 }
 
-/// Whether every owner gives the same reply to this request.
-#[inline]
-pub(super) fn may_go_anywhere(request: &RequestRef<'_>) -> bool {
-    let is_plain = |single: KeyRequest<'_>| match single {
-        KeyRequest::MetaGet(get) => {
-            // Each server keeps its own record of when an item was fetched.
-            let asks_for_history = get.flags.has(b'h') || get.flags.has(b'l');
-            get.vivify.is_none() && get.recache.is_none() && get.cas_compare.is_none() && !asks_for_history
+/// Which owner a read may ask first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Anywhere,
+    /// Always the same one, so that a client sees the same cas unique until the item changes.
+    NearOrLeader,
+    /// The reply depends on what the server has seen of other reads, or the router needs it from the leader.
+    Leader,
+}
+
+impl Start {
+    #[inline]
+    pub(super) fn of(request: &RequestRef<'_>) -> Self {
+        let is_plain = |single: KeyRequest<'_>| match single {
+            KeyRequest::MetaGet(get) => {
+                let asks_for_history = get.flags.has(b'h') || get.flags.has(b'l');
+                get.recache.is_none() && get.cas_compare.is_none() && !asks_for_history
+            }
+            _ => false,
+        };
+        match (request.expect, request.op) {
+            (ReplyFormat::Retrieval, Op::Get) => Self::Anywhere,
+            (ReplyFormat::Retrieval | ReplyFormat::Touch, _) => Self::NearOrLeader,
+            _ if request.read(is_plain) != Some(true) || request.key.ends_with(MARKER_SUFFIX) => Self::Leader,
+            (ReplyFormat::MetaPeek, _) if request.owned().has_flag(b'c') => Self::Leader,
+            (_, Op::Get) => Self::Anywhere,
+            (ReplyFormat::MetaGet, _) => Self::NearOrLeader,
+            _ => Self::Leader,
         }
-        _ => false,
-    };
-    request.op == Op::Get
-        && (request.expect == ReplyFormat::Retrieval || request.read(is_plain) == Some(true))
+    }
 }
 
 /// Whether this is an `mg` for any owner whose reply would not tell a claim from an empty item.
 pub(super) fn lacks_flags(request: &RequestRef<'_>) -> bool {
-    request.expect == ReplyFormat::MetaGet && !request.asks_for_flags() && may_go_anywhere(request)
+    request.expect == ReplyFormat::MetaGet && !request.asks_for_flags() && Start::of(request) != Start::Leader
 }
 
 /// Reads through `route` with the client flags, and removes them from the reply. The route to a server would do the
@@ -186,11 +217,17 @@ impl Reads {
         {
             return Step::Task;
         }
-        let (first, patience_ms) = match may_go_anywhere(cx.request) {
+        let (mut pool, now) = (self.pool, cx.worker.now.get());
+        let (first, patience_ms) = match Start::of(cx.request) {
             // During a change from or to one copy, only one server has the item. So the get waits for that server.
-            true if owners.copies() == 1 => (owners.first_warm(cx.request), 0),
-            true => (self.first(owners, cx), self.patience_ms(cx.worker.now.get())),
-            false => (owners.leader(cx.request), 0),
+            Start::Anywhere if owners.copies() == 1 => (owners.first_warm(cx.request), 0),
+            Start::Anywhere => (self.first(owners, cx), self.patience_ms(now)),
+            Start::NearOrLeader if let Some(near) = self.near(owners, cx.request) => {
+                // The hit comes back to this handle, which adds the tag to its cas unique.
+                pool = PoolId::NONE;
+                (near, self.patience_ms(now))
+            }
+            Start::NearOrLeader | Start::Leader => (owners.leader(cx.request), 0),
         };
         if owners.has_near_owners() && owners.copies() > 1 && !cx.explains && self.draw() < KEEP_ALIVE {
             cx.detach(&repairs.keep_alive);
@@ -200,7 +237,6 @@ impl Reads {
             return self.next(owners, search, cx);
         }
         cx.memo = search.memo();
-        let pool = self.pool;
         Step::Attempt(&first.handle, Attempt { pool, patience_ms })
     }
 
@@ -223,15 +259,27 @@ impl Reads {
                 if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
                     cx.detach(repairs.of(first));
                 }
-                let won = search.is_patient.then(|| cx.worker.with_lost_token(reply));
-                return won.flatten().map_or(Step::Accept, Step::Reply);
+                let won = search
+                    .is_patient
+                    .then(|| cx.worker.with_lost_token(reply))
+                    .flatten();
+                let has_unique = cx.request.op == Op::Gets || cx.request.expect == ReplyFormat::MetaPeek;
+                let last = owners
+                    .members
+                    .get(usize::from(search.last))
+                    .filter(|_| has_unique);
+                return match last.map_or(0, |last| owners.tag(last, cx.request.key, cx.request.hashed)) {
+                    0 => won.map_or(Step::Accept, Step::Reply),
+                    tag => Step::Reply(
+                        won.unwrap_or_else(|| reply.to_reply())
+                            .with_cas_changed(|cas| tagged(cas, tag)),
+                    ),
+                };
             }
-            _ if !may_go_anywhere(cx.request) => return Step::Task,
             _ if search.passed == 0 => (search.has_first_missed, search.has_missed) = (true, true),
             _ => {
                 // One more miss is final, unless that server may lack items too, or a late one may have it.
-                let others = others(owners, search, cx.request);
-                let asked = others.get(usize::from(search.passed) - 1);
+                let asked = owners.members.get(usize::from(search.last));
                 let is_full = asked.is_some_and(|asked| !asked.is_filling()) && !owners.is_changing();
                 if std::mem::replace(&mut search.has_missed, true) && is_full && !search.was_late {
                     return Step::Accept;
@@ -251,9 +299,9 @@ impl Reads {
         for member in waiting.skip(usize::from(search.passed)) {
             search.passed += 1;
             if member.may_read(key) {
-                cx.memo = search.memo();
+                cx.memo = search.asking(member);
                 let (pool, patience_ms) = (PoolId::NONE, self.patience_ms(cx.worker.now.get()));
-                return match search.is_patient || !may_go_anywhere(cx.request) {
+                return match search.is_patient || Start::of(cx.request) == Start::Leader {
                     true => Step::Try(&member.handle),
                     false => Step::Attempt(&member.handle, Attempt { pool, patience_ms }),
                 };
@@ -268,7 +316,7 @@ impl Reads {
             let mut first = holders.filter(|member| member.place == usize::from(search.first));
             return match first.find(|first| !search.has_first_missed && first.may_read(key)) {
                 Some(first) => {
-                    cx.memo = search.memo();
+                    cx.memo = search.asking(first);
                     Step::Try(&first.handle)
                 }
                 None => self.next(owners, search, cx),
@@ -277,7 +325,7 @@ impl Reads {
         if cx.last.is_some_and(has_no_answer)
             && let Some(slow) = take_back(owners, cx.request)
         {
-            cx.memo = search.memo();
+            cx.memo = search.asking(slow);
             return Step::Try(&slow.handle);
         }
         match cx.last {
@@ -303,6 +351,16 @@ impl Reads {
         if now >= grew.after(Duration::from_millis(2 * u64::from(patience_ms))) {
             self.patience.set((patience_ms.saturating_mul(2), now));
         }
+    }
+
+    /// The owner in the router's zone, or else the nearest one if the pool is read that way.
+    fn near<'o>(&self, owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Member> {
+        let by_distance =
+            || (self.reading.from == ReadFrom::Nearest).then(|| nearest(owners, request, false));
+        owners
+            .near(request)
+            .or_else(by_distance)
+            .filter(|_| owners.copies() > 1)
     }
 
     /// The owner that a get asks first. A share of the gets goes to any other owner, which keeps those copies from
@@ -398,25 +456,4 @@ fn nearest<'o>(owners: &'o Owners, request: &RequestRef<'_>, is_hot: bool) -> &'
     all.get(place)
         .copied()
         .unwrap_or_else(|| owners.first_warm(request))
-}
-
-/// Finishes a read that must be answered by the leader, which may lack the item. `miss` is its earlier reply.
-pub(super) async fn at_leader(
-    owners: &Owners,
-    miss: Option<Reply>,
-    request: &Rc<OwnedRequest>,
-    cx: &TaskContext,
-) -> Reply {
-    let mut holders = owners.of(&request.key, &request.hashed).holders;
-    if let Some(miss) = &miss
-        && !is_held_by(&holders, request, cx).await
-    {
-        return miss.clone();
-    }
-    let found = find(&mut holders, &mut Missed::default(), request, cx).await;
-    match (found, miss) {
-        (Ok(found), Some(miss)) if found.is_absent() => miss,
-        (Ok(_), _) => holders[0].ask(request, cx).await,
-        (Err(failure), miss) => miss.unwrap_or(failure),
-    }
 }

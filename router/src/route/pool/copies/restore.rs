@@ -1,4 +1,7 @@
-//! Copies an item to an owner that lacks it, so that a restart or an eviction there changes no answer.
+//! Copies an item to an owner that lacks it, so that the key survives the loss of another server.
+//!
+//! A copy claims the missing key, makes sure that no write has the key's [turn](super::turn), and only then reads
+//! another owner. A write that takes the turn later destroys the claim.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -6,121 +9,59 @@ use std::time::Duration;
 
 use cluster::transition::LEASE;
 
-use super::member::{Found, LAST_SECONDS, Member, Missed, ask_all};
+use invalidation::MARKER_SUFFIX;
+
+use super::member::{Member, ask_all, copyable};
 use super::owners::Owners;
-use crate::route::engine::task::first;
+use super::turn::is_taken_at;
+use crate::route::engine::task::join_all;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
-use crate::route::pool::copy::{Place, claim_missing, fetch};
+use crate::route::pool::copy::{Place, claim_missing};
+use crate::route::pool::held::Held;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// How long a request waits for a copy that another request makes at the leader, and how often it looks.
-const COPY_PATIENCE: Duration = Duration::from_secs(1);
-const COPY_LOOK: Duration = Duration::from_millis(2);
-/// How long a copy waits between its claim and the read of a follower, which a [change](super::change) may not have
-/// reached yet.
-pub(crate) const FOLLOWER_WAIT: Duration = Duration::from_millis(25);
+/// How often a copy begins again because a write has the turn, and the pause in between. That write gives the server
+/// the item too, unless it is refused.
+const TRIES: usize = 3;
+const PAUSE: Duration = Duration::from_millis(10);
 
-/// Copies the item to `to` from the first of `sources` that has it, of which the first is the leader. Returns false if no copy can be made.
-async fn copy(to: &Member, sources: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) -> bool {
-    let claim = match claim_missing(&to.handle, request, LEASE, cx).await {
-        Some(Place::Ours(claim)) => claim,
-        Some(_) => return false,
-        None => return true,
+/// Copies the item to `to` from the first of `holders` that has it.
+async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+    // A marker is stored without a turn, so a copy could bring an earlier one back. The next write spreads it.
+    let Some(read) = request
+        .read_with_cas()
+        .filter(|_| !request.key.ends_with(MARKER_SUFFIX))
+    else {
+        return;
     };
-    let (mut value, mut is_worth_a_retry, mut waits) = (None, false, !to.is_filling());
-    // Check for pending deletes only after the claim. A write that missed a source before it has recorded one by now.
-    for source in sources.iter().filter(|source| source.place != to.place) {
-        if value.is_none() && source.place != sources[0].place && std::mem::take(&mut waits) {
-            // The worker's time may be from before the claim.
-            cx.sleep(Duration::from_micros(1)).await;
-            cx.sleep(FOLLOWER_WAIT).await;
-        }
-        is_worth_a_retry |= reads_are_paused(to, request);
-        if value.is_none()
-            && source.may_read(&request.key)
-            && let Ok(found) = fetch(&source.handle, request, cx).await
-            && found.item.ttl.is_none_or(|ttl| ttl > LAST_SECONDS)
-        {
-            value = found.value(None);
-        }
-    }
-    if let Some(end) = claim.on(&to.account, cx).end(request, value.as_ref(), cx) {
-        to.ask(&Rc::new(end), cx).await;
-    }
-    value.is_some() || is_worth_a_retry
-}
-
-/// Whether the router's read lease may have lapsed, which shows in a `leader` that was readable a moment ago. Other
-/// owners are then unreadable too, although their copies are good.
-fn reads_are_paused(leader: &Member, request: &OwnedRequest) -> bool {
-    !leader.may_read(&request.key)
-}
-
-/// Whether any of `members` has an item that can be copied.
-pub(super) async fn is_held_by(members: &[&Member], request: &OwnedRequest, cx: &TaskContext) -> bool {
-    let Some(describe) = request.describe() else {
-        return false;
-    };
-    let mut readable = members.to_vec();
-    readable.retain(|member| member.may_read(&request.key));
-    let has_item =
-        |reply: &Reply| matches!(Found::of(reply.clone()), Ok(Found::Item { is_ending: false, .. }));
-    first(ask_all(&readable, &Rc::new(describe), cx), has_item)
-        .await
-        .is_ok()
-}
-
-/// Finds the leader among `holders` and returns what it holds. If only another owner has the item, the leader gets a
-/// copy first. Servers that do not answer move from `holders` to `missed`.
-pub(super) async fn find<'m>(
-    holders: &mut Vec<&'m Member>,
-    missed: &mut Missed<'m>,
-    request: &Rc<OwnedRequest>,
-    cx: &TaskContext,
-) -> Result<Found, Reply> {
-    let (mut deadline, mut is_nowhere) = (None, false);
-    loop {
-        let found = look_at_leader(holders, missed, request, cx).await?;
-        if !found.is_absent() || is_nowhere || holders.len() == 1 {
-            return Ok(found);
-        }
-        if cx.now() > *deadline.get_or_insert(cx.now().after(COPY_PATIENCE)) {
-            return Err(Reply::server_error("the key is being copied: try again"));
-        }
-        // The leader is always asked again. Meanwhile, another write may have copied the item there and claimed it
-        // everywhere else.
-        if reads_are_paused(holders[0], request) {
-            cx.sleep(COPY_LOOK).await;
-        } else if !is_held_by(&holders[1..], request, cx).await {
-            is_nowhere = true;
-        } else if found == Found::Nothing {
-            is_nowhere = !copy(holders[0], holders, request, cx).await;
-        } else {
-            cx.sleep(COPY_LOOK).await;
-        }
-    }
-}
-
-pub(super) async fn look_at_leader<'m>(
-    holders: &mut Vec<&'m Member>,
-    missed: &mut Missed<'m>,
-    request: &OwnedRequest,
-    cx: &TaskContext,
-) -> Result<Found, Reply> {
-    loop {
-        let leader = holders[0];
-        let failure = match leader.may_read(&request.key) {
-            false => return Err(missed.failure.take().unwrap_or_else(|| leader.unreadable())),
-            true => match leader.look(request, cx).await {
-                Ok(found) => return Ok(found),
-                Err(failure) => failure,
-            },
+    let read = Rc::new(read);
+    for _ in 0..TRIES {
+        let Some(Place::Ours(claim)) = claim_missing(&to.handle, request, LEASE, cx).await else {
+            return;
         };
-        if holders.len() == 1 {
-            return Err(failure);
+        let turns = holders
+            .iter()
+            .map(|member| Box::pin(is_taken_at(member, request, cx)));
+        let turns = join_all(turns.collect()).await;
+        let (is_busy, mut value) = (turns.contains(&Some(true)), None);
+        for (source, _) in holders
+            .iter()
+            .zip(turns)
+            .filter(|(_, turn)| turn.is_some() && !is_busy)
+        {
+            // A write that has missed the source before the claim has announced it by now.
+            if value.is_none() && !source.is(to) && source.may_read(&request.key) {
+                value = copyable(&source.ask(&read, cx).await);
+            }
         }
-        missed.add(holders.remove(0), failure);
+        if let Some(end) = claim.on(&to.account, cx).end(request, value.as_ref(), cx) {
+            to.ask(&Rc::new(end), cx).await;
+        }
+        if !is_busy {
+            return;
+        }
+        cx.sleep(PAUSE).await;
     }
 }
 
@@ -165,7 +106,7 @@ async fn keep_alive(owners: &Owners, holders: &[&Member], request: &Rc<OwnedRequ
     let (Some(near), Some(peek)) = (owners.near(&request.into()), request.peek().map(Rc::new)) else {
         return;
     };
-    if !is_held_by(&[near], request, cx).await {
+    if !Held::at(&near.handle, request, cx).await.is_ok_and(Held::is_item) {
         return;
     }
     let mut far = holders.to_vec();

@@ -1,317 +1,470 @@
-//! The order of requests in a pool with three copies. `l` is the key's leader, and `f` and `g` are the other owners.
-//! In the transcripts, `|` separates the steps.
+//! Requests in a pool with three copies. `a` is the key's first owner, and `b` and `z` are the others. In the
+//! transcripts, `|` separates the requests.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use host::simulation::{self, Setup};
-
 use crate::route::config::live_state::LiveState;
-use crate::route::tree::testing::{POOLS, Recording, tree};
+use crate::route::tree::testing::nodes::{Nodes, Then};
+use crate::route::tree::testing::{Recording, tree};
 
-const ITEM: &str = "HD c5 f0 s1 t-1~";
-const CLAIM: &str = "HD c5 f1213355080 s0 t4~";
-const HIT: &str = "VALUE k 0 1~x~END~";
-const CLAIM_AND_LOOK: &str = "f: claim if missing | f: look | g: claim if missing | g: look | l: look";
-
-/// A request, the replies of the three owners, and the expected transcript.
-type Case<'c> = (&'c str, [&'c [&'c str]; 3], &'c str);
-
-const ROUTE: &str = r#"{"type": "ReplicatedPoolRoute", "pool": "R", "read_others": 0}"#;
-/// The transcripts call it `k` too, because it has the owners of that key.
 const MARKER: &str = "k|#|hearth.misses";
+const CLAIM: &str = "ms k 0 F1213355080 T5~~";
+const ROLES: [&str; 3] = ["a", "b", "z"];
 
-fn play(line: &str, replies: [&[&str]; 3]) -> String {
-    play_in(&tree(ROUTE), line, replies)
+struct Cluster {
+    tree: Recording,
+    nodes: Nodes,
 }
 
-fn play_in(tree: &Recording, line: &str, [l, f, g]: [&[&str]; 3]) -> String {
-    let plan = tree.plan("get k~");
-    let servers = plan.lines().filter_map(|line| line.trim().split_once(" at "));
-    let names: Vec<&str> = servers.map(|(name, _)| name).collect();
-    let mut story = tree.play(line, &[(names[0], l), (names[1], f), (names[2], g)]);
-    for (name, role) in names.iter().zip(["l", "f", "g"]) {
-        story = story.replace(&format!("{name}: "), &format!("{role}: "));
-        story = story.replace(&format!("{name} is owed"), &format!("{role} is owed"));
+/// A pool whose servers hold these values under `k`. `z` is the nearest.
+fn cluster_with(values: [&str; 3], settings: &str) -> Cluster {
+    let servers = r#""a=h:1", "b=h:2", "z=h:3""#;
+    let route = format!(r#"{{"type": "ReplicatedPoolRoute", "pool": "R", {settings}}}"#);
+    let config = format!(r#"{{"pools": {{"R": {{"servers": [{servers}]}}}}, "route": {route}}}"#);
+    let live = LiveState::default();
+    let millis = [("h:1", 30), ("h:2", 30), ("h:3", 1)];
+    (live.round_trips).learn(
+        millis
+            .map(|(at, ms)| (at.to_owned(), Some(Duration::from_millis(ms))))
+            .into_iter(),
+    );
+    let (tree, mut nodes) = (Recording::in_state(&config, &live), Nodes::default());
+    for (server, value) in ROLES.into_iter().zip(values).filter(|(_, value)| *value != "-") {
+        nodes.ask(server, &format!("add k 7 600 {}~{value}~", value.len()));
     }
-    let words = [
-        (MARKER, "k"),
-        ("ms k 0 F1213355080 T5 c~~", "claim"),
-        ("ms k 0 ME F1213355080 T5 c~~", "claim if missing"),
-        ("mg k c f s t u~", "look"),
-        ("mg k t f v~", "fetch"),
-        ("mg k t f c v~", "read"),
-        ("\n(time passes)\n(time passes)", "\n(time passes)"),
-        ("\n(time passes)\n", " | time passes | "),
-        // The timer that limits the wait for pending deletes outlasts the request.
-        ("\n(time passes)", ""),
-        ("\n", " | "),
-    ];
-    words
-        .iter()
-        .fold(story, |story, (wire, word)| story.replace(wire, word))
+    Cluster { tree, nodes }
 }
 
-#[track_caller]
-fn check(cases: &[Case<'_>]) {
-    let found = Vec::from_iter(cases.iter().map(|(line, replies, _)| play(line, *replies)));
-    let expected = Vec::from_iter(cases.iter().map(|(_, _, story)| *story));
-    assert!(found == expected, "found: {found:#?}\nexpected: {expected:#?}");
+fn cluster(values: [&str; 3]) -> Cluster {
+    cluster_with(values, r#""read_others": 0"#)
+}
+
+impl Cluster {
+    /// Runs requests at the same time. The transcript has names for the router's own requests, and no cas uniques.
+    fn play_all(&mut self, lines: &[&str]) -> String {
+        let story = self.nodes.play(&self.tree, lines).replace(MARKER, "k");
+        let name = |request: &str| match request.split(' ').collect::<Vec<_>>()[..] {
+            ["ms", key, ..] if key.starts_with("hearth.turn.") => "take".to_owned(),
+            ["md", key, ..] if key.starts_with("hearth.turn.") => "release".to_owned(),
+            ["me", key] if key.starts_with("hearth.turn.") => "is it taken?".to_owned(),
+            ["ms", "k", "0", .., "F1213355080", "T5", _] => "claim".to_owned(),
+            ["mg", "k", "c", "f", "s", "t", "u~"] => "read".to_owned(),
+            ["mg", "k", "t", "f", "c", "v~"] => "fetch".to_owned(),
+            ["md", "k", cas] if cas.starts_with('C') => "give back".to_owned(),
+            ["ms", "k", _, cas, flags, .., last] if cas.starts_with('C') && flags.starts_with('F') => {
+                format!("store {}", last.split('~').nth(1).unwrap_or_default())
+            }
+            _ => request.to_owned(),
+        };
+        let step = |line: &str| match line.split_once(": ") {
+            Some((server, request)) if ROLES.contains(&server) => format!("{server}: {}", name(request)),
+            _ => line.to_owned(),
+        };
+        Vec::from_iter(story.lines().filter(|line| *line != "(time passes)").map(step)).join(" | ")
+    }
+
+    fn play(&mut self, line: &str) -> String {
+        self.play_all(&[line])
+    }
+
+    fn reply(&mut self, line: &str) -> String {
+        let story = self.play(line);
+        story
+            .split(" | ")
+            .find_map(|step| step.strip_prefix("=> "))
+            .unwrap()
+            .to_owned()
+    }
+
+    fn values(&mut self) -> [String; 3] {
+        ROLES.map(|server| self.nodes.value(server))
+    }
+
+    /// The cas unique that `gets` returns.
+    fn unique(&mut self) -> String {
+        let reply = self.reply("gets k~");
+        reply
+            .split('~')
+            .next()
+            .unwrap()
+            .rsplit(' ')
+            .next()
+            .unwrap()
+            .to_owned()
+    }
+}
+
+const TAKE: &str = "a: take | b: take | z: take";
+const RELEASE: &str = "a: release | b: release | z: release";
+
+#[test]
+fn a_set_claims_the_followers_with_its_turn_and_gives_them_the_time_to_live_of_the_leader() {
+    let mut cluster = cluster(["1"; 3]);
+    assert_eq!(
+        cluster.play("set k 7 100000 1~x~"),
+        format!(
+            "{TAKE} | b: claim | z: claim | a: set k 7 100000 1~x~ | a: me k~ | b: store x | z: store x | {RELEASE} \
+             | => STORED~"
+        )
+    );
+    let left = ROLES.map(|server| {
+        cluster.nodes.ask(server, "mg k t~")[4..]
+            .trim_end_matches('~')
+            .parse::<i64>()
+            .unwrap()
+    });
+    assert!(left.iter().all(|ttl| (ttl - left[0]).abs() <= 60), "{left:?}");
 }
 
 #[test]
-fn a_set_claims_leads_and_stores_with_the_time_to_live_of_the_leader() {
-    let jittered = "ME k exp=57 la=0 cas=5 fetch=no cls=1 size=63~";
-    check(&[(
-        "set k 7 60 1~x~",
-        [&["STORED~", jittered], &["HD c8~", "HD~"], &["HD c9~", "HD~"]],
-        "f: claim | g: claim | l: set k 7 60 1~x~ | l: me k~ | f: ms k 1 C8 F7 T57~x~ | g: ms k 1 C9 F7 T57~x~ \
-         | => STORED~",
-    )]);
-}
-
-#[test]
-fn a_copy_that_another_write_disturbs_is_deleted_and_made_again() {
-    check(&[(
-        "set k 0 0 1~x~",
-        [
-            &["STORED~", "VA 1 t-1 f0~y~"],
-            &["HD c8~", "EX~", "DELETED~", "HD c10~", "HD~"],
-            &["HD c9~", "HD~"],
-        ],
-        "f: claim | g: claim | l: set k 0 0 1~x~ | f: ms k 1 C8 F0 T0~x~ | g: ms k 1 C9 F0 T0~x~ | f: delete k~ \
-         | => STORED~ | f: claim if missing | l: fetch | f: ms k 1 C10 F0 T0~y~",
-    )]);
-}
-
-#[test]
-fn a_server_that_misses_a_set_gets_a_pending_delete() {
-    check(&[
-        (
-            "set k 0 0 1~x~",
-            [&["STORED~"], &["timeout"], &["HD c9~", "timeout"]],
-            "f: claim | g: claim | f is owed k | l: set k 0 0 1~x~ | f is owed k | g: ms k 1 C9 F0 T0~x~ | g is owed k \
-             | => STORED~",
-        ),
-        (
-            "set k 0 0 1~x~",
-            [&["timeout"], &["HD c8~", "HD~"], &["HD c9~", "HD~"]],
-            "f: claim | g: claim | l: set k 0 0 1~x~ | l is owed k | f: ms k 1 C8 F0 T0~x~ | g: ms k 1 C9 F0 T0~x~ \
-             | => STORED~",
-        ),
-        (
-            "set k 0 0 1~x~",
-            [&["timeout"], &["timeout"], &["timeout"]],
-            "f: claim | g: claim | f is owed k | g is owed k | l: set k 0 0 1~x~ \
-             | f is owed k | g is owed k | l is owed k | f is owed k | g is owed k | l is owed k | => timeout",
-        ),
-    ]);
-}
-
-#[test]
-fn a_set_that_the_leader_refuses_goes_to_the_next_owner() {
-    let large = "SERVER_ERROR object too large for cache~";
-    check(&[(
-        "set k 0 0 1~x~",
-        [&[large, "NOT_FOUND~"], &["HD c8~", "STORED~"], &["HD c9~", "HD~"]],
-        "f: claim | g: claim | l: set k 0 0 1~x~ | l: delete k~ | f: set k 0 0 1~x~ | g: ms k 1 C9 F0 T0~x~ \
-         | => STORED~",
-    )]);
-}
-
-#[test]
-fn a_delete_claims_every_owner_before_it_releases_one() {
-    check(&[
-        (
-            "delete k~",
-            [
-                &["EN~", "HD c7~", "HD~"],
-                &[ITEM, "HD c8~", "HD~"],
-                &["EN~", "HD c9~", "HD~"],
-            ],
-            "l: look | f: look | g: look | l: claim | f: claim | g: claim | f: md k C8~ | g: md k C9~ | l: md k C7~ \
-             | => DELETED~",
-        ),
-        (
-            "delete k~",
-            [&["timeout"], &["EN~", "HD c8~", "HD~"], &["timeout"]],
-            "l: look | f: look | g: look | l: claim | f: claim | g: claim | l is owed k | g is owed k \
-             | l is owed k | g is owed k | f: md k C8~ | => NOT_FOUND~",
-        ),
-        (
-            "md k C77~",
-            [&[ITEM, "EX~"], &[], &[]],
-            "l: look | l: md k C77~ | => EX~",
-        ),
-    ]);
-}
-
-#[test]
-fn a_delete_that_missed_an_owner_removes_what_has_replaced_its_claim() {
-    let (replaced, kept): (&[&str], &[&str]) =
-        (&[ITEM, "HD c7~", "EX~", "DELETED~"], &[ITEM, "HD c8~", "HD~"]);
-    let story = play("delete k~", [replaced, kept, &["timeout"]]);
-    assert!(
-        story.ends_with("l: md k C7~ | l: delete k~ | => DELETED~"),
-        "{story}"
+fn a_command_that_needs_the_item_reads_all_owners_before_it_claims_the_followers() {
+    assert_eq!(
+        cluster(["1"; 3]).play("incr k 1~"),
+        format!(
+            "{TAKE} | a: fetch | b: read | z: read | b: claim | z: claim | a: incr k 1~ | a: fetch | b: store 2 \
+             | z: store 2 | {RELEASE} | => 2~"
+        )
     );
 }
 
 #[test]
-fn a_delete_that_missed_several_owners_is_recorded_twice_also_while_none_can_be_read() {
-    let tree = tree(r#"{"type": "ReplicatedPoolRoute", "pool": "R"}"#);
-    tree.stop_reads();
-    let plan = tree.plan("get k~");
-    let servers = plan.lines().filter_map(|line| line.trim().split_once(" at "));
-    let says = Vec::from_iter(servers.map(|(name, _)| (name, &["timeout"][..])));
-    let story = tree.play("delete k~", &says);
-    assert_eq!(story.matches("is owed k").count(), 2 * 3, "{story}");
+fn a_delete_claims_every_owner_before_it_gives_one_back() {
+    assert_eq!(
+        cluster(["1"; 3]).play("delete k~"),
+        format!(
+            "{TAKE} | a: read | b: read | z: read | a: claim | b: claim | z: claim | a: give back | b: give back \
+             | z: give back | {RELEASE} | => DELETED~"
+        )
+    );
 }
 
 #[test]
-fn an_invalidation_of_a_missing_item_reaches_an_owner_that_does_not_answer() {
-    let missing: &[&str] = &["EN~", "EN~", "EN~", "HD c7~", "HD~"];
-    for (line, reply) in [
-        ("md k I~", "NF~"),
-        ("touch k -1~", "NOT_FOUND~"),
-        ("gat -1 k~", "END~"),
+fn a_command_that_the_item_refuses_changes_no_copy() {
+    for (values, line, reply) in [
+        (["1"; 3], "add k 0 0 1~x~", "NOT_STORED~"),
+        (["-", "-", "1"], "add k 0 0 1~x~", "NOT_STORED~"),
+        (["1"; 3], "cas k 0 0 1 1~x~", "EXISTS~"),
+        (["1"; 3], "md k C1 O5~", "EX O5~"),
+        (
+            ["x"; 3],
+            "incr k 1~",
+            "CLIENT_ERROR cannot increment or decrement non-numeric value~",
+        ),
+        (["-"; 3], "incr k 1~", "NOT_FOUND~"),
+        (["-"; 3], "append k 0 0 1~x~", "NOT_STORED~"),
+        (["-"; 3], "ms k 1 MA C5~x~", "NS~"),
+        (["-"; 3], "cas k 0 0 1 1~x~", "NOT_FOUND~"),
+        (["-"; 3], "gat 5 k~", "END~"),
     ] {
-        let story = play(line, [missing, &missing[1..], &["timeout"]]);
-        assert!(story.contains("g is owed k") && story.ends_with(reply), "{story}");
+        let story = cluster(values).play(line);
+        assert!(
+            story.ends_with(&format!("=> {reply} | {RELEASE}")) && !story.contains("claim"),
+            "{line}: {story}"
+        );
     }
 }
 
 #[test]
-fn a_command_that_the_leader_refuses_costs_no_copies() {
-    let nowhere = "f: look | g: look | l: look | l: look";
-    check(&[
-        (
-            "add k 0 0 1~x~",
-            [&[ITEM], &["NS~", ITEM], &["NS~", ITEM]],
-            &format!("{CLAIM_AND_LOOK} | => NOT_STORED~"),
-        ),
-        (
-            "cas k 0 0 1 4~x~",
-            [&[ITEM, "EXISTS~", ITEM], &[ITEM], &[ITEM]],
-            "f: look | g: look | l: look | l: cas k 0 0 1 4~x~ | l: look | => EXISTS~",
-        ),
-        ("incr k 1~", [&["EN~"]; 3], &format!("{nowhere} | => NOT_FOUND~")),
-        (
-            "append k 0 0 1~x~",
-            [&["EN~"]; 3],
-            &format!("{nowhere} | => NOT_STORED~"),
-        ),
-    ]);
+fn every_command_leaves_all_copies_equal_whichever_owner_had_the_item() {
+    for (line, value) in [
+        ("set k 0 0 1~x~", "x"),
+        ("replace k 0 0 1~x~", "x"),
+        ("append k 0 0 1~x~", "5x"),
+        ("ms k 1 MP N30~x~", "x5"),
+        ("decr k 2~", "3"),
+        ("ma k N30 J9~", "6"),
+        ("touch k 900~", "5"),
+        ("touch k -1~", "-"),
+        ("delete k~", "-"),
+    ] {
+        for values in [["5"; 3], ["-", "5", "5"], ["-", "-", "5"], ["5", "-", "-"]] {
+            let mut cluster = cluster(values);
+            let story = cluster.play(line);
+            assert_eq!(cluster.values(), [value; 3], "{story}");
+        }
+    }
 }
 
 #[test]
-fn a_leader_that_lacks_the_item_gets_it_before_it_decides() {
-    check(&[(
-        "add k 0 0 1~y~",
-        [
-            &["EN~", "EN~", "HD c7~", "HD~", ITEM],
-            &["NS~", ITEM, ITEM, "VA 1 t-1 f0~x~"],
-            &["NS~", ITEM],
-        ],
-        &format!(
-            "{CLAIM_AND_LOOK} | l: look | f: look | g: look | l: claim if missing | time passes | f: fetch \
-             | l: ms k 1 C7 F0 T0~x~ | l: look | => NOT_STORED~"
-        ),
-    )]);
-}
-
-/// These routers do not know whether all others wait before a copy, so they look at the owners again at the end.
-#[test]
-fn the_result_of_an_increment_replaces_what_the_other_owners_hold() {
-    let result = "VA 1 c6 t-1 f7~8~";
-    let begins = "l: incr k 1~ | l: read | f: ms k 1 C5 F7 T0~8~ | f: look";
-    check(&[
-        (
-            "incr k 1~",
-            [&[ITEM, "8~", result], &[ITEM, "HD~", ITEM], &["pending"]],
-            &format!(
-                "g: down | f: look | l: look | g is owed k | {begins} | f: look | l: look | g is owed k | => 8~"
-            ),
-        ),
-        (
-            "incr k 1~",
-            [
-                &[ITEM, "8~", result, "VA 1 c7 t-1 f7~9~"],
-                &[ITEM, "HD~", ITEM],
-                &[ITEM, "EX~", "HD c8 f0 s1 t-1~", "HD~", ITEM],
-            ],
-            &format!(
-                "f: look | g: look | l: look | {begins} | g: ms k 1 C5 F7 T0~8~ | g: look \
-                 | l: read | g: ms k 1 C8 F7 T0~9~ | g: look | f: look | g: look | l: look | => 8~"
-            ),
-        ),
-    ]);
+fn no_command_takes_a_claim_for_an_item() {
+    for (line, reply, value) in [
+        ("add k 0 0 1~x~", "STORED~", "x"),
+        ("ms k 1 MA N30~x~", "HD~", "x"),
+        ("ma k N30 J9 v~", "VA 1~9~", "9"),
+        ("append k 0 0 1~x~", "NOT_STORED~", "-"),
+        ("replace k 0 0 1~x~", "NOT_STORED~", "-"),
+        ("incr k 1~", "NOT_FOUND~", "-"),
+        ("touch k 0~", "NOT_FOUND~", "-"),
+        ("delete k~", "NOT_FOUND~", "-"),
+        ("md k I~", "NF~", "-"),
+    ] {
+        let mut cluster = cluster(["-"; 3]);
+        cluster.nodes.ask("a", CLAIM);
+        assert_eq!(cluster.reply(line), reply, "{line}");
+        assert_eq!(cluster.values(), [value; 3], "{line}");
+    }
 }
 
 #[test]
-fn the_next_owner_decides_if_the_leader_fails() {
-    check(&[(
-        "cas k 1 2 1 5~x~",
-        [&["timeout"], &[ITEM, ITEM, "STORED~", ITEM], &[ITEM, "HD~", ITEM]],
-        "f: look | g: look | l: look | f: look | l is owed k | f: cas k 1 2 1 5~x~ | f: look \
-         | g: ms k 1 C5 F1 T2~x~ | g: look | g: look | f: look | l is owed k | => STORED~",
-    )]);
-}
-
-#[test]
-fn a_touch_deletes_the_copy_of_a_server_that_is_not_read() {
-    check(&[(
-        "touch k 60~",
-        [&["TOUCHED~"], &["TOUCHED~"], &["pending", "DELETED~"]],
-        "g: down | l: touch k 60~ | f: touch k 60~ | g: delete k~ | => TOUCHED~",
-    )]);
-}
-
-#[test]
-fn a_claim_counts_as_a_missing_key() {
-    check(&[(
+fn writes_of_one_key_that_wait_share_a_turn() {
+    let mut cluster = cluster(["1"; 3]);
+    let story = cluster.play_all(&[
+        "incr k 1~",
+        "incr k 1~",
+        "incr k 1~",
         "add k 0 0 1~x~",
-        [
-            &[CLAIM, "STORED~", ITEM],
-            &["HD c8~", CLAIM, "HD~", ITEM],
-            &["HD c9~", CLAIM, "HD~", ITEM],
-        ],
-        &format!(
-            "{CLAIM_AND_LOOK} | l: cas k 0 0 1 5~x~ | l: look | f: ms k 1 C8 F0 T0~x~ | f: look \
-             | g: ms k 1 C9 F0 T0~x~ | g: look | => STORED~"
-        ),
-    )]);
+        "append k 0 0 1~0~",
+    ]);
+    let replies = Vec::from_iter(story.split(" | ").filter_map(|step| step.strip_prefix("=> ")));
+    assert_eq!(replies, ["2~", "3~", "4~", "NOT_STORED~", "STORED~"]);
+    assert_eq!(story.matches("a: take").count(), 2, "{story}");
+    assert_eq!(cluster.values(), ["40"; 3]);
+}
+
+#[test]
+fn a_write_waits_for_the_turn_of_another_router_and_gives_up_at_its_deadline() {
+    let mut cluster = cluster(["1"; 3]);
+    cluster.nodes.always("b", "ms hearth.turn.", "NS~");
+    let story = cluster.play("incr k 1~");
+    assert!(
+        story.starts_with(&format!(
+            "{TAKE} | a: fetch | b: read | z: read | z: release | b: take"
+        )),
+        "{story}"
+    );
+    assert!(
+        story.contains("=> SERVER_ERROR other writes of the key take too long"),
+        "{story}"
+    );
+    assert_eq!(cluster.values(), ["1"; 3]);
+}
+
+#[test]
+fn an_owner_that_fails_is_announced_before_the_command_and_after_it() {
+    for (line, value) in [("set k 0 0 1~2~", "2"), ("incr k 1~", "2")] {
+        let mut cluster = cluster(["1"; 3]);
+        cluster.nodes.when("a", "", Then::Dies);
+        let story = cluster.play(line);
+        let (before, after) = story.split_once(&format!("b: {line}")).expect(&story);
+        assert!(
+            before.contains("a is owed k") && after.contains("a is owed k"),
+            "{story}"
+        );
+        assert_eq!(cluster.values(), ["1", value, value]);
+    }
+}
+
+#[test]
+fn a_delete_that_misses_an_owner_is_sent_once() {
+    let mut cluster = cluster(["1"; 3]);
+    cluster.nodes.when("a", "", Then::Dies);
+    let lock = Then::Another("b", "delete k~add k 0 0 4~lock~");
+    cluster.nodes.when("z", "md hearth.turn.", lock);
+    assert_eq!(cluster.reply("delete k~"), "DELETED~");
+    assert_eq!(cluster.values(), ["1", "lock", "-"]);
+}
+
+#[test]
+fn several_owners_that_a_delete_misses_are_announced_twice() {
+    let mut cluster = cluster(["1"; 3]);
+    cluster.nodes.when("a", "", Then::Dies).when("z", "", Then::Dies);
+    cluster.tree.stop_reads();
+    let story = cluster.play("delete k~");
+    assert_eq!(story.matches("z is owed k").count(), 2, "{story}");
+}
+
+#[test]
+fn a_write_that_finds_no_item_announces_an_owner_that_may_have_one() {
+    for line in ["md k I~", "incr k 1~", "cas k 0 0 1 1~x~", "touch k -1~"] {
+        let mut cluster = cluster(["-", "-", "1"]);
+        cluster.nodes.when("z", "", Then::Dies);
+        assert!(cluster.play(line).contains("z is owed k"), "{line}");
+    }
+}
+
+#[test]
+fn the_followers_get_the_result_if_the_leader_fails_or_loses_the_item() {
+    for (line, beginning, reply, value) in [
+        ("incr k 2~", "incr", "7~", "7"),
+        ("ma k v MD~", "ma", "VA 1~4~", "4"),
+        ("append k 0 0 1~x~", "ms k 1", "STORED~", "5x"),
+        ("replace k 0 0 1~x~", "replace", "STORED~", "x"),
+        ("set k 0 0 1~x~", "set", "STORED~", "x"),
+    ] {
+        for fault in [
+            Then::Dies,
+            Then::DiesAfterIt,
+            Then::Another("a", "delete k~"),
+            Then::Another("a", CLAIM),
+        ] {
+            let mut cluster = cluster(["5"; 3]);
+            cluster.nodes.when("a", beginning, fault);
+            assert_eq!(cluster.reply(line), reply, "{line}");
+            assert_eq!(cluster.values()[1..], [value; 2], "{line}");
+        }
+    }
+}
+
+#[test]
+fn the_router_stores_no_result_of_its_own_where_another_write_has_come_between() {
+    let mut cluster = cluster(["5"; 3]);
+    for server in ["b", "z"] {
+        cluster
+            .nodes
+            .when(server, "ms k 0", Then::Another(server, "delete k~"));
+    }
+    cluster.nodes.when("a", "incr", Then::Another("a", "delete k~"));
+    assert_eq!(cluster.reply("incr k 1~"), "NOT_FOUND~");
+    assert_eq!(cluster.values(), ["-"; 3]);
+}
+
+#[test]
+fn a_set_that_the_leader_has_no_memory_for_stays_at_the_followers() {
+    let mut cluster = cluster(["-"; 3]);
+    cluster
+        .nodes
+        .always("a", "set", "SERVER_ERROR out of memory storing object~");
+    assert_eq!(cluster.reply("set k 0 0 1~x~"), "STORED~");
+    assert_eq!(cluster.values(), ["-", "x", "x"]);
+}
+
+#[test]
+fn what_a_router_without_turns_puts_in_the_place_of_a_claim_is_replaced() {
+    for other in ["set k 0 0 3~old~", CLAIM] {
+        let mut cluster = cluster(["1"; 3]);
+        cluster.nodes.when("a", "set", Then::Another("b", other));
+        assert_eq!(cluster.reply("set k 0 0 1~x~"), "STORED~");
+        assert_eq!(cluster.values(), ["x"; 3]);
+    }
+}
+
+#[test]
+fn a_write_replaces_no_item_that_a_router_without_turns_has_just_added() {
+    for (values, line, reply, value) in [
+        (["-"; 3], "add k 0 0 1~x~", "NOT_STORED~", "7"),
+        (["-"; 3], "ma k N30 J9 v~", "VA 1~8~", "8"),
+        (["-", "1", "1"], "incr k 1~", "8~", "8"),
+    ] {
+        let mut cluster = cluster(values);
+        cluster
+            .nodes
+            .when("z", "mg k", Then::Another("a", "add k 0 0 1~7~"));
+        assert_eq!(cluster.reply(line), reply, "{line}");
+        assert_eq!(cluster.values()[0], value, "{line}");
+    }
+}
+
+#[test]
+fn a_write_that_has_lost_its_turn_and_missed_an_owner_fails() {
+    for (is_missed, reply) in [
+        (false, "STORED~"),
+        (true, "SERVER_ERROR the write has taken too long: try again~"),
+    ] {
+        let mut cluster = cluster(["1"; 3]);
+        cluster.nodes.always("a", "md hearth.turn.", "NF~");
+        is_missed.then(|| cluster.nodes.when("z", "", Then::Dies));
+        assert_eq!(cluster.reply("set k 0 0 1~x~"), reply);
+    }
+}
+
+#[test]
+fn a_server_that_cannot_hold_claims_gets_no_copies() {
+    let mut cluster = cluster(["1"; 3]);
+    cluster.nodes.always("b", "m", "ERROR~");
+    for (line, value) in [("set k 0 0 1~2~", "2"), ("incr k 1~", "3")] {
+        cluster.play(line);
+        assert_eq!(cluster.values(), [value, "-", value], "{line}");
+    }
+}
+
+#[test]
+fn a_touch_replaces_no_copy() {
+    let mut cluster = cluster_with(["1"; 3], r#""read": "nearest""#);
+    assert_eq!(
+        cluster.play("gat 900 k~"),
+        format!(
+            "{TAKE} | a: read | b: read | z: read | a: gat 900 k~ | b: touch k 900~ | z: touch k 900~ \
+             | => VALUE k 7 1~1~END~ | {RELEASE}"
+        )
+    );
+}
+
+#[test]
+fn the_cas_unique_of_any_copy_is_good_once() {
+    for settings in [r#""read_others": 0"#, r#""read": "nearest""#] {
+        for values in [["1"; 3], ["-", "1", "1"]] {
+            let mut cluster = cluster_with(values, settings);
+            let unique = cluster.unique();
+            let cas = format!("cas k 0 0 1 {unique}~x~");
+            assert_eq!([cluster.reply(&cas), cluster.reply(&cas)], ["STORED~", "EXISTS~"]);
+            assert_eq!(cluster.values(), ["x"; 3]);
+        }
+    }
+}
+
+#[test]
+fn a_client_reads_the_cas_unique_that_its_write_has_returned_or_chosen() {
+    for settings in [r#""read_others": 0"#, r#""read": "nearest""#] {
+        let mut cluster = cluster_with(["1"; 3], settings);
+        assert_eq!(cluster.reply("ms k 1 c~x~"), format!("HD c{}~", cluster.unique()));
+        assert_eq!(cluster.reply("ms k 1 E77 c~x~"), "HD c77~");
+        assert_eq!(cluster.unique(), "77");
+        assert_eq!(cluster.reply("ms k 1 C77~y~"), "HD~");
+    }
+}
+
+#[test]
+fn a_route_above_the_pool_can_fill_a_claim_of_its_own() {
+    let mut cluster = cluster(["-"; 3]);
+    let claim = "ms k 0 ME F1213355080 T5 c~~";
+    let unique = cluster.reply(claim).replace("HD c", "C").replace('~', "");
+    assert_eq!(cluster.reply(claim), "NS c0~");
+    assert_eq!(cluster.reply(&format!("ms k 1 {unique}~x~")), "HD~");
+    assert_eq!(cluster.values(), ["x"; 3]);
+}
+
+#[test]
+fn only_a_miss_of_mg_with_n_takes_a_turn() {
+    assert_eq!(
+        cluster(["1"; 3]).play("mg k f v N30~"),
+        "a: mg k f v~ | => VA 1 f7~1~"
+    );
+    let mut cluster = cluster(["-"; 3]);
+    assert_eq!(
+        [(); 2].map(|()| cluster.reply("mg k f v N30~")),
+        ["VA 0 f0 W~~", "VA 0 f0 Z~~"]
+    );
 }
 
 #[test]
 fn a_get_goes_on_after_a_failure_or_a_miss_and_repairs_the_miss() {
-    check(&[
-        ("get k~", [&[HIT], &[], &[]], &format!("l: get k~ | => {HIT}")),
-        (
-            "get k~",
-            [&["timeout"], &[HIT], &[]],
-            &format!("l: get k~ | f: get k~ | => {HIT}"),
-        ),
-        (
-            "get k~",
-            [&["END~", "HD c7~", "HD~"], &[HIT, "VA 1 t-1 f7~x~"], &[]],
-            &format!(
-                "l: get k~ | f: get k~ | => {HIT} | l: claim if missing | time passes | f: fetch \
-                 | l: ms k 1 C7 F7 T0~x~"
-            ),
-        ),
-        (
-            "get k~",
-            [&["END~"], &["END~"], &[]],
-            "l: get k~ | f: get k~ | => END~",
-        ),
-        (
-            "get k~",
-            [&["END~"], &["timeout"], &["timeout"]],
-            "l: get k~ | f: get k~ | g: get k~ | => END~",
-        ),
-    ]);
+    const HIT: &str = "=> VALUE k 7 1~1~END~";
+    assert_eq!(cluster(["1"; 3]).play("get k~"), format!("a: get k~ | {HIT}"));
+    assert_eq!(
+        cluster(["-"; 3]).play("get k~"),
+        "a: get k~ | b: get k~ | => END~"
+    );
+    let mut failing = cluster(["1"; 3]);
+    failing.nodes.when("a", "", Then::Dies);
+    assert_eq!(failing.play("get k~"), format!("a: get k~ | b: get k~ | {HIT}"));
+    assert_eq!(
+        cluster(["-", "1", "1"]).play("get k~"),
+        format!(
+            "a: get k~ | b: get k~ | {HIT} | a: claim | a: is it taken? | b: is it taken? | z: is it taken? \
+             | b: fetch | a: store 1"
+        )
+    );
+}
+
+#[test]
+fn nothing_is_copied_while_a_write_has_the_turn() {
+    let mut cluster = cluster(["-", "1", "1"]);
+    cluster
+        .nodes
+        .always("z", "me hearth.turn.", "ME hearth.turn. exp=1~");
+    cluster.play("get k~");
+    assert_eq!(cluster.values(), ["-", "1", "1"]);
 }
 
 #[test]
@@ -322,15 +475,6 @@ fn a_read_whose_reply_depends_on_the_server_always_goes_to_the_leader() {
     for flag in ["c", "h", "l", "R30"] {
         assert_eq!(tree.goes(&format!("mg k f {flag}~")), leader, "{flag}");
     }
-}
-
-#[test]
-fn a_server_that_cannot_hold_claims_gets_no_copies() {
-    check(&[(
-        "set k 0 0 1~x~",
-        [&["STORED~"], &["ERROR~", "DELETED~"], &["HD c9~", "HD~"]],
-        "f: claim | g: claim | f: delete k~ | l: set k 0 0 1~x~ | g: ms k 1 C9 F0 T0~x~ | => STORED~",
-    )]);
 }
 
 #[test]
@@ -420,95 +564,55 @@ fn after_a_failure_or_a_miss_the_next_nearest_server_is_asked() {
     assert_eq!(asked("timeout", "timeout"), only("here between far"));
 }
 
-/// A store's condition, and the replies of the three owners.
-type MarkerStore = (&'static str, [&'static [&'static str]; 3]);
+impl Cluster {
+    fn store_marker(&mut self, condition: &str, data: char) -> String {
+        self.play(&format!("ms {MARKER} 1 {condition} c~{data}~"))
+    }
 
-/// Plays stores of one marker after each other. The clock stands still, because a slow store takes more steps.
-fn store_marker(stores: &[MarkerStore]) -> String {
-    let live = LiveState::default();
-    live.filling.do_routers_wait.store(true, Ordering::Relaxed);
-    let tree = Recording::in_state(&format!(r#"{{{POOLS}, "route": {ROUTE}}}"#), &live);
-    let stores = stores.to_vec();
-    simulation::run(Setup::default(), async move {
-        let play = |(condition, replies): MarkerStore| {
-            let story = play_in(&tree, &format!("ms {MARKER} 1 {condition} c~x~"), replies);
-            story.replace("ms k 1 ", "").replace(" c~x~", "")
-        };
-        Vec::from_iter(stores.into_iter().map(play)).pop().unwrap()
-    })
+    fn markers(&mut self) -> [String; 3] {
+        ROLES.map(|server| self.nodes.ask(server, &format!("mg {MARKER} v~")))
+    }
 }
-
-const ADDED: MarkerStore = ("ME", [&["HD c5~", ITEM], &["HD c6~"], &["HD c7~"]]);
 
 #[test]
 fn a_marker_goes_to_all_owners_at_once_with_the_cas_unique_of_each() {
-    assert_eq!(
-        store_marker(&[ADDED]),
-        "l: ME | f: ME | g: ME | l: look | => HD c5~"
-    );
-    assert_eq!(
-        store_marker(&[ADDED, ("C5", ADDED.1)]),
-        "l: C5 | f: C6 | g: C7 | l: look | => HD c5~"
-    );
-    let foreign = store_marker(&[ADDED, ("C9", [&[ITEM, "EX~"], &[ITEM], &[ITEM]])]);
-    assert!(foreign.starts_with("f: look | g: look | l: look"), "{foreign}");
+    let mut cluster = cluster(["-"; 3]);
+    let added = cluster.store_marker("ME", 'x');
+    let unique = added.rsplit_once("HD c").unwrap().1.replace('~', "");
+    let swapped = cluster.store_marker(&format!("C{unique}"), 'y');
+    for story in [added, swapped] {
+        assert_eq!(story.split(" | ").count(), 5, "{story}");
+    }
+    assert_eq!(cluster.markers(), ["VA 1~y~"; 3]);
+    let unknown = cluster.store_marker("C9", 'z');
+    assert!(unknown.contains("a: take"), "{unknown}");
 }
 
 #[test]
-fn a_marker_that_the_leader_refuses_is_taken_back() {
-    assert_eq!(
-        store_marker(&[("ME", [&["NS~", ITEM], &["HD c6~", "HD~"], &["NS~"]])]),
-        "l: ME | f: ME | g: ME | l: look | f: md k C6~ | => NS~"
-    );
-    let claimed = store_marker(&[(
-        "ME",
-        [
-            &["NS~", CLAIM, ITEM],
-            &["NS~", "NS~", ITEM],
-            &["NS~", "NS~", ITEM],
-        ],
-    )]);
-    assert!(
-        claimed.contains(CLAIM_AND_LOOK),
-        "a claim is no marker: {claimed}"
-    );
-}
-
-#[test]
-fn a_new_marker_does_not_replace_one_that_only_a_follower_has() {
-    let leader: &[&str] = &["HD c5~", ITEM, "HD~", ITEM];
-    let story = store_marker(&[(
-        "ME",
-        [leader, &["NS~", "NS~", ITEM], &["HD c7~", "HD~", "NS~", ITEM]],
-    )]);
-    let taken_back = "l: ME | f: ME | g: ME | l: look | l: md k C5~ | g: md k C7~";
-    assert!(
-        story.starts_with(&format!("{taken_back} | {CLAIM_AND_LOOK}")),
-        "{story}"
-    );
+fn a_new_marker_replaces_none_that_some_owner_has() {
+    for holder in ROLES {
+        let mut cluster = cluster(["-"; 3]);
+        cluster.nodes.ask(holder, &format!("ms {MARKER} 1~y~"));
+        let story = cluster.store_marker("ME", 'x');
+        assert!(story.contains("=> NS"), "{story}");
+        assert_eq!(
+            cluster.markers(),
+            ROLES.map(|server| if server == holder { "VA 1~y~" } else { "EN~" })
+        );
+    }
 }
 
 #[test]
 fn a_follower_that_refuses_a_marker_gets_that_of_the_leader() {
-    let leader: &[&str] = &["HD c8~", ITEM, "VA 1 t-1 f0 c8~y~"];
-    let busy: &[&str] = &["EX~", ITEM, "EX~", ITEM, "EX~", ITEM, "HD c20~", "HD~", ITEM];
-    let story = store_marker(&[ADDED, ("C5", [leader, busy, &["timeout"]])]);
-    let lost = "l: read | f: C5 F0 T0~y~ | f: look";
-    assert_eq!(
-        story,
-        format!(
-            "l: C5 | f: C6 | g: C7 | l: look | f: look | {lost} | {lost} | f: claim | l: read | f: C20 F0 T0~y~ \
-             | f: look | g is owed k | => HD c8~"
-        )
-    );
-}
-
-#[test]
-fn an_append_that_has_landed_on_a_claim_is_taken_back() {
-    let leader: &[&str] = &[ITEM, "HD~", "VA 1 t4 f1213355080 c9~x~", "HD~"];
-    let story = play("append k 0 0 1~x~", [leader, &[ITEM], &[ITEM]]);
-    assert!(
-        story.ends_with("l: read | l: md k C9~ | => NOT_STORED~"),
-        "{story}"
-    );
+    let mut cluster = cluster(["-"; 3]);
+    let unique = cluster
+        .store_marker("ME", 'x')
+        .rsplit_once("HD c")
+        .unwrap()
+        .1
+        .replace('~', "");
+    cluster.nodes.ask("z", &format!("ms {MARKER} 1~z~"));
+    let story = cluster.store_marker(&format!("C{unique}"), 'y');
+    assert!(story.contains("=> HD"), "{story}");
+    assert_eq!(cluster.markers(), ["VA 1~y~"; 3]);
 }

@@ -1,103 +1,165 @@
-//! Stores a value on all owners. Once writes have ended, all copies are equal.
+//! Runs the commands that change a key. All kinds take the same steps, while the worker has the key's
+//! [turn](super::turn). `docs/model/writes.rs` checks every schedule.
 //!
 //! ```text
-//! 1  others, at once   ms KEY 0 F… T5 c     HD c92: the old copy is gone, and we hold claim 92
-//! 2  leader            set KEY …            the new value takes effect
-//! 3  others, at once   ms KEY … C92         EX: another write came between, so delete KEY and copy it again
+//! 1  all, at once      take the turn, mg KEY c …       the first owner with the item is the leader
+//! 2  others, at once   ms KEY 0 F… T5 c                HD c92: the old copy is gone, and we hold claim 92
+//! 3  leader            incr KEY 1, mg KEY t f v        the new value takes effect, and is read
+//! 4  all, at once      ms KEY … C92, give the turn back
 //! ```
-//! Suppose that the leader ended with value A and another server with B. B's copy was stored, so no write reached that
-//! server between B's claim and B's store. A therefore finished there before B's claim and reached the leader before
-//! B, so the leader would hold B. `docs/model/writes.rs` checks every schedule.
+//! No server shows the old value once any shows the new one, so a get may read any copy.
 //!
-//! Commands that make the item stale or end it take the same steps, after a look at it. All others that depend on the
-//! item are [changes](super::change).
+//! | command | difference |
+//! |---|---|
+//! | one that the item refuses | ends after step 1 |
+//! | `set` | sends steps 1 and 2 together |
+//! | `delete` | claims the leader too, and has no step 3 |
+//! | `touch`, `gat` | go to all copies after step 1, because they change no value |
+//!
+//! A server that fails is announced before step 3 and after it. If the leader fails, the router finds the
+//! [result](super::effect) itself, so the item survives at the followers.
 
 use std::rc::Rc;
 
 use protocol::Exptime;
+use protocol::encode::response::NON_NUMERIC;
+use servers::clock::Micros;
+use servers::server::FailureReply;
 
 use super::claims::{self, Claimed};
-use super::decide::{decide, is_refused, not_found, refusal};
-use super::delete::delete;
-use super::member::{Found, Member, Missed, is_done, may_have_done};
-use super::owners::{Owners, Team};
-use super::restore::{Repairs, find};
+use super::effect::{effect, is_not_numeric, needs_value};
+use super::member::{Member, Missed, copyable, may_have_done};
+use super::owners::Owners;
+use super::read::Start;
+use super::survey::Survey;
+use super::turn::Turn;
+use super::uniques::tagged;
 use crate::route::engine::TaskContext;
-use crate::route::engine::task::unix;
-use crate::route::pool::copy::fetch;
+use crate::route::engine::task::{Subrequest, join_all, unix};
+use crate::route::pool::held::{Held, as_reply_to, is_done};
+use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{Op, OwnedRequest, Value};
+use crate::wire::request::{Op, OwnedRequest, RequestRef, Value};
 
-pub(super) async fn write(
-    owners: &Owners,
-    repairs: &Repairs,
-    request: &Rc<OwnedRequest>,
-    cx: &TaskContext,
-) -> Reply {
-    let Team { mut holders, cleared } = owners.of(&request.key, &request.hashed);
-    let (mut missed, mut found) = (Missed::default(), Found::Unknown);
-    if request.op != Op::Set {
-        found = match Box::pin(find(&mut holders, &mut missed, request, cx)).await {
-            Ok(found) if found.is_absent() && is_invalidation(request) => {
-                return Box::pin(invalidate_missing(owners, repairs, request, cx)).await;
+/// How many times one turn goes to the leader. The remaining commands let other workers go first.
+const STEPS_MAX: usize = 16;
+
+/// What one turn has done.
+pub(super) struct Written<'m> {
+    /// The replies to the first requests of the batch. The others have had no effect.
+    pub replies: Vec<Reply>,
+    /// The owners that should get a copy.
+    pub lacking: Vec<&'m Member>,
+    pub began: Micros,
+}
+
+/// What step 4 gives to the followers.
+enum NewValue {
+    /// No command has run, or the router does not know its value.
+    AtLeader,
+    Known(Option<Value>),
+}
+
+/// A leader that has failed or has lost the item.
+struct Loss {
+    /// The place of each reply that the router has made up, and what the client gets if no follower takes the value.
+    /// `None` lets the request try again.
+    made_up: Vec<(usize, Option<Reply>)>,
+    /// Whether the value depends on what the leader held before the turn.
+    needs_item: bool,
+}
+
+struct Write<'m, 't> {
+    owners: &'m Owners,
+    cx: &'m TaskContext,
+    /// Any request for the key.
+    request: &'m Rc<OwnedRequest>,
+    turn: &'t Turn<'m>,
+    missed: Missed<'m>,
+    survey: Survey<'m>,
+    claimed: Vec<Claimed<'m>>,
+    result: NewValue,
+    /// Whether the followers have been claimed, and whether the leader has got a command since.
+    is_prepared: bool,
+    has_run: bool,
+    /// Whether an owner has got an item from a write that takes no turns. The commands then need another turn.
+    is_overtaken: bool,
+    /// Whether the value no longer depends on the one before the turn.
+    is_replaced: bool,
+    /// The cas unique that the client of the last command has chosen with the meta flag `E`.
+    assigned: Option<u64>,
+    loss: Option<Loss>,
+    replies: Vec<Reply>,
+    lacking: Vec<&'m Member>,
+}
+
+/// Runs requests for one key in one turn. Returns `None` if other writes have kept the turn until the deadline.
+pub(super) async fn write<'m>(
+    owners: &'m Owners,
+    (batch, purpose): (&'m [Rc<OwnedRequest>], Purpose),
+    deadline: Micros,
+    cx: &'m TaskContext,
+) -> Option<Written<'m>> {
+    let turn = Turn::of(&batch[0], cx);
+    let work = async {
+        let mut missed = Missed::default();
+        let Some(mut survey) = Survey::take(owners, (&turn, deadline), batch, &mut missed, cx).await else {
+            drop(turn.release(&missed));
+            return None;
+        };
+        let mut write = Write {
+            owners,
+            cx,
+            request: &batch[0],
+            turn: &turn,
+            missed,
+            claimed: survey.claimed.take().unwrap_or_default(),
+            survey,
+            result: NewValue::AtLeader,
+            is_prepared: false,
+            has_run: false,
+            is_overtaken: false,
+            is_replaced: false,
+            assigned: None,
+            loss: None,
+            replies: Vec::new(),
+            lacking: Vec::new(),
+        };
+        match purpose {
+            Purpose::Commands => write.run(batch).await,
+            Purpose::EqualCopies => {
+                write.prepare(Whom::Followers).await;
+                write
+                    .replies
+                    .extend((!write.is_overtaken).then(|| Reply::nothing(&batch[0])));
             }
-            Ok(found) if is_refused(request, found) => return refusal(holders[0], request, cx).await,
-            Ok(found) => found,
-            Err(failure) => return failure,
-        };
-    }
-    let mut leader = holders.remove(0);
-    holders.extend(&cleared);
-    let is_holder = |member: &Member| cleared.iter().all(|other| other.place != member.place);
-    let mut others = claims::claim(&holders, request, &mut missed, cx).await;
-    // Otherwise a router could copy the old value from a missed server, if the leader loses the new one.
-    missed.record_early(request, cx).await;
-    let (answer, value) = loop {
-        if let Some(error) = missed.unrecorded.clone().filter(|_| owners.ledger().survive()) {
-            // The request fails anyway, and has waited long enough.
-            break (error, None);
         }
-        let (answer, value) = match request.op {
-            Op::Set => set(leader, request, cx).await,
-            _ => (
-                Box::pin(decide(leader, found, request, |step| leader.ask(step, cx), cx)).await,
-                None,
-            ),
-        };
-        // Only a set can go on with another leader, because other commands depend on the old value.
-        let has_next = others.first().is_some_and(|next| is_holder(next.member));
-        let goes_on = answer.failed() && request.op == Op::Set && has_next;
-        if may_have_done(&answer) || goes_on && matches!(answer, Reply::Failed { .. }) {
-            missed.add(leader, answer.clone());
-        } else if goes_on {
-            claims::delete(leader, request, &mut missed, cx).await;
-        }
-        if !goes_on {
-            break (answer, value);
-        }
-        if may_have_done(&answer) {
-            // Clients may have read the value there, and replaced it since. A second set would bring it back, so the
-            // other owners get it only under their claims.
-            break match value {
-                Some(_) if others.iter().any(|other| other.claim.is_some()) => {
-                    (Reply::plain(Kind::Stored, request), value)
-                }
-                _ => (answer, None),
-            };
-        }
-        Claimed { member: leader, .. } = others.remove(0);
+        Some(write.finish().await)
     };
-    missed.record(request, cx).await;
-    let value = match value {
-        Some(value) if is_done(&answer) => Some(value),
-        _ if matches!(answer, Reply::Failed { .. }) || others.is_empty() || request.op == Op::Delete => None,
-        _ => Box::pin(value_at(leader, &answer, request, cx)).await,
-    };
-    let value_for = |member: &Member| value.as_ref().filter(|_| is_holder(member));
-    let disturbed = claims::end(&others, value_for, request, &mut missed, cx).await;
-    repairs.begin(&disturbed, request, cx);
-    missed.record(request, cx).await;
-    missed.answer(answer, owners.ledger())
+    turn.renewed_during(work).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Commands,
+    /// The only request names the key. All followers get the leader's value.
+    EqualCopies,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Whom {
+    Followers,
+    /// The leader too, which has no item.
+    ForNewItem,
+    Everyone,
+}
+
+fn is_plain_delete(request: &OwnedRequest) -> bool {
+    request.op == Op::Delete && !request.has_condition() && !request.keeps_item()
+}
+
+fn is_touch(request: &OwnedRequest) -> bool {
+    matches!(request.op, Op::Touch | Op::Gat | Op::Gats) && !request.expires_at_once(unix())
 }
 
 /// Whether the client relies on the old value being gone, also if the reply is "not found".
@@ -105,47 +167,557 @@ fn is_invalidation(request: &OwnedRequest) -> bool {
     request.op == Op::Delete && !request.has_condition() || request.expires_at_once(unix())
 }
 
-/// Answers `md KEY I` or `touch KEY -1` for an item that was not found. An owner that does not answer may still
-/// have it, so the key is deleted.
-async fn invalidate_missing(
-    owners: &Owners,
-    repairs: &Repairs,
-    request: &Rc<OwnedRequest>,
-    cx: &TaskContext,
-) -> Reply {
-    let Some(plain) = request.delete() else {
-        return not_found(request);
+/// How many of the first requests can go to a server together, because none needs the reply to another.
+fn alike(batch: &[Rc<OwnedRequest>]) -> usize {
+    let class = |request: &OwnedRequest| match request.op {
+        Op::Set => Some(0),
+        Op::Incr | Op::Decr if !request.has_condition() && !request.has_flag(b'T') => Some(1),
+        _ => is_touch(request).then_some(2),
     };
-    match delete(owners, repairs, &Rc::new(plain), cx).await {
-        reply if reply.failed() => reply,
-        _ => not_found(request),
+    let first = class(&batch[0]);
+    let others = batch[1..]
+        .iter()
+        .take_while(|other| first.is_some() && class(other) == first);
+    1 + others.count()
+}
+
+impl<'m> Write<'m, '_> {
+    fn tag(&self, member: &Member) -> u64 {
+        self.owners.tag(member, &self.request.key, &self.request.hashed)
+    }
+
+    async fn run(&mut self, batch: &[Rc<OwnedRequest>]) {
+        let mut steps = 0;
+        while let rest @ [first, ..] = &batch[self.replies.len()..]
+            && steps < STEPS_MAX
+            && self.loss.is_none()
+            && !self.is_overtaken
+            && !self.turn.may_have_ended()
+        {
+            let request = self.for_leader(first);
+            if is_plain_delete(&request) {
+                self.delete(&request).await;
+            } else if let Some(refusal) = self.refusal(&request) {
+                self.refuse(&request, refusal).await;
+            } else if self.survey.held.is_item() && matches!(request.op, Op::Get | Op::Gets) {
+                self.read(&request).await;
+            } else if self.survey.held.is_item() && is_touch(&request) && !self.is_prepared {
+                self.touch(&rest[..alike(rest)]).await;
+            } else {
+                let has_company = request.op == Op::Set || self.survey.held.is_item() && !is_touch(&request);
+                let others = &rest[1..if has_company { alike(rest) } else { 1 }];
+                let others = others.iter().map(|other| self.for_leader(other));
+                let run = Vec::from_iter([request].into_iter().chain(others));
+                self.change(&run, run.len() == rest.len()).await;
+                steps += 1;
+            }
+        }
+    }
+
+    /// Replaces the cas uniques in a client's request with those of the leader.
+    fn for_leader(&self, request: &Rc<OwnedRequest>) -> Rc<OwnedRequest> {
+        let (survey, mut request) = (&self.survey, Rc::clone(request));
+        if let Some(assigned) = request.cas_assigned()
+            && let Some(own) = request.with_meta_flag(b'E', tagged(assigned, self.tag(survey.leader)))
+        {
+            request = Rc::new(own);
+        }
+        let (Some(unique), Held::Item(cas @ 1..)) = (request.cas_checked(), survey.held) else {
+            return request;
+        };
+        // `ms` with `I` stores a stale item if its cas unique is lower than the item's, and is refused if it is higher.
+        let is_lower = || {
+            let issuer = survey.issuer(self.owners, &request, unique);
+            let is_later = |(member, held): &(&Member, Held)| match (issuer, held) {
+                (Some((issuer, plain)), Held::Item(now)) => issuer.is(member) && plain > *now,
+                _ => false,
+            };
+            !survey.seen.iter().any(is_later)
+        };
+        let own = match survey.has_unique(self.owners, &request, unique) {
+            true => cas,
+            false if cas > 1 && is_lower() => cas - 1,
+            false => cas.wrapping_add(1),
+        };
+        request.with_cas_compared(own).map_or(request, Rc::new)
+    }
+
+    /// The reply to a request that need not go to the leader.
+    fn refusal(&self, request: &Rc<OwnedRequest>) -> Option<Reply> {
+        let Survey {
+            leader, held, value, ..
+        } = &self.survey;
+        if request.op != Op::Set && self.survey.seen.is_empty() {
+            return Some(self.missed.failure.clone().unwrap_or_else(|| leader.unreadable()));
+        }
+        let is_text = value.as_ref().is_some_and(|value| is_not_numeric(request, value));
+        (held.refusal(request)).or_else(|| is_text.then(|| Reply::said(Kind::ClientError, NON_NUMERIC)))
+    }
+
+    /// A write that hears "not found" must not see the item again, so the owners that may still have it lose it.
+    async fn refuse(&mut self, request: &Rc<OwnedRequest>, refusal: Reply) {
+        let Survey {
+            seen, team, leader, ..
+        } = &self.survey;
+        let is_certain =
+            seen.len() == team.holders.len() && seen.iter().all(|(_, held)| *held == Held::Nothing);
+        let (says_missing, reply) = match refusal {
+            Reply::Failed { error, .. } => {
+                let gets = request.op.failure_at(&leader.server);
+                (gets == FailureReply::NotStored, Reply::Failed { error, gets })
+            }
+            reply => (self.survey.held.is_absent() && !request.op.is_get(), reply),
+        };
+        if is_invalidation(request) || says_missing && !is_certain {
+            self.clear().await;
+        }
+        self.replies
+            .push(self.missed.answer_missing(reply, self.owners.ledger()));
+    }
+
+    /// Step 2. Returns the error of a write that cannot go on.
+    async fn prepare(&mut self, whom: Whom) -> Option<Reply> {
+        let Survey {
+            team, seen, leader, ..
+        } = &self.survey;
+        let is_open = |member: &&Member| {
+            let is_claimed = self.claimed.iter().any(|claimed| claimed.member.is(member));
+            !(is_claimed || self.missed.has(member) || member.is(leader) && whom == Whom::Followers)
+        };
+        // Markers and the writes of earlier releases take no turn. They are decided at the first owner.
+        let guarded = seen
+            .first()
+            .filter(|(first, held)| whom != Whom::Everyone && held.is_absent() && is_open(first));
+        let with_held = |member: &'m Member| {
+            let matters = |(other, held): &&(&Member, Held)| {
+                other.is(member)
+                    && (held.is_item() && whom == Whom::Followers
+                        || guarded.is_some_and(|(first, _)| first.is(member)))
+            };
+            (
+                member,
+                seen.iter().find(matters).map_or(Held::Unknown, |(_, held)| *held),
+            )
+        };
+        let open = team.everyone().into_iter().filter(is_open);
+        let asked = claims::ask(open.map(with_held), self.request, self.cx);
+        let claimed = asked.answered(self.request, &mut self.missed, self.cx).await;
+        self.is_overtaken = guarded.is_some_and(|(first, _)| {
+            !self.missed.has(first) && claimed.iter().all(|claimed| !claimed.member.is(first))
+        });
+        self.claimed.extend(claimed);
+        self.is_prepared = true;
+        if whom != Whom::Followers && !self.is_overtaken {
+            let own = self.claimed.iter().find(|claimed| claimed.member.is(leader));
+            let claim = own.and_then(|own| own.claim);
+            self.survey.held = claim.map_or(Held::Nothing, |claim| Held::Claim(claim.cas()));
+            (self.survey.value, self.result, self.is_replaced) = (None, NewValue::Known(None), true);
+        }
+        if !host::without(host::Rule::MissedServersAreAnnouncedFirst) {
+            self.missed.announce(self.request, self.cx).await;
+        }
+        self.missed
+            .unrecorded
+            .clone()
+            .filter(|_| self.owners.ledger().survive())
+    }
+
+    /// Removes the item everywhere. No claim ends before all stand, so no owner can get the item back from another.
+    async fn clear(&mut self) {
+        if host::without(host::Rule::DeletesClaim) {
+            drop(self.turn.release(&self.missed));
+            for member in self.survey.team.everyone() {
+                claims::delete(member, self.request, &mut self.missed, self.cx).await;
+            }
+            self.survey.held = Held::Nothing;
+            return;
+        }
+        self.prepare(Whom::Everyone).await;
+    }
+
+    async fn delete(&mut self, request: &OwnedRequest) {
+        let (held, before) = (self.survey.held, self.claimed.len());
+        self.clear().await;
+        let unclaimable = self.claimed[before..]
+            .iter()
+            .filter(|claimed| claimed.claim.is_none());
+        let had_item =
+            held.is_item() || held == Held::Unknown && { unclaimable }.any(|claimed| claimed.had_item);
+        let reply = Reply::plain(if had_item { Kind::Deleted } else { Kind::NotFound }, request);
+        self.replies
+            .push(self.missed.answer_delete(reply, self.owners.ledger()));
+    }
+
+    /// Answers an `mg` with `N` whose item another request has created meanwhile.
+    async fn read(&mut self, request: &Rc<OwnedRequest>) {
+        let leader = self.survey.leader;
+        let reply = leader.ask(request, self.cx).await;
+        self.replies
+            .push(reply.with_cas_changed(|cas| tagged(cas, self.tag(leader))));
+    }
+
+    /// Changes the time to live of all copies. A near one returns the value.
+    async fn touch(&mut self, run: &[Rc<OwnedRequest>]) {
+        let (Survey { seen, team, .. }, cx) = (&self.survey, self.cx);
+        let mut having = Vec::from_iter(
+            seen.iter()
+                .filter(|(_, held)| held.is_item())
+                .map(|(member, _)| *member),
+        );
+        let near = self.owners.near(&self.request.into());
+        if run
+            .iter()
+            .all(|request| Start::of(&RequestRef::from(request)) != Start::Leader)
+        {
+            having.sort_by_key(|member| near.is_none_or(|near| !near.is(member)));
+        }
+        let plain = Vec::from_iter(run.iter().map(|request| request.without_creating()));
+        let asked = Vec::from_iter(plain.iter().map(|request| having[0].ask(request, cx)));
+        let bare = run.last().and_then(|last| last.bare_touch()).map(Rc::new);
+        let others = bare.iter().flat_map(|bare| {
+            having[1..]
+                .iter()
+                .map(move |member| (*member, member.ask(bare, cx)))
+        });
+        let others = Vec::from_iter(others);
+        for (request, reply) in plain.iter().zip(asked) {
+            let (mut reply, mut next) = (reply.await, 1);
+            // A set that waits for the turn may have claimed the first copy.
+            while let Some(other) = having.get(next).filter(|_| !is_done(&reply)) {
+                if reply.failed() {
+                    self.missed.add(having[next - 1], reply);
+                }
+                (reply, next) = (other.ask(request, cx).await, next + 1);
+            }
+            let tag = self.tag(having[next - 1]);
+            self.replies.push(reply.with_cas_changed(|cas| tagged(cas, tag)));
+        }
+        for (member, reply) in others {
+            if let failed @ Reply::Failed { .. } = reply.await {
+                self.missed.add(member, failed);
+            }
+        }
+        // A copy that was not touched could outlive the others.
+        for member in team.everyone() {
+            match seen.iter().find(|(other, _)| other.is(member)) {
+                Some((_, Held::Item(_))) => {}
+                Some((_, Held::Nothing)) => self.lacking.push(member),
+                _ if self.missed.has(member) => {}
+                _ => drop(claims::delete(member, self.request, &mut self.missed, cx).await),
+            }
+        }
+        self.survey.value = None;
+        self.missed.announce(self.request, cx).await;
+    }
+
+    /// Steps 2 and 3 for commands that go to the leader together.
+    async fn change(&mut self, run: &[Rc<OwnedRequest>], is_last: bool) {
+        let (first, leader, cx) = (&run[0], self.survey.leader, self.cx);
+        let is_set = first.op == Op::Set;
+        if needs_value(first) && self.survey.value.is_none() && self.survey.held.is_item() && !self.has_run {
+            self.survey.value = self.read_leader(None).await.ok().and_then(|(_, value)| value);
+        }
+        let creates = !is_set && self.survey.held.is_absent();
+        let mut error = self
+            .prepare(if creates {
+                Whom::ForNewItem
+            } else {
+                Whom::Followers
+            })
+            .await;
+        // Another router has announced this server, so it may have made another one the leader.
+        if !is_set && !leader.may_read(&first.key) || self.missed.has(leader) {
+            let failure = self.missed.failure.clone().filter(|_| self.missed.has(leader));
+            error = error.or(failure).or_else(|| Some(leader.unreadable()));
+        }
+        if let Some(error) = error {
+            let is_gone = is_set && self.missed.has(leader);
+            let gets = if is_gone {
+                leader.server.set_failure()
+            } else {
+                FailureReply::Error
+            };
+            return self
+                .replies
+                .extend(run.iter().map(|_| error.clone().failing_as(gets)));
+        }
+        if self.turn.may_have_ended() || self.is_overtaken {
+            return;
+        }
+        let ended = cx.connections_ended();
+        let forms = Vec::from_iter(run.iter().map(|request| self.form(request)));
+        let asked = Vec::from_iter(forms.iter().map(|form| leader.ask(form, cx)));
+        let whole = run.last().and_then(|last| last.whole_value());
+        let has_jitter = matches!(whole, Some((_, Exptime(2..=Exptime::RELATIVE_MAX), _))) && is_set;
+        let behind = match whole {
+            Some(_) if is_last && !has_jitter => None,
+            Some(_) => first.inspect(),
+            // Other routes to a server may let the read overtake the command.
+            None => first.read_with_cas().filter(|_| leader.handle.server().is_some()),
+        };
+        let behind = behind.map(|read| leader.ask(&Rc::new(read), cx));
+        let replies = join_all(asked).await;
+        let behind = match behind {
+            Some(behind) => Some(behind.await),
+            None => None,
+        };
+        self.has_run = true;
+        let after = match (
+            replies.iter().find(|reply| matches!(reply, Reply::Failed { .. })),
+            whole,
+        ) {
+            (Some(failure), _) => Err(failure.clone()),
+            (None, Some(whole)) if replies.last().is_some_and(is_done) => Ok(stored(whole, behind.as_ref())),
+            // After a closed connection, requests can change places.
+            (None, None) if cx.connections_ended() == ended => self.read_leader(behind).await,
+            (None, _) => self.read_leader(None).await,
+        };
+        match after {
+            Ok((held, value)) if !held.is_absent() => self.note_result(run, &forms, replies, (held, value)),
+            after => self.note_loss(run, replies, after.err()),
+        }
+    }
+
+    /// The command as the leader gets it. It must not take a claim for an item, nor create an item that was there.
+    fn form(&self, request: &Rc<OwnedRequest>) -> Rc<OwnedRequest> {
+        let form = match self.survey.held {
+            _ if request.op == Op::Set => None,
+            Held::Claim(claim) => request.add_under(claim).or_else(|| {
+                let give_back = request.give_back(claim)?;
+                drop(self.survey.leader.ask(&Rc::new(give_back), self.cx));
+                None
+            }),
+            Held::Item(cas @ 1..) if request.extends_item() && !request.has_condition() => {
+                request.without_creating().change_under(cas)
+            }
+            Held::Item(_) => return request.without_creating(),
+            Held::Nothing | Held::Unknown => None,
+        };
+        form.map_or_else(|| Rc::clone(request), Rc::new)
+    }
+
+    /// What the leader holds, and its value if that can be copied. `asked` is the reply to such a read.
+    async fn read_leader(&self, asked: Option<Reply>) -> Result<(Held, Option<Value>), Reply> {
+        let reply = match (asked, self.request.read_with_cas()) {
+            (Some(reply), _) => reply,
+            (None, Some(read)) => self.survey.leader.ask(&Rc::new(read), self.cx).await,
+            (None, None) => return Ok((Held::Unknown, None)),
+        };
+        Ok((Held::of(&reply)?, copyable(&reply)))
+    }
+
+    fn note_result(
+        &mut self,
+        run: &[Rc<OwnedRequest>],
+        forms: &[Rc<OwnedRequest>],
+        replies: Vec<Reply>,
+        (held, value): (Held, Option<Value>),
+    ) {
+        let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
+        for ((request, form), reply) in run.iter().zip(forms).zip(replies) {
+            // A write that takes no turns has come between. The command is decided again.
+            if form.has_condition()
+                && !request.has_condition()
+                && matches!(reply.kind(), Kind::Exists | Kind::NotFound)
+            {
+                break;
+            }
+            if is_done(&reply) {
+                self.assigned = request.cas_assigned().map(|assigned| tagged(assigned, tag));
+                self.is_replaced |= request.op == Op::Set;
+            }
+            self.replies
+                .push(as_reply_to(request, reply).with_cas_changed(|cas| tagged(cas, tag)));
+        }
+        self.claimed.retain(|claimed| !claimed.member.is(leader));
+        (self.survey.held, self.survey.seen) = (held, vec![(leader, held)]);
+        (self.survey.value, self.result) = (value.clone(), NewValue::Known(value));
+    }
+
+    /// The leader has failed, or has no item after the commands. Readers may have seen any of their results there, so
+    /// all commands count as done.
+    fn note_loss(&mut self, run: &[Rc<OwnedRequest>], replies: Vec<Reply>, failure: Option<Reply>) {
+        let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
+        let has_followers = self.claimed.iter().any(|claimed| !claimed.member.is(leader));
+        let may_have_run = replies.iter().any(|reply| is_done(reply) || may_have_done(reply));
+        let mut loss = Loss {
+            made_up: Vec::new(),
+            needs_item: !self.is_replaced && run[0].op != Op::Set,
+        };
+        match failure {
+            Some(failure) if has_followers || may_have_run || run[0].op == Op::Set => {
+                self.missed.add(leader, failure)
+            }
+            _ => {}
+        }
+        let mut value = self.survey.value.take();
+        for (request, reply) in run.iter().zip(replies) {
+            let effect = effect(request, value.as_ref());
+            value = effect.as_ref().map(|(value, _)| value.clone());
+            let original = match reply.kind() {
+                _ if is_done(&reply) => {
+                    self.replies
+                        .push(as_reply_to(request, reply).with_cas_changed(|cas| tagged(cas, tag)));
+                    continue;
+                }
+                Kind::ServerError | Kind::UnknownCommand => {
+                    Some(reply.failing_as(match self.missed.has(leader) {
+                        true => request.op.failure_at(&leader.server),
+                        false => FailureReply::Error,
+                    }))
+                }
+                Kind::ClientError if !needs_value(request) => Some(reply),
+                _ if self.survey.held == Held::Unknown => Some(reply),
+                _ => None,
+            };
+            let made_up = effect.map(|(_, reply)| reply);
+            loss.made_up.push((self.replies.len(), original));
+            self.replies
+                .push(made_up.unwrap_or_else(|| leader.failure(UpstreamError::Closed)));
+        }
+        // A server that could not be asked may have refused the command.
+        let is_decided = self.survey.held != Held::Unknown || run[0].op == Op::Set;
+        self.claimed.retain(|claimed| !claimed.member.is(leader));
+        (self.result, self.loss) = (NewValue::Known(value.filter(|_| is_decided)), Some(loss));
+    }
+
+    /// Step 4.
+    async fn finish(mut self) -> Written<'m> {
+        let (request, leader, cx) = (self.request, self.survey.leader, self.cx);
+        if !self.is_prepared && self.claimed.is_empty() {
+            drop(self.turn.release(&self.missed));
+            return self.written();
+        }
+        // A missed server may have got a copy of the old value since it was announced.
+        if self.has_run {
+            self.missed.announce_again(request, cx).await;
+        }
+        let value = match std::mem::replace(&mut self.result, NewValue::AtLeader) {
+            NewValue::Known(value) => value,
+            NewValue::AtLeader if self.missed.has(leader) || !leader.may_read(&request.key) => None,
+            NewValue::AtLeader => self.read_leader(None).await.ok().and_then(|(_, value)| value),
+        };
+        let ends = Vec::from_iter(
+            self.claimed
+                .iter()
+                .filter_map(|claimed| self.end(claimed, value.as_ref())),
+        );
+        let released = self.turn.release(&self.missed);
+        let (mut copies, mut disturbed) = (Vec::new(), Vec::new());
+        for (member, reply) in ends {
+            let reply = reply.await;
+            match reply.kind() {
+                Kind::Stored => copies.push((member, reply.meta_flag(b'c'))),
+                _ if matches!(reply, Reply::Failed { .. }) => self.missed.add(member, reply),
+                Kind::Deleted | Kind::NotFound if value.is_some() => self.lacking.push(member),
+                Kind::Deleted | Kind::NotFound => {}
+                _ => disturbed.push(member),
+            }
+        }
+        let was_kept = released.await;
+        if !was_kept {
+            disturbed = self.survey.team.everyone();
+            disturbed
+                .retain(|member| !self.missed.has(member) && (!member.is(leader) || self.loss.is_some()));
+        }
+        for member in disturbed {
+            let leader = Some(leader).filter(|leader| !self.missed.has(leader));
+            let leader = leader.or_else(|| copies.first().map(|(member, _)| *member));
+            claims::remove_foreign(member, leader, request, &mut self.missed, cx).await;
+            self.lacking.extend(value.is_some().then_some(member));
+        }
+        self.missed.announce(request, cx).await;
+        self.correct_replies(&copies);
+        if !was_kept && self.missed.failure.is_some() {
+            // A copy may have brought the old value from a server that was missed.
+            self.replies
+                .fill(Reply::server_error("the write has taken too long: try again"));
+        }
+        self.written()
+    }
+
+    /// Ends a claim, with the value if this server should have it.
+    fn end(
+        &self,
+        Claimed {
+            member,
+            claim,
+            had_item,
+        }: &Claimed<'m>,
+        value: Option<&Value>,
+    ) -> Option<(&'m Member, Subrequest)> {
+        let (request, cx) = (self.request, self.cx);
+        let Some(claim) = claim.map(|claim| claim.on(&member.account, cx)) else {
+            // A server without claims may have got a value from a write that takes no turns.
+            return Some((
+                member,
+                member.ask(&Rc::new(request.delete().filter(|_| self.has_run)?), cx),
+            ));
+        };
+        let is_holder = self.survey.team.holders.iter().any(|holder| holder.is(member));
+        let is_current = *had_item || self.loss.as_ref().is_none_or(|loss| !loss.needs_item);
+        let end = match value.filter(|_| is_holder && is_current && claim.is_good(cx)) {
+            Some(value) => {
+                let assigned = self.assigned.map(|assigned| tagged(assigned, self.tag(member)));
+                request.store_copy(claim.cas(), value, assigned)?
+            }
+            // A set that waits for the turn may have destroyed this copy. The claim makes other writes wait for it.
+            None if self.loss.is_some() && self.missed.has(self.survey.leader) => return None,
+            None => request.give_back(claim.cas())?,
+        };
+        Some((member, member.ask(&Rc::new(end), cx)))
+    }
+
+    /// Takes back the replies that no follower has made true, and gives the last one the cas unique of the near copy.
+    fn correct_replies(&mut self, copies: &[(&Member, Option<u64>)]) {
+        let made_up = self.loss.as_mut().map(|loss| std::mem::take(&mut loss.made_up));
+        let made_up = made_up.unwrap_or_default();
+        for (place, original) in made_up.iter().rev().filter(|_| copies.is_empty()) {
+            match original {
+                Some(reply) => self.replies[*place] = reply.clone(),
+                None if *place + 1 == self.replies.len() => self.replies.truncate(*place),
+                None => self.replies[*place] = Reply::server_error("the item was lost during the write"),
+            }
+        }
+        let near = self.owners.near(&self.request.into());
+        let is_read = |member: &Member| self.loss.is_some() || near.is_some_and(|near| near.is(member));
+        if let Some((member, Some(cas))) = copies.iter().find(|(member, _)| is_read(member))
+            && let Some(last) = self.replies.pop()
+        {
+            let unique = tagged(*cas, self.tag(member));
+            self.replies.push(if is_done(&last) && self.has_run {
+                last.with_cas_changed(|_| unique)
+            } else {
+                last
+            });
+        }
+    }
+
+    fn written(mut self) -> Written<'m> {
+        for reply in &mut self.replies {
+            self.missed.answer(reply, self.owners.ledger());
+        }
+        let is_holder = |member: &&Member| self.survey.team.holders.iter().any(|holder| holder.is(member));
+        self.lacking.retain(is_holder);
+        Written {
+            replies: self.replies,
+            lacking: self.lacking,
+            began: self.survey.began,
+        }
     }
 }
 
-/// Sends a set to the leader. Returns its reply, and the value for the other owners if the request tells it.
-async fn set(leader: &Member, request: &Rc<OwnedRequest>, cx: &TaskContext) -> (Reply, Option<Value>) {
-    let mut value = request.whole_value();
-    let stored = leader.ask(request, cx);
+/// What the leader holds after it has stored `whole`. `inspected` is the reply to an `me` behind the store.
+fn stored(mut whole: Value, inspected: Option<&Reply>) -> (Held, Option<Value>) {
+    let Some((cas, left)) = inspected.and_then(Reply::inspected) else {
+        let is_gone = inspected.is_some_and(Reply::is_miss);
+        return (if is_gone { Held::Nothing } else { Held::Unknown }, Some(whole));
+    };
     // A `cache-node` changes the time to live of a set at random. The copies get the result, and keep it unchanged.
-    if let Some((_, Exptime(ttl @ 2..=Exptime::RELATIVE_MAX), _)) = &mut value
-        && let Some(inspect) = request.inspect()
-        && let Some((_, left)) = leader.ask(&Rc::new(inspect), cx).await.inspected()
+    if let (_, Exptime(ttl @ 2..=Exptime::RELATIVE_MAX), _) = &mut whole
         && (*ttl / 2..=*ttl * 3 / 2).contains(&left)
     {
         *ttl = left.min(Exptime::RELATIVE_MAX);
     }
-    (stored.await, value)
-}
-
-/// The value that the leader has after `answer`. After a refusal it is the old one, which the claims have replaced.
-async fn value_at(
-    leader: &Member,
-    answer: &Reply,
-    request: &Rc<OwnedRequest>,
-    cx: &TaskContext,
-) -> Option<Value> {
-    match request.whole_value().filter(|_| is_done(answer)) {
-        Some(value) => Some(value),
-        None => fetch(&leader.handle, request, cx).await.ok()?.value(None),
-    }
+    (Held::Item(cas), Some(whole))
 }

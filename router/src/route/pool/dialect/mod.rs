@@ -19,6 +19,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use client::Version;
+use invalidation::internal::is_turn;
 use invalidation::own_items::{HELLO, MARKER_SUFFIX};
 use servers::limited::{self, Lack};
 use servers::server::Server;
@@ -116,7 +117,7 @@ impl Lane {
     }
 
     fn needs_hello(&self, dialect: Dialect, key: &[u8], ended: u64) -> bool {
-        key.ends_with(MARKER_SUFFIX)
+        (key.ends_with(MARKER_SUFFIX) || is_turn(key))
             && matches!(dialect, Dialect::Meta(_))
             && self.greeted.get() != Some(ended)
     }
@@ -164,16 +165,13 @@ impl Lane {
             Ok(dialect) => dialect,
             Err(failed) => return failed,
         };
-        // `me` counts as no miss at a cache.
-        if self.needs_hello(dialect, &request.key, cx.connections_ended())
-            && let Some(hello) = OwnedRequest::sample(Op::Get, HELLO.as_bytes()).inspect()
-        {
-            let ended = cx.connections_ended();
-            if !cx.ask(&direct, &Rc::new(hello)).await.failed() {
-                self.greeted.set(Some(ended));
-            }
-        }
-        match (dialect, request.expect) {
+        // The request follows the hello at once, so that no later request overtakes it. `me` counts as no miss.
+        let ended = cx.connections_ended();
+        let hello = (self.needs_hello(dialect, &request.key, ended))
+            .then(|| OwnedRequest::sample(Op::Get, HELLO.as_bytes()).inspect())
+            .flatten();
+        let hello = hello.map(|hello| cx.ask(&direct, &Rc::new(hello)));
+        let reply = match (dialect, request.expect) {
             (Dialect::Classic, _) => in_classic(&direct, request, cx).await,
             (Dialect::Meta(claims), ReplyFormat::MetaSet) if RequestRef::from(request).is_claim() => {
                 self.claim(claims, &direct, server, request, cx).await
@@ -182,7 +180,13 @@ impl Lane {
             (_, ReplyFormat::MetaDebug) => debug(&direct, request, cx).await,
             (_, ReplyFormat::MetaPeek) => peek(&direct, request, cx).await,
             _ => cx.ask(&direct, request).await,
+        };
+        if let Some(hello) = hello
+            && !hello.await.failed()
+        {
+            self.greeted.set(Some(ended));
         }
+        reply
     }
 
     /// Creates a claim, and detects from the reply whether the server supports claims.

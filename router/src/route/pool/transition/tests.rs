@@ -9,6 +9,7 @@ use super::Moving;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::route::tree::testing::Recording;
+use crate::route::tree::testing::nodes::{Nodes, Then};
 
 fn tree(phase: Phase) -> Recording {
     tree_and_state(phase).0
@@ -31,39 +32,9 @@ fn tree_and_state(phase: Phase) -> (Recording, Arc<Moving>) {
     (Recording::in_state(&config("b=h:2"), &live), moving)
 }
 
-#[test]
-fn a_new_owner_that_is_down_leaves_claims_only_in_pull() {
-    for (phase, are_over) in [(Phase::Pull, false), (Phase::Settle, true)] {
-        let (tree, moving) = tree_and_state(phase);
-        tree.play("get k~", &[("a", &["EN~"]), ("b", &["timeout"])]);
-        assert_eq!(moving.claims_are_over(), are_over, "{phase:?}");
-    }
-}
-
-/// The server replies that show our own claim and another request's claim.
-const OURS: &str = "HD c92~";
-const THEIRS: &str = "VA 0 t5 f1213355080 c92~~";
-
 #[track_caller]
 fn check(phase: Phase, line: &str, a: &[&str], b: &[&str], story: &str) {
     assert_eq!(tree(phase).play(line, &[("a", a), ("b", b)]), story, "{line}");
-}
-
-#[test]
-fn a_marker_stays_at_the_old_owner_too_in_case_the_change_is_taken_back() {
-    for (key, reply, is_copied) in [
-        ("k|#|hearth.misses", "HD~", true),
-        ("k|#|hearth.misses", "EX~", false),
-        ("k", "HD~", false),
-    ] {
-        let (old, new) = (["DELETED~", "HD~"], ["VA 1 t9 f0 c5~x~", reply]);
-        let story = tree(Phase::Pull).play(&format!("ms {key} 1 C5 T130~y~"), &[("a", &old), ("b", &new)]);
-        assert_eq!(
-            story.contains(&format!("a: ms {key} 1 T130~y~")),
-            is_copied,
-            "{story}"
-        );
-    }
 }
 
 #[test]
@@ -93,207 +64,175 @@ fn in_fence_the_old_owner_is_read_first_and_a_set_waits() {
     );
 }
 
-#[test]
-fn in_pull_a_get_takes_what_is_missing_from_the_old_owner() {
-    let found = "VA 1 t-1 f7~x~";
-    let cases: [(&[&str], &[&str], &str); 7] = [
-        (
-            &[],
-            &["VA 1 t9 f7 c5~x~"],
-            "b: mg k t f c v~\n=> VALUE k 7 1~x~END~",
-        ),
-        (
-            &[found],
-            &["EN~", OURS, "HD~"],
-            "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\n=> VALUE k 7 1~x~END~\nb: ms k 1 C92 F7 T0~x~",
-        ),
-        (
-            &["EN~"],
-            &["EN~", OURS, "HD~"],
-            "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\n=> END~\nb: md k C92~",
-        ),
-        (
-            &[found],
-            &[THEIRS],
-            "b: mg k t f c v~\na: mg k t f v~\n=> VALUE k 7 1~x~END~",
-        ),
-        (
-            &[found],
-            &["timeout"],
-            "b: mg k t f c v~\na: mg k t f v~\n=> VALUE k 7 1~x~END~",
-        ),
-        // The next cases are a memcached without cas uniques, and one that is too old for meta commands.
-        (
-            &[found],
-            &["EN~", "ERROR~"],
-            "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\n=> VALUE k 7 1~x~END~",
-        ),
-        (
-            &[found],
-            &["ERROR~", "END~"],
-            "b: mg k t f c v~\nb: get k~\na: mg k t f v~\n=> VALUE k 7 1~x~END~",
-        ),
-    ];
-    for (a, b, story) in cases {
-        check(Phase::Pull, "get k~", a, b, story);
+const CLAIM: &str = "ms k 0 F1213355080 T5~~";
+
+/// Servers that hold these values under `k`.
+fn nodes(values: [&str; 2]) -> Nodes {
+    let mut nodes = Nodes::default();
+    for (server, value) in ["a", "b"].into_iter().zip(values) {
+        match value {
+            "-" => {}
+            "claim" => drop(nodes.ask(server, CLAIM)),
+            _ => drop(nodes.ask(server, &format!("add k 7 600 {}~{value}~", value.len()))),
+        }
     }
+    nodes
+}
+
+/// The reply to a request, and what the servers hold afterwards.
+fn outcome(phase: Phase, nodes: &mut Nodes, line: &str) -> String {
+    let story = nodes.play(&tree(phase), &[line]);
+    let reply = story.lines().find_map(|line| line.strip_prefix("=> ")).unwrap();
+    format!("{reply} {} {}", nodes.value("a"), nodes.value("b"))
 }
 
 #[test]
-fn in_pull_a_get_finds_an_item_that_moves_while_it_looks() {
-    check(
-        Phase::Pull,
-        "get k~",
-        &["EN~"],
-        &[THEIRS, "VA 1 t9 f7 c5~x~"],
-        "b: mg k t f c v~\na: mg k t f v~\nb: mg k t f c v~\n=> VALUE k 7 1~x~END~",
-    );
-}
-
-#[test]
-fn in_pull_the_old_owner_is_emptied_before_the_new_one_is_written() {
-    check(
-        Phase::Pull,
-        "set k 0 0 1~x~",
-        &["DELETED~"],
-        &["STORED~"],
-        "a: delete k~\nb: set k 0 0 1~x~\n=> STORED~",
-    );
-    check(
-        Phase::Pull,
-        "delete k~",
-        &["DELETED~"],
-        &["NOT_FOUND~"],
-        "a: delete k~\nb: delete k~\n=> DELETED~",
-    );
-}
-
-#[test]
-fn an_old_owner_that_missed_a_write_is_not_asked_for_that_key() {
-    let tree = tree(Phase::Pull);
-    assert_eq!(
-        tree.play("set k 0 0 1~x~", &[("a", &["timeout"]), ("b", &["STORED~"])]),
-        "a: delete k~\na is owed k\nb: set k 0 0 1~x~\n=> STORED~"
-    );
-    assert_eq!(
-        tree.play("get k~", &[("a", &["pending"]), ("b", &["EN~", OURS, "HD~"])]),
-        "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: down\n=> END~\nb: md k C92~"
-    );
-}
-
-#[test]
-fn in_pull_what_depends_on_the_item_is_decided_where_it_is_brought() {
-    check(
-        Phase::Pull,
-        "incr k 1~",
-        &["VA 1 t-1 f0~5~", "DELETED~"],
-        &["EN~", OURS, "HD~", "VA 1 t-1 f0 c93~5~", "6~"],
-        "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\nb: ms k 1 C92 F0 T0~5~\nb: mg k t f c v~\na: delete k~\nb: incr k 1~\n=> 6~",
-    );
-    check(
-        Phase::Pull,
-        "add k 0 0 1~x~",
-        &["EN~"],
-        &["EN~", OURS, "STORED~"],
-        "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\nb: cas k 0 0 1 92~x~\n=> STORED~",
-    );
-    check(
-        Phase::Pull,
-        "append k 0 0 1~x~",
-        &["EN~"],
-        &["EN~", OURS, "HD~"],
-        "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\nb: md k C92~\n=> NOT_STORED~",
-    );
-}
-
-#[test]
-fn in_pull_nothing_is_guessed_about_a_new_owner_that_does_not_answer() {
-    for line in ["append k 0 0 1~x~", "gets k~", "mg k v f~", "add k 0 0 1~x~"] {
-        check(
-            Phase::Pull,
-            line,
-            &[],
-            &["timeout"],
-            "b: mg k t f c v~\n=> timeout",
-        );
-        check(
-            Phase::Pull,
-            line,
-            &[],
-            &["EN~", "timeout"],
-            "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\n=> timeout",
-        );
-    }
-}
-
-#[test]
-fn in_pull_a_key_stays_with_its_old_owner_if_the_new_one_can_hold_no_claims() {
-    const LOOKED: &str = "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: mg k t f v~\n";
-    let says: &[&str] = &["EN~", "ERROR~", "STORED~"];
-    let item = "VA 1 t-1 f0~5~";
-    for (line, a, story) in [
-        (
-            "append k 0 0 1~x~",
-            &[item, "STORED~"][..],
-            "a: append k 0 0 1~x~\n=> STORED~",
-        ),
-        ("add k 0 0 1~x~", &[item], "=> NOT_STORED~"),
-        (
-            "add k 0 0 1~x~",
-            &["EN~", "NOT_FOUND~"],
-            "a: delete k~\nb: add k 0 0 1~x~\n=> STORED~",
-        ),
+fn in_pull_each_command_finds_the_item_wherever_it_is() {
+    for (line, expected) in [
+        ("get k~", "VALUE k 7 1~5~END~"),
+        ("mg k v f N30~", "VA 1 f7~5~"),
+        ("set k 0 0 1~x~", "STORED~ - x"),
+        ("replace k 0 0 1~x~", "STORED~ - x"),
+        ("append k 0 0 1~x~", "STORED~ - 5x"),
+        ("incr k 1~", "6~ - 6"),
+        ("touch k 9~", "TOUCHED~ - 5"),
+        ("gat 9 k~", "VALUE k 7 1~5~END~ - 5"),
+        ("delete k~", "DELETED~ - -"),
+        ("md k O3~", "HD O3~ - -"),
+        ("add k 0 0 1~x~", "NOT_STORED~"),
     ] {
-        check(Phase::Pull, line, a, says, &format!("{LOOKED}{story}"));
+        for values in [["5", "-"], ["5", "5"], ["-", "5"]] {
+            let found = outcome(Phase::Pull, &mut nodes(values), line);
+            assert!(
+                found.starts_with(expected) && !found.ends_with("claim"),
+                "{line} {values:?}: {found}"
+            );
+        }
     }
 }
 
 #[test]
-fn in_pull_a_claim_that_its_owner_has_forgotten_does_not_stay_in_the_way() {
-    let tree = tree(Phase::Pull);
-    // The request finds another request's placeholder item, and reads the key again every 4 ms for 100 ms.
-    // That takes 26 scripted replies.
-    let mut says = vec![THEIRS; 26];
-    says.extend(["HD~", "EN~", OURS, "STORED~"]);
-    let told = tree.play("add k 0 0 1~x~", &[("a", &["EN~"]), ("b", &says)]);
-    assert!(
-        told.contains("b: md k C92~") && told.ends_with("=> STORED~"),
-        "{told}"
+fn a_read_copies_the_item_and_leaves_it_at_the_old_owner() {
+    for line in ["get k~", "gets k~", "mg k v~"] {
+        assert!(
+            outcome(Phase::Pull, &mut nodes(["5", "-"]), line).ends_with(" 5 5"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn the_new_owner_has_the_item_before_the_old_one_loses_it() {
+    for new in ["-", "claim"] {
+        let mut nodes = nodes(["5", new]);
+        nodes
+            .when("a", "delete", Then::DiesAfterIt)
+            .when("b", "set", Then::Dies);
+        assert_eq!(outcome(Phase::Pull, &mut nodes, "set k 0 0 1~x~"), "timeout - 5");
+    }
+}
+
+#[test]
+fn a_get_finds_an_item_that_moves_while_it_reads() {
+    let mut nodes = nodes(["-", "-"]);
+    nodes.when("a", "get", Then::Another("b", "set k 0 0 1~x~"));
+    assert_eq!(
+        outcome(Phase::Pull, &mut nodes, "get k~"),
+        "VALUE k 0 1~x~END~ - x"
     );
 }
 
 #[test]
-fn in_settle_a_claim_that_is_left_is_no_value() {
-    check(
-        Phase::Settle,
-        "get k~",
-        &[],
-        &["VA 0 t5 f0 Z~~"],
-        "b: mg k t f c v~\nb: mg k t f c v~\n=> END~",
-    );
-    check(
-        Phase::Settle,
-        "get k~",
-        &[],
-        &["VA 1 t5 f0~x~"],
-        "b: mg k t f c v~\n=> VALUE k 0 1~x~END~",
-    );
-    check(
-        Phase::Settle,
-        "set k 0 0 1~x~",
-        &["timeout"],
-        &["STORED~"],
-        "a: delete k~\na is owed k\nb: set k 0 0 1~x~\n=> STORED~",
-    );
+fn no_command_takes_a_claim_for_an_item() {
+    for (line, beginning, expected) in [
+        ("add k 0 0 1~x~", "add", "STORED~ - x"),
+        ("ms k 1 MA N30~x~", "ms k 1", "HD~ - x"),
+        ("ma k N30 J9 v~", "ma", "VA 1~9~ - 9"),
+        ("append k 0 0 1~x~", "ms k 1", "NOT_STORED~ - -"),
+        ("replace k 0 0 1~x~", "ms k 1", "NOT_STORED~ - -"),
+        ("incr k 1~", "incr", "NOT_FOUND~ - -"),
+        ("touch k 0~", "mg k f T0", "NOT_FOUND~ - -"),
+        ("gat 0 k~", "gat", "END~ - -"),
+        ("delete k~", "md", "NOT_FOUND~ - -"),
+        ("md k I~", "md", "NF~ - -"),
+    ] {
+        for phase in [Phase::Pull, Phase::Settle] {
+            assert_eq!(
+                outcome(phase, &mut nodes(["-", "claim"]), line),
+                expected,
+                "{line}"
+            );
+            // The claim comes after the router has read the server.
+            let mut nodes = nodes(["-", if expected.ends_with('-') { "5" } else { "-" }]);
+            nodes.when("b", beginning, Then::Another("b", CLAIM));
+            assert_eq!(outcome(phase, &mut nodes, line), expected, "{line}");
+        }
+    }
 }
 
 #[test]
-fn a_stale_item_does_not_move_and_does_not_outlive_a_write_that_found_nothing() {
-    let old: &[&str] = &["VA 1 t9 f7 X Z~x~", "DELETED~"];
-    for (line, is_deleted) in [("get k~", false), ("mg k v~", true), ("add k 0 0 1~y~", true)] {
-        let ended = if line.starts_with("add") { "STORED~" } else { "HD~" };
-        let story = tree(Phase::Pull).play(line, &[("a", old), ("b", &["EN~", OURS, ended])]);
-        assert!(!story.contains("b: ms k 1"), "{story}");
-        assert_eq!(story.contains("a: delete k~"), is_deleted, "{story}");
+fn an_old_owner_that_fails_is_announced_before_the_new_one_is_written() {
+    for phase in [Phase::Pull, Phase::Settle] {
+        let mut nodes = nodes(["5", "-"]);
+        let story = nodes
+            .when("a", "", Then::Dies)
+            .play(&tree(phase), &["set k 0 0 1~x~"]);
+        assert!(
+            story.ends_with("a is owed k\nb: set k 0 0 1~x~\n=> STORED~"),
+            "{story}"
+        );
+    }
+}
+
+#[test]
+fn nothing_is_guessed_about_a_new_owner_that_fails() {
+    for line in ["append k 0 0 1~x~", "incr k 1~", "add k 0 0 1~x~"] {
+        for (beginning, are_over) in [("", true), ("ms k 0", false)] {
+            let ((tree, moving), mut nodes) = (tree_and_state(Phase::Pull), nodes(["5", "-"]));
+            let story = nodes.when("b", beginning, Then::Dies).play(&tree, &[line]);
+            assert!(
+                story.ends_with("=> timeout") && nodes.value("a") == "5",
+                "{story}"
+            );
+            assert_eq!(moving.claims_are_over(), are_over, "{story}");
+        }
+    }
+}
+
+#[test]
+fn a_key_stays_with_its_old_owner_if_the_new_one_can_hold_no_claims() {
+    for (old, line, expected) in [
+        ("5", "append k 0 0 1~x~", "STORED~ 5x -"),
+        ("5", "add k 0 0 1~x~", "NOT_STORED~ 5 -"),
+        ("5", "set k 0 0 1~x~", "STORED~ - x"),
+        ("5", "delete k~", "DELETED~ - -"),
+        ("-", "add k 0 0 1~x~", "STORED~ - x"),
+    ] {
+        for unknown in ["m", "ms k 0"] {
+            let mut nodes = nodes([old, "-"]);
+            nodes.always("b", unknown, "ERROR~");
+            assert_eq!(outcome(Phase::Pull, &mut nodes, line), expected, "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_stale_item_does_not_move_and_does_not_outlive_a_write() {
+    for (line, expected) in [
+        ("get k~", "VALUE k 7 1~5~END~ 5 -"),
+        ("add k 0 0 1~y~", "STORED~ - y"),
+    ] {
+        let mut nodes = nodes(["5", "-"]);
+        nodes.ask("a", "md k I~");
+        assert_eq!(outcome(Phase::Pull, &mut nodes, line), expected);
+    }
+}
+
+#[test]
+fn a_marker_stays_at_the_old_owner_too_in_case_the_change_is_taken_back() {
+    for (key, expected) in [("k|#|hearth.misses", "VA 1~y~"), ("k", "EN~")] {
+        let mut nodes = Nodes::default();
+        nodes.play(&tree(Phase::Pull), &[&format!("ms {key} 1 ME T130~y~")]);
+        assert_eq!(nodes.ask("a", &format!("mg {key} v~")), expected);
     }
 }

@@ -2,6 +2,7 @@
 //! the same [`walk`](crate::route::engine::walk) as in a worker, without sockets. [`stories`] tests trees of several
 //! handles.
 
+pub(crate) mod nodes;
 mod stage;
 mod stories;
 
@@ -24,7 +25,7 @@ use crate::upstream::connection::UpstreamConfig;
 use crate::wire::arena::Arena;
 use crate::wire::ids::{ReplyTo, ServerId};
 use crate::wire::request::{OwnedRequest, RequestRef};
-use stage::TestCall;
+use stage::{Script, TestCall};
 
 /// A route tree over mock servers.
 pub(crate) struct Recording {
@@ -142,7 +143,7 @@ impl Recording {
     /// A server name ends in `?` if a handle waits for the reply, and in `+` if there are background
     /// requests.
     pub(crate) fn goes(&self, line: &str) -> String {
-        let mut stage = TestCall::new(self, &[]);
+        let mut stage = TestCall::new(self, Script::Replies(&[]));
         let request = self.request(line);
         begin(
             &mut stage,
@@ -169,7 +170,11 @@ impl Recording {
     /// Runs several requests concurrently, started in the given order, and returns a transcript of all server
     /// requests and client replies.
     pub(crate) fn play_all(&self, lines: &[&str], says: &[(&str, &[&str])]) -> String {
-        let mut stage = TestCall::new(self, says);
+        self.play_with(lines, Script::Replies(says))
+    }
+
+    fn play_with(&self, lines: &[&str], script: Script<'_>) -> String {
+        let mut stage = TestCall::new(self, script);
         for line in lines {
             let request = self.request(line);
             // Pass a borrowed request, like one from a client's read buffer that is about to be reused.
@@ -179,13 +184,13 @@ impl Recording {
             });
             begun.expect("a request for one key");
         }
-        for _ in 0..200 {
+        for _ in 0..20_000 {
             if !stage.turn() {
                 break;
             }
         }
         let story = stage.story.join("\n");
-        assert!(story.contains("=> "), "no answer to {lines:?}: {story}");
+        assert!(story.contains("=> "), "no answer to {lines:?}: {story:.2000}");
         story
     }
 

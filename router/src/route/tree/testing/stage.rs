@@ -7,6 +7,7 @@ use protocol::{Response, responses};
 use servers::server::FailureReply;
 
 use super::Recording;
+use super::nodes::Nodes;
 use crate::route::engine::task::PendingWrite;
 use crate::route::engine::walk::{
     ReplyTarget, RequestSink, RequestTable, deliver, resume_attempt, run_tasks,
@@ -16,12 +17,19 @@ use crate::wire::ids::{ClientId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 
+/// Where the servers' replies come from.
+pub(super) enum Script<'s> {
+    /// Each server's replies in order, of which the last repeats.
+    Replies(&'s [(&'s str, &'s [&'s str])]),
+    Nodes(&'s mut Nodes),
+}
+
 /// The state of one run of test requests against mock servers. Replies for the client are addressed to
 /// `ReplyTo::Probe`.
-pub(super) struct TestCall<'t> {
+pub(super) struct TestCall<'t, 's> {
     tree: &'t Recording,
     calls: std::cell::RefMut<'t, RequestTable>,
-    says: &'t [(&'t str, &'t [&'t str])],
+    script: Script<'s>,
     turns: HashMap<String, usize>,
     sent: VecDeque<Sent>,
     pending_writes: Vec<PendingWrite>,
@@ -40,7 +48,7 @@ struct Sent {
     attempt: Option<(PoolId, ServerId, Rc<OwnedRequest>)>,
 }
 
-impl RequestSink for TestCall<'_> {
+impl RequestSink for TestCall<'_, '_> {
     fn calls(&mut self) -> &mut RequestTable {
         &mut self.calls
     }
@@ -51,7 +59,10 @@ impl RequestSink for TestCall<'_> {
         request: &RequestRef<'_>,
     ) -> Result<(), (UpstreamError, FailureReply)> {
         let name = self.tree.name(server);
-        let said = self.says.iter().find(|(known, _)| *known == name);
+        let Script::Replies(says) = self.script else {
+            return Ok(());
+        };
+        let said = says.iter().find(|(known, _)| *known == name);
         let down = match said.map(|(_, says)| *says) {
             Some(["tko"]) => UpstreamError::Tko,
             Some(["pending"]) => UpstreamError::Enqueued,
@@ -108,13 +119,13 @@ impl RequestSink for TestCall<'_> {
     }
 }
 
-impl<'t> TestCall<'t> {
-    pub(super) fn new(tree: &'t Recording, says: &'t [(&'t str, &'t [&'t str])]) -> Self {
+impl<'t, 's> TestCall<'t, 's> {
+    pub(super) fn new(tree: &'t Recording, script: Script<'s>) -> Self {
         tree.worker.counters.dev_null.set(0);
         Self {
             tree,
             calls: tree.calls.borrow_mut(),
-            says,
+            script,
             turns: HashMap::new(),
             sent: VecDeque::new(),
             pending_writes: Vec::new(),
@@ -162,7 +173,7 @@ impl<'t> TestCall<'t> {
         for _ in 0..self.sent.len() {
             let Some(sent) = self.sent.pop_front() else { break };
             busy = true;
-            let said = reply(self.says(&sent), sent.expect);
+            let said = self.says(&sent);
             if let Some((pool, server, request)) = sent.attempt.filter(|_| !said.is_hit()) {
                 let route = self.tree.worker.pool(pool).expect("the route of the pool");
                 let memo = route.after_attempt(&self.tree.account(server));
@@ -186,22 +197,39 @@ impl<'t> TestCall<'t> {
             self.tree.worker.on_time();
             self.story.push("(time passes)".to_owned());
         }
-        busy && self.story.len() < 100
+        busy && (self.story.len() < 100 || matches!(self.script, Script::Nodes(_)))
     }
 
-    fn says(&mut self, sent: &Sent) -> &'t str {
+    fn says(&mut self, sent: &Sent) -> Reply {
         let (name, wire) = (&sent.server, &sent.wire);
         self.story.push(format!("{name}: {wire}"));
+        let says = match &mut self.script {
+            Script::Replies(says) => *says,
+            Script::Nodes(nodes) => {
+                return without_claims(reply(&nodes.answer(name, wire), sent.expect), sent.expect);
+            }
+        };
         let turn = self.turns.entry(name.clone()).or_insert(0);
-        let (_, lines) = self
-            .says
+        let (_, lines) = says
             .iter()
             .find(|(server, _)| server == name)
             .unwrap_or_else(|| panic!("{name} was asked {wire} and has nothing to say"));
         let lines = lines.strip_prefix(&["pending"]).unwrap_or(lines);
         let said = lines.get(*turn).or(lines.last()).expect("a reply");
         *turn += 1;
-        said
+        reply(said, sent.expect)
+    }
+}
+
+/// Hides claims, as the connection to a server does.
+fn without_claims(reply: Reply, expect: ReplyFormat) -> Reply {
+    match reply.bytes() {
+        Some(bytes) if reply.is_hit() && matches!(expect, ReplyFormat::Retrieval | ReplyFormat::MetaGet) => {
+            let (kind, bytes) = client::without_placeholders(bytes, expect);
+            let bytes = bytes.freeze();
+            Reply::Encoded { kind, bytes }
+        }
+        _ => reply,
     }
 }
 

@@ -26,9 +26,7 @@ pub(crate) fn is_touch(tag: Tag) -> bool {
 pub(crate) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<'_>) {
     let PendingFrame { tag, ref key, .. } = *awaited;
     match reply {
-        ReplyRef::Failed { .. } if awaited.touch_misses => {
-            encode::error(out, tag, Status::NotFound)
-        }
+        ReplyRef::Failed { .. } if awaited.touch_misses => encode::error(out, tag, Status::NotFound),
         _ => write(out, tag, key, reply),
     }
 }

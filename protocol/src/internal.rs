@@ -1,0 +1,28 @@
+//! Items that only cross the crates of Hearth. They promise nothing.
+
+/// Whether the byte is whitespace, as defined by C's `isspace`.
+fn is_blank(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+/// Parses a stored value for `incr` or `decr` as memcached does. It accepts leading whitespace and a `+`,
+/// then an unsigned decimal that ends at whitespace, a NUL or the end of the value.
+pub fn stored_number(value: &[u8]) -> Option<u64> {
+    let start = value.iter().position(|byte| !is_blank(*byte))?;
+    let rest = &value[start..];
+    let rest = rest.strip_prefix(b"+").unwrap_or(rest);
+    let digits = rest
+        .iter()
+        .position(|byte| !byte.is_ascii_digit())
+        .unwrap_or(rest.len());
+    if digits == 0
+        || rest
+            .get(digits)
+            .is_some_and(|byte| *byte != 0 && !is_blank(*byte))
+    {
+        return None;
+    }
+    rest[..digits].iter().try_fold(0_u64, |number, digit| {
+        number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
+    })
+}

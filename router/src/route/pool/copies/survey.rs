@@ -1,0 +1,263 @@
+//! The first step of a write: takes the key's [turn](super::turn), reads what the owners hold, and chooses the leader.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use invalidation::MARKER_SUFFIX;
+use servers::clock::Micros;
+
+use super::claims::{self, Claimed};
+use super::effect::needs_value;
+use super::member::{Member, Missed, copyable};
+use super::owners::{Owners, Team};
+use super::turn::Turn;
+use super::uniques::tagged;
+use crate::route::engine::TaskContext;
+use crate::route::engine::task::Subrequest;
+use crate::route::pool::held::Held;
+use crate::wire::reply::Reply;
+use crate::wire::request::{Op, OwnedRequest, RequestRef, Value};
+
+/// How long a command lets a set go first whose claim it has found. A claim that stays longer is that of a router
+/// which has stopped.
+const YIELD_MAX: Duration = Duration::from_secs(1);
+
+/// What the owners of a key hold while this worker has the turn.
+pub(super) struct Survey<'m> {
+    pub team: Team<'m>,
+    /// The holders that may be read and have answered, in order.
+    pub seen: Vec<(&'m Member, Held)>,
+    /// The owner that runs the commands, and keeps its item meanwhile. It is the first one that has the item.
+    pub leader: &'m Member,
+    /// What the leader holds. A set does not ask.
+    pub held: Held,
+    /// The leader's value, if a command needs it.
+    pub value: Option<Value>,
+    /// The followers that a set has claimed together with its request for the turn.
+    pub claimed: Option<Vec<Claimed<'m>>>,
+    /// When the worker sent the requests that got it the turn.
+    pub began: Micros,
+}
+
+impl<'m> Survey<'m> {
+    /// Takes the turn for `batch`, which has requests for one key. Returns `None` at the deadline. A batch of `add`s
+    /// needs no turn if the item exists.
+    pub(super) async fn take(
+        owners: &'m Owners,
+        (turn, deadline): (&Turn<'m>, Micros),
+        batch: &[Rc<OwnedRequest>],
+        missed: &mut Missed<'m>,
+        cx: &TaskContext,
+    ) -> Option<Self> {
+        let (request, mut is_first, mut yielded) = (&batch[0], true, None);
+        let first_try = cx.now();
+        loop {
+            let team = owners.of(&request.key, &request.hashed);
+            let everyone = team.everyone();
+            let stamp = || {
+                everyone
+                    .iter()
+                    .map(|member| member.account.changes())
+                    .sum::<u64>()
+            };
+            let (changes, ended, began) = (stamp(), cx.connections_ended(), cx.now());
+            let asked = turn.ask(&everyone, missed);
+            let had_turn = asked.is_empty();
+            let is_set = std::mem::take(&mut is_first) && request.op == Op::Set && !owners.is_changing();
+            let is_well = |member: &&Member| {
+                member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
+            };
+            let (survey, busy) = match team.holders.iter().copied().find(is_well).filter(|_| is_set) {
+                Some(leader) => {
+                    let followers = everyone.iter().filter(|member| !member.is(leader));
+                    let claims = claims::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
+                    let busy = turn.answered(asked, missed).await;
+                    let claimed = claims.answered(request, missed, cx).await;
+                    (Self::of_set(team, leader, claimed, missed, began), busy)
+                }
+                None => {
+                    let survey = Self::read(team, batch, missed, cx);
+                    let busy = turn.answered(asked, missed).await;
+                    (survey.answered(owners, request, missed, began).await, busy)
+                }
+            };
+            let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && survey.held.refusal(add).is_some();
+            if batch.iter().all(is_refused) {
+                return Some(survey);
+            }
+            // After a closed connection, requests can change places. A pending delete shows a write that shared no
+            // server with this one. In both cases, only a read after the turn was taken counts.
+            let is_outdated =
+                cx.connections_ended() != ended || stamp() != changes && survey.claimed.is_none();
+            if let Some(busy) = busy {
+                turn.wait_at(busy, deadline, missed).await.then_some(())?;
+            } else if is_outdated && !had_turn {
+                continue;
+            } else if survey.awaits_lease(request, missed, cx.now()) && cx.now() < deadline {
+                turn.release(missed).await;
+                turn.pause(first_try).await;
+            } else if survey.is_open(owners, request)
+                && let (since, held) = *yielded.get_or_insert((began, survey.held))
+                && held == survey.held
+                && cx.now() < since.after(YIELD_MAX)
+            {
+                turn.release(missed).await;
+                turn.pause(since).await;
+            } else {
+                return Some(survey);
+            }
+        }
+    }
+
+    fn of_set(
+        team: Team<'m>,
+        leader: &'m Member,
+        claimed: Vec<Claimed<'m>>,
+        missed: &Missed<'m>,
+        began: Micros,
+    ) -> Self {
+        let next = team.holders.iter().copied().find(|member| !missed.has(member));
+        Self {
+            leader: next.filter(|_| missed.has(leader)).unwrap_or(leader),
+            team,
+            seen: Vec::new(),
+            held: Held::Unknown,
+            value: None,
+            claimed: Some(claimed),
+            began,
+        }
+    }
+
+    fn read(team: Team<'m>, batch: &[Rc<OwnedRequest>], missed: &Missed<'m>, cx: &TaskContext) -> Reads<'m> {
+        let (request, mut wants_value) = (&batch[0], batch.iter().any(|request| needs_value(request)));
+        let readable = team.holders.iter().copied();
+        let readable = readable.filter(|member| !missed.has(member) && member.may_read(&request.key));
+        let ask = |member: &'m Member| {
+            let read = match !member.has_failed.get() && std::mem::take(&mut wants_value) {
+                true => request.read_with_cas(),
+                false => request.describe(),
+            };
+            (member, read.map(|read| member.ask(&Rc::new(read), cx)))
+        };
+        let replies = readable.map(ask).collect();
+        Reads { team, replies }
+    }
+
+    /// Whether the item may lie on a server that answers, but could not be read a moment ago.
+    fn awaits_lease(&self, request: &OwnedRequest, missed: &Missed<'m>, now: Micros) -> bool {
+        let is_unseen =
+            |member: &&&Member| !missed.has(member) && self.seen.iter().all(|(other, _)| !other.is(member));
+        let mut unseen = self.team.holders.iter().filter(is_unseen);
+        request.op != Op::Set
+            && !self.held.is_item()
+            && unseen.any(|member| member.is_readable_soon(&request.key, now))
+    }
+
+    /// Whether the answer to `request` depends on a copy that another request has claimed. That request may be a set
+    /// which waits for the turn, and has not taken effect.
+    fn is_open(&self, owners: &Owners, request: &Rc<OwnedRequest>) -> bool {
+        let mut claims = self
+            .seen
+            .iter()
+            .filter(|(_, held)| matches!(held, Held::Claim(_)));
+        if self.held.is_absent() {
+            return request.op != Op::Set && claims.next().is_some();
+        }
+        let unique = request
+            .cas_checked()
+            .filter(|unique| !self.has_unique(owners, request, *unique));
+        let issuer = unique.and_then(|unique| self.issuer(owners, request, unique));
+        claims.any(|(member, _)| issuer.is_some_and(|(issuer, _)| issuer.is(member)))
+    }
+
+    /// Whether some copy of the item has the cas unique that a client knows. The copies of a marker can differ, so only
+    /// the leader's counts.
+    pub(super) fn has_unique(&self, owners: &Owners, request: &OwnedRequest, unique: u64) -> bool {
+        self.seen.iter().any(|(member, held)| {
+            let counts = member.is(self.leader) || !request.key.ends_with(MARKER_SUFFIX);
+            counts && *held == Held::Item(tagged(unique, owners.tag(member, &request.key, &request.hashed)))
+        })
+    }
+
+    /// The copy that a client's cas unique most likely comes from, and the number without its tag.
+    pub(super) fn issuer(
+        &self,
+        owners: &Owners,
+        request: &OwnedRequest,
+        unique: u64,
+    ) -> Option<(&'m Member, u64)> {
+        let plain = |member| {
+            (
+                member,
+                tagged(unique, owners.tag(member, &request.key, &request.hashed)),
+            )
+        };
+        let all = self.seen.iter().map(|(member, _)| plain(*member));
+        all.min_by_key(|(_, plain)| *plain)
+    }
+}
+
+/// Reads of the owners that are under way.
+struct Reads<'m> {
+    team: Team<'m>,
+    replies: Vec<(&'m Member, Option<Subrequest>)>,
+}
+
+impl<'m> Reads<'m> {
+    async fn answered(
+        self,
+        owners: &Owners,
+        request: &Rc<OwnedRequest>,
+        missed: &mut Missed<'m>,
+        began: Micros,
+    ) -> Survey<'m> {
+        let mut found: Vec<(&Member, Held, Option<Reply>)> = Vec::new();
+        for (member, reply) in self.replies {
+            let reply = match reply {
+                Some(reply) => Some(reply.await),
+                None => None,
+            };
+            match reply.as_ref().map_or(Ok(Held::Unknown), Held::of) {
+                _ if missed.has(member) || !member.may_read(&request.key) => {}
+                Ok(held) => {
+                    member.lease_lacks_since.set(None);
+                    found.push((member, held, reply));
+                }
+                Err(failure) => missed.add(member, failure),
+            }
+        }
+        // A route above this one has claims of its own. They count as items for the requests that make and end them.
+        let is_named = |(member, held, _): &(&Member, Held, _)| {
+            let tag = || owners.tag(member, &request.key, &request.hashed);
+            matches!(held, Held::Claim(cas) if request.cas_checked() == Some(tagged(*cas, tag())))
+        };
+        if found.iter().all(|(_, held, _)| held.is_absent())
+            && (found.iter().any(is_named) || RequestRef::from(request).is_claim())
+        {
+            for (_, held, _) in &mut found {
+                if let Held::Claim(cas) = *held {
+                    *held = Held::Item(cas);
+                }
+            }
+        }
+        let best = (found.iter()).min_by_key(|(_, held, _)| (!held.is_item(), *held != Held::Unknown));
+        let answering = self
+            .team
+            .holders
+            .iter()
+            .copied()
+            .find(|member| !missed.has(member));
+        Survey {
+            leader: best
+                .map(|(leader, ..)| *leader)
+                .or(answering)
+                .unwrap_or(self.team.holders[0]),
+            held: best.map_or(Held::Unknown, |(_, held, _)| *held),
+            value: best.and_then(|(_, _, reply)| copyable(reply.as_ref()?)),
+            seen: found.iter().map(|(member, held, _)| (*member, *held)).collect(),
+            team: self.team,
+            claimed: None,
+            began,
+        }
+    }
+}

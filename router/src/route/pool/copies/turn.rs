@@ -1,0 +1,174 @@
+//! The *turn* of a key: the right to write it, which one worker of one router has at a time.
+//!
+//! A worker takes the turn by adding a small item on each owner that answers. Any two workers that share a server thus
+//! exclude each other, even if they disagree on the leader. The item is a lease: it expires after one to two seconds,
+//! and a write that lasts longer renews it.
+
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use servers::clock::Micros;
+
+use super::member::{Member, Missed};
+use crate::route::engine::TaskContext;
+use crate::route::engine::deadline::CHECK_EVERY;
+use crate::route::engine::task::Subrequest;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{OwnedRequest, TURN_LEASE};
+
+/// Servers count whole seconds, so the lease is certain to last only this long.
+const STANDS: Duration = TURN_LEASE.saturating_sub(Duration::from_secs(1));
+/// A worker asks for a turn that another one has this often at once, and then with pauses.
+const QUICK_TRIES: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+
+/// Requests for the turn that are under way.
+pub(super) type Asked<'m> = Vec<(&'m Member, Subrequest)>;
+
+pub(super) struct Turn<'m> {
+    /// The request that takes the turn.
+    take: Rc<OwnedRequest>,
+    cx: &'m TaskContext,
+    /// The servers that have answered, each with the cas unique of the item. Some servers cannot keep one.
+    taken: RefCell<Vec<(&'m Member, Option<u64>)>>,
+    renewed: Cell<Micros>,
+    may_have_ended: Cell<bool>,
+}
+
+impl<'m> Turn<'m> {
+    pub(super) fn of(request: &OwnedRequest, cx: &'m TaskContext) -> Self {
+        Self {
+            take: Rc::new(request.take_turn()),
+            cx,
+            taken: RefCell::default(),
+            renewed: Cell::new(cx.now()),
+            may_have_ended: Cell::new(false),
+        }
+    }
+
+    /// Runs `work`, and renews the lease meanwhile.
+    pub(super) async fn renewed_during<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        std::future::poll_fn(|context| {
+            let (now, renewed) = (self.cx.now(), self.renewed.get());
+            if now >= renewed.after(CHECK_EVERY) {
+                self.renewed.set(now);
+                let taken = self.taken.borrow();
+                self.may_have_ended
+                    .update(|may| may || now >= renewed.after(STANDS) && !taken.is_empty());
+                for (member, _) in taken.iter().filter(|(_, cas)| cas.is_some()) {
+                    self.cx.detach(&member.handle, &Rc::new(self.take.renew_turn()));
+                }
+            }
+            work.as_mut().poll(context)
+        })
+        .await
+    }
+
+    /// Whether the router was paused for so long that the lease may have ended.
+    pub(super) fn may_have_ended(&self) -> bool {
+        self.may_have_ended.get()
+    }
+
+    /// Asks for the turn at those of `members` that have not given it yet.
+    pub(super) fn ask(&self, members: &[&'m Member], missed: &Missed<'m>) -> Asked<'m> {
+        let taken = self.taken.borrow();
+        let is_open =
+            |member: &&&Member| !missed.has(member) && taken.iter().all(|(other, _)| !other.is(member));
+        let open = members.iter().filter(is_open);
+        let open = open.filter(|_| !host::without(host::Rule::WritesTakeTurns));
+        open.map(|member| (*member, member.ask(&self.take, self.cx)))
+            .collect()
+    }
+
+    /// Awaits the answers. Returns the first server at which another worker has the turn. This worker then keeps the
+    /// turn only at the servers before that one, so that no two workers wait for each other.
+    pub(super) async fn answered(&self, asked: Asked<'m>, missed: &mut Missed<'m>) -> Option<&'m Member> {
+        let mut busy = Vec::new();
+        for (member, reply) in asked {
+            let reply = reply.await;
+            member.has_failed.set(matches!(reply, Reply::Failed { .. }));
+            match reply.kind() {
+                _ if member.has_failed.get() => missed.add(member, reply),
+                Kind::NotStored => busy.push(member),
+                kind => {
+                    let cas = reply.meta_flag(b'c').filter(|_| kind == Kind::Stored);
+                    self.taken.borrow_mut().push((member, cas));
+                }
+            }
+        }
+        let first = busy.into_iter().min_by_key(|member| member.rank)?;
+        drop(self.release_where(|member| member.rank > first.rank));
+        Some(first)
+    }
+
+    /// Asks one server until it gives the turn or fails. Returns false at the deadline.
+    pub(super) async fn wait_at(
+        &self,
+        member: &'m Member,
+        deadline: Micros,
+        missed: &mut Missed<'m>,
+    ) -> bool {
+        let began = self.cx.now();
+        for tried in 0.. {
+            if tried >= QUICK_TRIES {
+                self.pause(began).await;
+            }
+            if self.cx.now() >= deadline {
+                break;
+            }
+            if self.answered(self.ask(&[member], missed), missed).await.is_none() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Waits for a small part of the time since `began`.
+    pub(super) async fn pause(&self, began: Micros) {
+        let waited = Duration::from_micros(self.cx.now().0.saturating_sub(began.0));
+        self.cx
+            .sleep((waited / 64).clamp(Duration::from_micros(1), PAUSE_MAX))
+            .await;
+    }
+
+    fn release_where(&self, is_meant: impl Fn(&Member) -> bool) -> Vec<Option<Subrequest>> {
+        let mut taken = self.taken.borrow_mut();
+        let released = taken.extract_if(.., |(member, _)| is_meant(member));
+        // Also a server that is set aside must not keep the item.
+        let release = |(member, cas): (&Member, Option<u64>)| {
+            Some(self.cx.ask(&member.handle, &Rc::new(self.take.end_turn(cas?))))
+        };
+        released.map(release).collect()
+    }
+
+    /// Gives the turn back at once. The future says whether this worker has had it all the time.
+    pub(super) fn release(&self, missed: &Missed<'m>) -> impl Future<Output = bool> + use<> {
+        drop(self.release_where(|member| missed.has(member)));
+        let replies = self.release_where(|_| true);
+        async move {
+            let mut was_kept = true;
+            for reply in replies.into_iter().flatten() {
+                was_kept &= !matches!(reply.await.kind(), Kind::NotFound | Kind::Exists);
+            }
+            was_kept
+        }
+    }
+}
+
+/// Whether a write has the turn of the key at this server, or `None` if the server fails. The question is sent before
+/// the first poll.
+pub(super) fn is_taken_at(
+    member: &Member,
+    request: &OwnedRequest,
+    cx: &TaskContext,
+) -> impl Future<Output = Option<bool>> + use<> {
+    let reply = member.ask(&Rc::new(request.ask_for_turn()), cx);
+    async move {
+        Some(reply.await)
+            .filter(|reply| !reply.failed())
+            .map(|reply| reply.is_hit())
+    }
+}

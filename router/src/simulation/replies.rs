@@ -1,0 +1,113 @@
+//! Replies that depend on a certain order of requests, or on a certain setting, which seeds seldom choose.
+
+use std::time::Duration;
+
+use host::Rule;
+use host::simulation::Link;
+use tokio::time::sleep;
+
+use super::plan::{Cluster, Extra};
+use super::script::{SECOND, Talk, cluster, in_cluster, in_cluster_without, set_links};
+
+#[test]
+fn a_pipelined_read_never_sees_the_write_behind_it() {
+    in_cluster(cluster(1, 2), async |world| {
+        // The get of a late server is repeated at another one, when the set could have arrived there.
+        set_links(&world, 1, Link::Slow(Duration::from_millis(15)));
+        let mut talk = Talk::with(&world, 0).await;
+        for (number, read) in (0..60).zip(["get", "gets"].into_iter().cycle()) {
+            let key = format!("order:{number}");
+            let requests = format!("{read} {key}~set {key} 0 0 1~1~{read} {key}~set {key} 0 0 1~2~");
+            let (mut lines, _) = talk.ask(&requests, 4).await;
+            lines.retain(|line| !line.starts_with("VALUE"));
+            assert_eq!(lines, ["END", "STORED", "1", "END", "STORED"], "{read} {key}");
+        }
+    });
+}
+
+#[test]
+fn requests_that_wait_for_each_other_get_an_error_at_the_deadline() {
+    let replies = |rule| {
+        let with_rules = Cluster {
+            extra: Extra::RowsAndRateLimit,
+            ..cluster(1, 2)
+        };
+        in_cluster_without(rule, with_rules, async |world| {
+            let mut talk = Talk::with(&world, 0).await;
+            let requests = "get row:901~delete row:901~get row:901 row:902~set row:901 0 0 1~x~";
+            let (lines, _) = talk.ask(requests, 4).await;
+            let (after, took) = Talk::with(&world, 0).await.ask("incr row:901 1~", 1).await;
+            assert!(
+                !after[0].contains("SERVER_ERROR") && took < SECOND,
+                "{after:?} after {took:?}"
+            );
+            lines
+        })
+    };
+    assert_eq!(replies(None), ["END", "NOT_FOUND", "END", "STORED"]);
+    let stuck = replies(Some(Rule::WritesWaitAtTheRoot));
+    assert!(
+        stuck.iter().any(|line| line.starts_with("SERVER_ERROR")),
+        "{stuck:?}"
+    );
+}
+
+#[test]
+fn no_value_returns_after_a_failed_write_was_answered_as_a_miss() {
+    let returning = |rule, copies| {
+        let hiding = Cluster {
+            hides_errors: true,
+            ..cluster(2, copies)
+        };
+        in_cluster_without(rule, hiding, async |world| {
+            let writes = [
+                "incr K 1~",
+                "decr K 1~",
+                "cas K 0 0 1 1~x~",
+                "append K 0 0 1~x~",
+                "replace K 0 0 1~x~",
+                "touch K 0~",
+                "ma K~",
+                "ms K 1 MP~x~",
+            ];
+            let (mut talk, mut returning) = (Talk::with(&world, 0).await, 0);
+            for key in 0..writes.len() {
+                assert_eq!(talk.ask(&format!("set k{key} 0 0 1~5~"), 1).await.0, ["STORED"]);
+            }
+            (0..3).for_each(|server| set_links(&world, server, Link::Refuses));
+            sleep(3 * SECOND).await;
+            for (key, write) in writes.iter().enumerate() {
+                let (reply, _) = talk.ask(&write.replace('K', &format!("k{key}")), 1).await;
+                assert!(
+                    ["NOT_FOUND", "NOT_STORED", "NF", "NS"].contains(&&*reply[0]),
+                    "{write}: {reply:?}"
+                );
+            }
+            (0..3).for_each(|server| set_links(&world, server, Link::Open));
+            sleep(20 * SECOND).await;
+            for key in 0..writes.len() {
+                returning += usize::from(talk.ask(&format!("get k{key}~"), 1).await.0 != ["END"]);
+            }
+            returning
+        })
+    };
+    assert_eq!([1, 2].map(|copies| returning(None, copies)), [0, 0]);
+    assert!(returning(Some(Rule::HiddenErrorsDelete), 1) > 0);
+}
+
+#[test]
+fn a_long_gat_stops_when_its_client_has_gone() {
+    in_cluster(cluster(1, 1), async |world| {
+        (0..3).for_each(|server| set_links(&world, server, Link::Slow(Duration::from_millis(4))));
+        let mut talk = Talk::with(&world, 0).await;
+        let stores = format!("set k 0 0 1000~{}~set last 0 0 1~x~", "x".repeat(1000));
+        assert_eq!(talk.ask(&stores, 2).await.0, ["STORED"; 2]);
+        Talk::with(&world, 0)
+            .await
+            .ask(&format!("gat 900{} last~", " k".repeat(20_000)), 0)
+            .await;
+        sleep(10 * SECOND).await;
+        assert_eq!(talk.ask("mg last t~", 1).await.0, ["HD t-1"]);
+        assert_ne!(talk.ask("mg k t~", 1).await.0, ["HD t-1"]);
+    });
+}

@@ -1,0 +1,106 @@
+//! Runs a test's own requests and faults in a simulated cluster.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::Rule;
+use host::simulation::{self, Dice, Link, Setup, Stream, connect, elapsed};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::time::sleep;
+
+use super::plan::{Cluster, Coordinator, Extra, Plan, Pool, Process, ServerKind, Weather};
+use super::router::PORT;
+use super::story;
+use super::world::World;
+use crate::OnPartition;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) fn cluster(routers: usize, copies: usize) -> Cluster {
+    Cluster {
+        weather: Weather::Calm,
+        routers,
+        workers: 1,
+        coordinator: match routers {
+            1 => Coordinator::None,
+            _ => Coordinator::Separate,
+        },
+        on_partition: OnPartition::Serve,
+        pool: Pool::Sharded,
+        copies,
+        zones: 0,
+        extra: Extra::Nothing,
+        servers: 3,
+        server_kind: ServerKind::Node,
+        server_timeout: SECOND,
+        latency_max_ms: 0,
+        clocks_differ_ms: 0,
+        names_ttl: None,
+        has_second_pool: false,
+        idle_router: None,
+        ..Plan::draw(0).cluster
+    }
+}
+
+/// Runs `script` in a cluster that has started and come to rest.
+pub(super) fn in_cluster<T: 'static>(
+    cluster: Cluster,
+    script: impl AsyncFnOnce(Rc<World>) -> T + 'static,
+) -> T {
+    in_cluster_without(None, cluster, script)
+}
+
+/// The same with routers that ignore a rule.
+pub(super) fn in_cluster_without<T: 'static>(
+    rule: Option<Rule>,
+    cluster: Cluster,
+    script: impl AsyncFnOnce(Rc<World>) -> T + 'static,
+) -> T {
+    let setup = Setup {
+        seed: 0,
+        latency_max_ms: 0,
+        without: rule.map(|rule| format!("{rule:?}")),
+        prints_traffic: false,
+    };
+    simulation::run(setup, async move {
+        let world = World::new(cluster, &mut Dice(0));
+        assert!(story::start(&world).await, "{:?}", world.broken.borrow());
+        sleep(5 * SECOND).await;
+        script(world).await
+    })
+}
+
+/// Sets the links from all routers to a server.
+pub(super) fn set_links(world: &World, server: usize, link: Link) {
+    for router in &world.routers {
+        router
+            .machine
+            .set_link(world.machine(Process::Server(server)), link);
+    }
+}
+
+pub(super) struct Talk(BufReader<Stream>);
+
+impl Talk {
+    pub(super) async fn with(world: &World, router: usize) -> Self {
+        let address = (world.routers[router].machine.address(), PORT);
+        Self(BufReader::new(connect(address.into()).await.unwrap()))
+    }
+
+    /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
+    pub(super) async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
+        let (began, mut lines) = (elapsed(), Vec::<String>::new());
+        self.0
+            .write_all(requests.replace('~', "\r\n").as_bytes())
+            .await
+            .unwrap();
+        while replies > 0 {
+            let mut line = String::new();
+            assert!(self.0.read_line(&mut line).await.unwrap() > 0);
+            let follows_header = lines.last().is_some_and(|last| last.starts_with("VALUE"));
+            replies -= usize::from(!line.starts_with("VALUE") && !follows_header);
+            lines.push(line.trim_end().to_owned());
+        }
+        (lines, elapsed() - began)
+    }
+}
