@@ -75,6 +75,8 @@ router:
     annotations: {}
     # The port for TLS clients, with `tlsSecret`.
     tlsPort: 11212
+    # true: clients connect to the routers of their own zone, if it has one. Empty: true if the pool has copies.
+    preferOwnZone:
   # TLS for clients. Name of a Secret with tls.crt and tls.key.
   tlsSecret: ""
   # true: the Service and the network policy offer only the TLS port.

@@ -193,6 +193,24 @@ fn pods_listen_on_both_kinds_of_addresses() {
 }
 
 #[test]
+fn clients_prefer_the_routers_of_their_zone_if_the_pool_has_copies() {
+    for (settings, prefers) in [
+        ("router.copies=1", false),
+        ("router.copies=2", true),
+        ("router.replicated=true", true),
+        ("router.service.preferOwnZone=true", true),
+        ("router.copies=3,router.service.preferOwnZone=false", false),
+    ] {
+        let Some(rendered) = render(settings) else { return };
+        assert_eq!(
+            rendered.contains("trafficDistribution: Prefer"),
+            prefers,
+            "{settings}"
+        );
+    }
+}
+
+#[test]
 fn an_unknown_value_is_refused_with_its_name() {
     for (setting, name) in [("nodes.replica=5", "replica"), ("routers.replicas=5", "routers")] {
         let mut helm = Command::new("helm");

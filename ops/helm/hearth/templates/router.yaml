@@ -107,6 +107,11 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.router.service.type }}
+  {{- $choice := toString .Values.router.service.preferOwnZone }}
+  {{- if or (eq $choice "true") (and (ne $choice "false") (or .Values.router.replicated (gt (int .Values.router.copies) 1))) }}
+  # Kubernetes 1.35 has renamed the value.
+  trafficDistribution: {{ semverCompare ">=1.35-0" .Capabilities.KubeVersion.Version | ternary "PreferSameZone" "PreferClose" }}
+  {{- end }}
   selector: {{ include "hearth.selector" . | nindent 4 }}
     app.kubernetes.io/component: router
   ports:
