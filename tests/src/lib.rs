@@ -13,6 +13,7 @@ mod config_maps;
 pub mod database;
 pub mod etcd;
 pub mod eventually;
+pub mod every_command;
 pub mod fake;
 pub mod fault;
 pub mod files;

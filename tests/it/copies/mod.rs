@@ -6,6 +6,7 @@ mod kubernetes;
 mod leaving;
 mod locks;
 mod number;
+mod one_server;
 mod pool;
 mod races;
 mod refill;

@@ -17,10 +17,18 @@ enum Read {
     Get,
     Multiget,
     MetaGet,
+    Gets,
+    MetaGetWithUnique,
 }
 
 impl Read {
-    const ALL: [Self; 3] = [Self::Get, Self::Multiget, Self::MetaGet];
+    const ALL: [Self; 5] = [
+        Self::Get,
+        Self::Multiget,
+        Self::MetaGet,
+        Self::Gets,
+        Self::MetaGetWithUnique,
+    ];
 
     #[track_caller]
     fn assert_hits(self, client: &mut Client, keys: &Keys) {
@@ -29,6 +37,19 @@ impl Read {
                 Self::Multiget => return keys.assert_hits(client, "in a multiget"),
                 Self::Get => client.get(name),
                 Self::MetaGet => client.try_meta_get(name).expect("a reply").expect("no error"),
+                Self::Gets => {
+                    assert!(client.ask(&format!("gets {name}")).starts_with("VALUE"), "{name}");
+                    let value = client.read_line();
+                    client.expect("END\r\n");
+                    Some(value.into_bytes())
+                }
+                Self::MetaGetWithUnique => {
+                    assert!(
+                        client.ask(&format!("mg {name} c f v")).starts_with("VA"),
+                        "{name}"
+                    );
+                    Some(client.read_line().into_bytes())
+                }
             };
             assert!(value.map(text) == Some(keys.value(name)), "{self:?} {name}");
         }
@@ -73,8 +94,8 @@ fn reads_stay_in_the_zone(pool: &Pool) {
 }
 
 fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
-    for (router, read) in Read::ALL.into_iter().enumerate() {
-        let (keys, mut client) = (large_keys(&format!("evicted{router}")), pool.client(router));
+    for (router, read) in (0..pool.routers.len()).cycle().zip(Read::ALL) {
+        let (keys, mut client) = (large_keys(&format!("evicted{read:?}")), pool.client(router));
         keys.store(&mut client);
         for place in pool.near(router) {
             let mut server = pool.servers[place].client();
