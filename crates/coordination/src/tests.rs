@@ -167,6 +167,32 @@ async fn a_routers_own_store_passes_and_outlives_it() {
 }
 
 #[tokio::test]
+async fn the_own_store_reads_and_renews_while_a_change_waits_for_the_disk() {
+    let (folder, disk) = (tempfile::tempdir().unwrap(), host::disk::Disk::start().unwrap());
+    let own = Own::open(Some((&disk, folder.path())));
+    let session = own.open_session(PATIENCE).await.unwrap();
+    let (release, held) = std::sync::mpsc::channel::<()>();
+    let swap = Swap {
+        key: "/a".to_owned(),
+        expected: 0,
+        value: Some("1".to_owned()),
+        session: None,
+    };
+    let meanwhile = async {
+        own.renew(session).await.unwrap();
+        assert_eq!(
+            own.read("/").await.unwrap().records,
+            [],
+            "an unsaved change is invisible"
+        );
+        drop(release);
+    };
+    let (_, swapped, ()) = tokio::join!(biased; disk.run(move |_| held.recv()), own.swap(swap), meanwhile);
+    assert!(matches!(swapped, Ok(Swapped::Done(_))));
+    assert_eq!(values(&own.read("/").await.unwrap()), [("/a", "1")]);
+}
+
+#[tokio::test]
 async fn another_routers_store_passes() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

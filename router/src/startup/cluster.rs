@@ -46,7 +46,6 @@ pub(super) fn coordinator(
     options: &Options,
     etcd: Option<Arc<Etcd>>,
     access: &Access,
-    disk: &Disk,
 ) -> Result<(Option<Arc<dyn Store>>, axum::Router), StartError> {
     let store: Arc<dyn Store> = match (&options.coordinator, etcd) {
         (None, _) => return Ok((None, axum::Router::new())),
@@ -66,7 +65,9 @@ pub(super) fn coordinator(
         }
         (_, Some(etcd)) => etcd,
         (_, None) => {
-            let own = Arc::new(Own::open(options.spool.as_deref().map(|folder| (disk, folder))));
+            // With a thread of their own, the records do not wait for the pending deletes.
+            let disk = Disk::start().map_err(StartError::Thread)?;
+            let own = Arc::new(Own::open(options.spool.as_deref().map(|folder| (&disk, folder))));
             return Ok((Some(Arc::clone(&own) as _), served::routes(own)));
         }
     };

@@ -75,7 +75,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         Some(_) => addresses::reachable(bound, &checked.config, &host),
         None => bound,
     };
-    let (coordinator, store_routes) = cluster::coordinator(&options, checked.etcd.clone(), &access, &disk)?;
+    let (coordinator, store_routes) = cluster::coordinator(&options, checked.etcd.clone(), &access)?;
     let Assembled {
         shared,
         common,

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use host::disk::{Disk, Survives};
+use host::disk::{Disk, Files, Survives};
 use tracing::warn;
 
 use super::table::Table;
@@ -12,7 +12,7 @@ use super::table::Table;
 /// The start of the store file's first line. The CRC-32 of the rest of the file follows it.
 const HEAD: &str = "hearth coordination store 1 ";
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct File(PathBuf, Disk);
 
 impl File {
@@ -22,6 +22,10 @@ impl File {
 
     pub(super) fn path(&self) -> &Path {
         &self.0
+    }
+
+    pub(super) const fn disk(&self) -> &Disk {
+        &self.1
     }
 
     /// Loads the table. `None` if the file is missing or corrupt.
@@ -46,12 +50,10 @@ impl File {
         }
     }
 
-    pub(super) fn write(&self, table: &Table) -> io::Result<()> {
+    pub(super) fn write(&self, files: &dyn Files, table: &Table) -> io::Result<()> {
         let body = serde_json::to_string(table)?;
         let text = format!("{}\n{body}", header(&body));
-        self.1
-            .files()
-            .replace(&self.0, text.as_bytes(), Survives::PowerFailure)
+        files.replace(&self.0, text.as_bytes(), Survives::PowerFailure)
     }
 }
 

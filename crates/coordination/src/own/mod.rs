@@ -1,11 +1,12 @@
 //! The router's built-in coordination store. It is kept in memory, and also in a file if it must survive a
-//! restart.
+//! restart. A change is visible only when it is saved. Reads and renewals of sessions do not wait for that.
 
 mod file;
 pub mod served;
 pub mod table;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,9 +22,24 @@ use table::Table;
 
 #[derive(Debug)]
 pub struct Own {
+    saved: Arc<Saved>,
+    /// It is locked for a whole change, so that each change begins with the result of the last one.
+    file: Arc<tokio::sync::Mutex<Option<File>>>,
+}
+
+#[derive(Debug)]
+struct Saved {
     table: Mutex<Table>,
-    file: Option<File>,
     revision: watch::Sender<Revision>,
+}
+
+impl Saved {
+    fn replace(&self, mut changed: Table) {
+        let mut table = self.table.lock();
+        changed.keep_renewals_of(&table);
+        self.revision.send_replace(changed.revision());
+        *table = changed;
+    }
 }
 
 impl Own {
@@ -33,58 +49,75 @@ impl Own {
         let saved = file.as_ref().and_then(File::read);
         let table = saved.unwrap_or_else(Table::after_all_earlier);
         Self {
-            revision: watch::Sender::new(table.revision()),
-            table: Mutex::new(table),
-            file,
+            saved: Arc::new(Saved {
+                revision: watch::Sender::new(table.revision()),
+                table: Mutex::new(table),
+            }),
+            file: Arc::new(tokio::sync::Mutex::new(file)),
         }
     }
 
-    /// Runs `work` on the current records. It copies them only if a session must end first.
-    fn look<T>(&self, work: impl FnOnce(&Table) -> T) -> Result<T, StoreError> {
-        let table = self.table.lock();
-        if table.is_current(clock::now()) {
-            return Ok(work(&table));
-        }
-        drop(table);
-        self.with(|table| Ok(work(table)))
-    }
-
-    /// Runs `work` on the current records, and saves the result.
-    fn with<T>(&self, work: impl FnOnce(&mut Table) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        let mut table = self.table.lock();
-        let mut changed = table.clone();
-        changed.expire(clock::now());
-        let answer = work(&mut changed)?;
-        if changed.revision() != table.revision()
-            && let Some(file) = &self.file
+    /// Runs `work`, which changes no record, on the current records. It waits only if a session must end first.
+    async fn at_once<T>(
+        &self,
+        work: impl FnOnce(&mut Table) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         {
-            // A change that cannot be saved is not applied. No thread that serves clients takes this lock.
-            let kept = file.write(&changed);
-            kept.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;
+            let mut table = self.saved.table.lock();
+            if table.is_current(clock::now()) {
+                return work(&mut table);
+            }
         }
-        self.revision.send_replace(changed.revision());
-        *table = changed;
-        Ok(answer)
+        self.change(work).await
+    }
+
+    /// Runs `work` on the current records, and saves the result. A change that cannot be saved is not applied.
+    async fn change<T>(
+        &self,
+        work: impl FnOnce(&mut Table) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let locked = Arc::clone(&self.file).lock_owned().await;
+        let (mut changed, now) = {
+            let table = self.saved.table.lock();
+            (table.clone(), clock::now())
+        };
+        let before = changed.revision();
+        changed.expire(now);
+        let answer = work(&mut changed)?;
+        let Some(file) = locked.clone().filter(|_| changed.revision() != before) else {
+            self.saved.replace(changed);
+            return Ok(answer);
+        };
+        // The disk's thread ends the change, also if the caller has stopped waiting.
+        let (saved, disk) = (Arc::clone(&self.saved), file.disk().clone());
+        let job = disk.run(move |files| {
+            let written = file.write(files, &changed);
+            written.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;
+            saved.replace(changed);
+            drop(locked);
+            Ok(())
+        });
+        job.await.map(|()| answer)
     }
 }
 
 #[async_trait]
 impl Store for Own {
     async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
-        self.look(|table| table.read(prefix))
+        self.at_once(|table| Ok(table.read(prefix))).await
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
-        self.with(|table| table.swap(swap))
+        self.change(|table| table.swap(swap)).await
     }
 
     /// Waits for a change of any record. It ignores the prefix, because the built-in store holds few other
     /// records.
     async fn watch(&self, _prefix: &str, since: Revision) -> Result<(), StoreError> {
         let changed = async {
-            let mut revision = self.revision.subscribe();
+            let mut revision = self.saved.revision.subscribe();
             loop {
-                let next_end = self.look(Table::next_end)?;
+                let next_end = self.at_once(|table| Ok(table.next_end())).await?;
                 let rest = next_end.map_or(WATCH_MAX, |end| end.saturating_duration_since(clock::now()));
                 tokio::select! {
                     biased;
@@ -99,13 +132,14 @@ impl Store for Own {
 
     async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
         let id = SessionId(host::random::u64() >> 1);
-        self.with(|table| {
+        self.change(|table| {
             table.open_session(id, ttl, clock::now());
             Ok(id)
         })
+        .await
     }
 
     async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
-        self.with(|table| table.renew(session, clock::now()))
+        self.at_once(|table| table.renew(session, clock::now())).await
     }
 }

@@ -72,6 +72,13 @@ impl Table {
         self.revision += u64::from(self.records.len() < before);
     }
 
+    /// Takes over the renewals that `other` has had since this table was copied from it.
+    pub(crate) fn keep_renewals_of(&mut self, other: &Self) {
+        for (session, end) in &mut self.ends {
+            *end = other.ends.get(session).map_or(*end, |renewed| *renewed.max(end));
+        }
+    }
+
     /// Whether [`Self::expire`] has nothing to do.
     pub(crate) fn is_current(&self, now: Instant) -> bool {
         self.ends.len() == self.sessions.len() && self.next_end().is_none_or(|end| now < end)
