@@ -346,9 +346,13 @@ impl Ledger {
     fn assign(&self, state: &mut LedgerState, pools: &[ReplicatedPool], in_use: &[usize]) {
         let mut unassigned = self.unassigned.lock();
         if !in_use.is_empty() && std::mem::take(&mut unassigned.is_damaged) {
-            in_use
-                .iter()
-                .for_each(|number| state.carry_over(*number, EVERYTHING));
+            for number in in_use {
+                state.will_empty(
+                    *number,
+                    "the list of pending deletes in the --state folder is damaged",
+                );
+                state.carry_over(*number, EVERYTHING);
+            }
             state.save_doubts();
         }
         for recovered in std::mem::take(&mut unassigned.format_1) {

@@ -57,6 +57,11 @@ pub use tasks::sweep::{Pace, SweepOrder, Swept};
 pub mod internal {
     pub use crate::keys::own_items::turns::{is_turn, turn_of};
 
+    /// When the router's read lease for a copy ends, in the microseconds of the clock. 0 if it has none.
+    pub fn lease_end(server: &crate::ServerBacklog) -> u64 {
+        server.readable_until.load(std::sync::atomic::Ordering::Acquire)
+    }
+
     /// Whether the router may read from this server as far as its leases go.
     pub fn has_read_lease(ledger: &crate::Ledger, server: &crate::ServerBacklog) -> bool {
         server.has_read_lease() && !ledger.check_lease().is_zero()

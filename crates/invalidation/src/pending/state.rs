@@ -12,6 +12,7 @@ use ahash::AHashMap;
 use servers::clock;
 use servers::server::{Address, unpinned};
 use tokio::sync::Notify;
+use tracing::warn;
 
 use crate::keys::backlog::EVERYTHING;
 use crate::keys::recent_patterns::RecentPatterns;
@@ -484,6 +485,10 @@ impl LedgerState {
             account.backlog.add(key, since_unix, room_bytes)
         });
         let sequence = added.sequence;
+        if let Some(saved) = added.to_save.as_ref().filter(|saved| ***saved != *key) {
+            debug_assert_eq!(**saved, *EVERYTHING);
+            self.will_empty(account, "its pending deletes need more room than --spool-limit");
+        }
         if let Some(key) = added.to_save {
             self.accounts[account].totals.enqueued += 1;
             self.enqueued += 1;
@@ -503,6 +508,14 @@ impl LedgerState {
         sequence
     }
 
+    /// Logs why a server loses all its items.
+    pub(crate) fn will_empty(&self, account: usize, why: &str) {
+        warn!(
+            server = self.accounts[account].name,
+            "the server will be emptied, because {why}"
+        );
+    }
+
     /// Adds a pending delete that replaces an earlier entry, such as a timed-out write. Other routers may
     /// already block its key, so the next announcement must keep blocking it.
     pub(crate) fn carry_over(&mut self, account: usize, key: &[u8]) {
@@ -512,6 +525,7 @@ impl LedgerState {
 
     pub(crate) fn add_doubt(&mut self, account: usize, mut doubt: Unanswered) {
         if self.accounts[account].late_keys() + doubt.writes.keys.len() > LATE_KEYS_MAX {
+            self.will_empty(account, "too many of its writes have timed out");
             doubt.writes.keys = BTreeSet::from([Text(EVERYTHING.into())]);
         }
         let id = self.new_id();
@@ -521,6 +535,7 @@ impl LedgerState {
 
     pub(crate) fn add_key_set(&mut self, account: usize, keys: KeySet) -> Need {
         if self.accounts[account].pattern_bytes() + keys.bytes() > PATTERNS_MAX_BYTES {
+            self.will_empty(account, "it has missed too many deletes by prefix");
             return Need {
                 account,
                 sequence: self.add(account, EVERYTHING),

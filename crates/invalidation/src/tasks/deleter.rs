@@ -224,7 +224,12 @@ impl Deleter {
             if let Some(deletes) = self.long_backlog().filter(|_| !has_weighed) {
                 has_weighed = true;
                 if !self.ledger.is_proxy(server).await? && has_few_items(&mut connection, deletes).await? {
-                    self.ledger.state.lock().add(self.gate.number, EVERYTHING);
+                    let why = format!(
+                        "its {deletes} pending deletes would take more than {REPLAY_MAX_SECONDS} s at --replay-rate"
+                    );
+                    let mut state = self.ledger.state.lock();
+                    state.will_empty(self.gate.number, &why);
+                    state.add(self.gate.number, EVERYTHING);
                 }
             }
             let job = {
