@@ -62,6 +62,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(options: &Options, threads: usize, tls: Tls) -> Self {
+        let client_memory = (options.client_memory / threads).max(2 * options.max_item_size);
         Self {
             limits: RequestLimits {
                 value_len_bytes: options.max_item_size,
@@ -70,6 +71,8 @@ impl Settings {
             upstream: connection::UpstreamConfig {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
                 max_inflight: options.max_inflight.max(1),
+                window_max_bytes: (client_memory / 8).clamp(1 << 20, 8 << 20),
+                waiting_max_bytes: client_memory.max(64 << 20),
                 tls: tls.clone(),
             },
             flush: options.flush_policy(),
@@ -80,7 +83,7 @@ impl Settings {
             version_string: options.version_string.clone(),
             advertise: options.advertise.clone(),
             conn_limit: options.conn_limit,
-            client_memory: (options.client_memory / threads).max(2 * options.max_item_size) as u64,
+            client_memory: client_memory as u64,
             batch_delay: options.batch_delay,
             busy_poll: options.busy_poll,
             threads,

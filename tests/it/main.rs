@@ -57,6 +57,7 @@ mod models;
 mod narrow_doubt;
 mod operator;
 mod operator_mistakes;
+mod overload;
 mod packages;
 mod pipelining;
 mod read_your_writes;

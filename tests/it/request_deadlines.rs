@@ -96,7 +96,7 @@ fn a_server_that_is_still_sending_is_not_given_up() {
     args.extend(["--server-timeout", "1s", "--timeouts-until-tko", "1"]);
     let router = Process::start(Program::Router, &args);
     let mut client = Client::connect(router.addr());
-    client.exchange("get slow\r\n", "END\r\n");
+    assert_eq!(client.get("slow"), Some(b"xxxxxxxxx".to_vec()));
     eventually(PATIENCE, "the server answers others", || {
         match client.get("quick") {
             Some(_) => Ok(()),

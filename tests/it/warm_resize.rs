@@ -278,21 +278,20 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
     let state = folder.path().display().to_string();
     let args = ["--state", &state, "--migration-rate", "1"];
     let (servers, mut router) = start(Program::CacheNode, 4, &args);
-    let (old, new) = (&servers[..4], &servers[4]);
     let names: Vec<String> = (0..500).map(|key| format!("key-{key}")).collect();
     let mut client = Client::connect(router.addr());
     names.iter().for_each(|name| client.set(name, "v"));
     change(&router, &servers.iter().collect::<Vec<_>>());
-    old.iter().for_each(Process::freeze);
-    let gets: String = names.iter().map(|name| format!("get {name}\r\n")).collect();
-    client.send(gets);
-    let mut direct = Client::connect(new.addr());
-    eventually(PATIENCE, "keys are claimed", || match direct.stat("curr_items") {
-        0..5 => Err("hardly any".to_owned()),
-        _ => Ok(()),
+    eventually(PATIENCE, "keys move", || match told(&router) {
+        told if told["phase"] == "pull" => Ok(()),
+        told => Err(told.to_string()),
     });
     router.kill();
-    old.iter().for_each(|server| server.signal(Signal::CONT));
+    // A claim stands only for a moment, so the test makes those that the router could have left.
+    let mut direct = Client::connect(servers[4].addr());
+    for name in &names {
+        direct.ask(&format!("add {name} 1213355080 5 0\r\n"));
+    }
     let list: Vec<String> = servers.iter().map(|server| server.addr().to_string()).collect();
     let router = Process::start(
         Program::Router,

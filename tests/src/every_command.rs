@@ -66,7 +66,7 @@ impl Run {
 pub fn wrong_replies(addrs: &[SocketAddr], allowances: Allowances, meanwhile: impl FnOnce()) -> Vec<String> {
     let run = &Run {
         workload: Mutex::new(Workload::new("any:")),
-        began: Instant::now(),
+        began: crate::clock::now(),
         is_over: AtomicBool::new(false),
     };
     thread::scope(|scope| {

@@ -99,6 +99,7 @@ pub struct Report {
     pub errors_per_second: f64,
     /// The misses per second by reason. A router of an earlier release reports none.
     pub miss_reasons: miss_reason::ByReason,
+    pub recent: crate::overload::Recent,
     pub unready: Option<String>,
     pub unready_code: Option<Unready>,
     /// Why the configuration file was refused.

@@ -7,6 +7,7 @@
 pub mod key_text;
 pub mod keys;
 pub mod misses;
+pub mod overload;
 pub mod pending;
 pub mod preview;
 pub mod refusal;

@@ -206,7 +206,7 @@ const chart = (() => {
       const placeMark = (mark) => {
         if (self.spec.small || self.spec.compact) return [mark, null, 0];
         const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), room = Math.max(place, width - place) - 8;
-        for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length)}…`;
+        for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length).replace(/[\s:]*(about )?[\d,.]*$/, "")}…`;
         const size = text.getComputedTextLength() + 8;
         const near = marks.slice(marks.indexOf(mark) + 1).filter((other) => x(other.at) < place + size).length;
         const before = marks.slice(0, marks.indexOf(mark)).filter((other) => x(other.at) > place - size).length;

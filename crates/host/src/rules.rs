@@ -46,6 +46,9 @@ pub enum Rule {
     MissedServersAreAnnouncedFirst,
     HiddenErrorsDelete,
     ItemsMoveBeforeWrites,
+    PausesAreExcused,
+    WindowsShrink,
+    SecondTriesHaveABudget,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

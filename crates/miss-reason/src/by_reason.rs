@@ -66,7 +66,7 @@ impl ByReason {
                 "are keys that moved to another server without their values: the cache refills by itself, and a warm change helps next time"
             }
             Reason::Unavailable => {
-                "are keys of a server that does not answer or may not be read: bring the server back, or replace it"
+                "are keys of a server that was down, overloaded or not to be read: bring the server back or relieve it, if that lasts"
             }
             Reason::Unknown => {
                 "have no known reason: cache-node servers can tell it, also for keys that other routers or clients write"

@@ -62,6 +62,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         misses_per_second: own.traffic.misses_per_second,
         errors_per_second: own.traffic.errors_per_second,
         miss_reasons: own.traffic.miss_reasons,
+        recent: own.recent,
         unready: own.unready,
         unready_code: admin.unready(),
         config_error: status.last_error,

@@ -12,6 +12,7 @@ mod latency;
 mod lost_router;
 mod new_address;
 mod obstacles;
+mod overload;
 mod page;
 mod peers;
 mod prefix;

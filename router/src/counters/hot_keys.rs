@@ -24,8 +24,8 @@ const SAMPLES_MIN: u64 = 64;
 /// A key is reported as hot only if it has certainly been sampled this often.
 const COUNT_MIN: u64 = 4;
 /// The last minute consists of this many periods. The oldest is forgotten when a new one begins.
-const PERIODS: usize = 6;
-const PERIOD_MICROS: u64 = 10_000_000;
+pub(super) const PERIODS: usize = 6;
+pub(super) const PERIOD_MICROS: u64 = 10_000_000;
 
 /// The share of all requests above which a key is hot in a pool of `servers` servers: 3 % of one server's
 /// load.

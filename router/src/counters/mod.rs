@@ -4,6 +4,7 @@
 
 pub(crate) mod closed;
 pub(crate) mod hot_keys;
+pub(crate) mod large_keys;
 pub(crate) mod misses;
 pub(crate) mod prefixes;
 
@@ -12,6 +13,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
+use large_keys::{Carried, LargeKeys};
 use misses::MissLog;
 use parking_lot::Mutex;
 use prefixes::{ByPrefix, Prefixes};
@@ -115,6 +117,8 @@ macro_rules! worker_counters {
             pub replies: ByKind,
             /// Counts the requests that no server replied to, by error.
             pub failures: ByError,
+            /// The replies to meta gets, which do not name their keys. The servers' counters have the others.
+            pub large_keys: LargeKeys,
             $(#[doc = $about] pub $field: Counter,)+
         }
 
@@ -136,6 +140,8 @@ worker_counters! {
         "Clients that were closed because they used most of the memory for clients (--client-memory)";
     client_memory "router_client_memory_bytes" []
         "Memory used by partly received requests and unread replies";
+    values_dropped "router_values_requested_again_total" []
+        "Values for which there was no memory when they arrived, and which were requested again later";
     logins "router_client_logins_total" [] "Successful logins of clients";
     logins_refused "router_client_logins_refused_total" ["auth_errors"] "Failed logins of clients";
     bytes_read "router_client_read_bytes_total" ["bytes_read"] "Bytes received from clients";
@@ -203,6 +209,8 @@ pub(crate) struct ServerCounters {
     more_hits: Counter,
     more_misses: Counter,
     pub errors: ByError,
+    /// Requests that had to wait for room in the window.
+    pub queued: Counter,
     pub bytes_read: Counter,
     pub bytes_written: Counter,
     pub tkos: Counter,
@@ -214,6 +222,7 @@ pub(crate) struct ServerCounters {
     /// The connection's [`ServerState`], stored as a number.
     pub state: Counter,
     pub latency: ByFamily,
+    pub large_keys: LargeKeys,
 }
 
 impl ServerCounters {
@@ -232,6 +241,12 @@ impl ServerCounters {
         self.more_hits.add(found.saturating_sub(1));
         self.more_misses
             .add(missing - u64::from(found == 0 && missing > 0));
+    }
+
+    /// Counts keys whose reply is counted with other keys.
+    pub(crate) fn count_more_keys(&self, keys: usize, found: usize) {
+        self.more_hits.add(found as u64);
+        self.more_misses.add(keys.saturating_sub(found) as u64);
     }
 
     /// Returns the server's request, hit and miss counts. Each key of a multi-get counts separately, as in
@@ -305,6 +320,28 @@ impl Registry {
     /// The popular keys of the last minute.
     pub(crate) fn recent_keys(&self) -> Vec<HotKey> {
         hot_keys::recent(&self.hot_keys.lock(), servers::clock::micros())
+    }
+
+    /// The keys whose large values have crossed the links to the servers in the last minute.
+    pub(crate) fn large_keys(&self) -> BTreeMap<Vec<u8>, Carried> {
+        let (mut all, now) = (BTreeMap::<_, Carried>::new(), servers::clock::micros());
+        let connections = self
+            .destinations()
+            .into_iter()
+            .flat_map(|(_, connections)| connections);
+        let mut counted = Vec::from_iter(connections.flat_map(|one| one.counters.large_keys.recent(now)));
+        counted.extend(
+            self.workers
+                .lock()
+                .iter()
+                .flat_map(|worker| worker.large_keys.recent(now)),
+        );
+        for (key, carried) in counted {
+            let sum = all.entry(key).or_default();
+            sum.values += carried.values;
+            sum.bytes += carried.bytes;
+        }
+        all
     }
 
     pub(crate) fn prefixes(&self) -> ByPrefix {

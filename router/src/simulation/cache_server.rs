@@ -16,9 +16,11 @@ use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::sleep;
 
+use super::capacity::Capacity;
 use super::plan::ServerKind;
 
 pub(super) const PORT: u16 = 11211;
+const LONG_REPLY_BYTES: usize = 16 << 10;
 const FIRST_STARTS_WITHIN: Duration = Duration::from_millis(20);
 const FOREIGN_KEYS: usize = 24;
 const LIST: &[u8] = b"lru_crawler metadump";
@@ -32,6 +34,7 @@ pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>);
 struct Running {
     server: CacheServer,
     kind: ServerKind,
+    capacity: Rc<Capacity>,
     pid: usize,
     /// Wakes all connections after a `hearth` command, so that each notices if the command has fenced it off.
     fenced: Notify,
@@ -55,7 +58,7 @@ fn ask(process: &mut Process, request: &str) -> BytesMut {
 }
 
 impl CacheServer {
-    pub(super) fn start(machine: Machine, kind: ServerKind, saved: Option<Saved>) -> Self {
+    pub(super) fn start(machine: Machine, kind: (ServerKind, Rc<Capacity>), saved: Option<Saved>) -> Self {
         Self::start_with(machine, kind, move || {
             Process::start(random::u64(), now(), saved.as_ref())
         })
@@ -63,7 +66,7 @@ impl CacheServer {
 
     /// Starts another application's server. It has run for an hour, and has its own values for the same keys.
     pub(super) fn start_foreign(machine: Machine, kind: ServerKind) -> Self {
-        Self::start_with(machine, kind, || {
+        Self::start_with(machine, (kind, Rc::default()), || {
             let mut process = Process::start(random::u64(), UnixSeconds(now().0 - 3600), None);
             for key in 0..FOREIGN_KEYS {
                 ask(&mut process, &format!("set row:{key} 0 0 6\r\ntheirs\r\n"));
@@ -80,7 +83,11 @@ impl CacheServer {
         })
     }
 
-    fn start_with(machine: Machine, kind: ServerKind, start: impl FnOnce() -> Process + 'static) -> Self {
+    fn start_with(
+        machine: Machine,
+        (kind, capacity): (ServerKind, Rc<Capacity>),
+        start: impl FnOnce() -> Process + 'static,
+    ) -> Self {
         let server = Self::default();
         let (own, is_restart) = (server.clone(), elapsed() > FIRST_STARTS_WITHIN);
         machine.start(async move {
@@ -88,6 +95,7 @@ impl CacheServer {
             let running = Rc::new(Running {
                 server: own,
                 kind,
+                capacity,
                 // Use process id 1 half of the time: in a container, a restarted server has the same id as
                 // before.
                 pid: match [1, 2 + random::below(30_000)][random::below(2)] {
@@ -128,9 +136,18 @@ impl Running {
                 continue;
             }
             let served = self.execute(&mut connection, &mut input, &mut out);
+            match self.capacity.send(&out, &mut stream).await {
+                Ok(true) => out.clear(),
+                Ok(false) => {}
+                Err(_) => return,
+            }
             // Sometimes yield between pipelined requests. A real server has several threads, so other
             // connections' requests can run in between.
             if served == Served::More && !input.is_empty() {
+                // The node goes on only when long replies have left.
+                if out.len() >= LONG_REPLY_BYTES && stream.write_all(&out.split()).await.is_err() {
+                    return;
+                }
                 if random::below(8) == 0 {
                     yield_now().await;
                 }

@@ -7,7 +7,8 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use super::plan::{Cluster, Extra};
-use super::script::{SECOND, Talk, cluster, in_cluster, set_links};
+use super::script::{SECOND, cluster, in_cluster, set_links};
+use super::talk::Talk;
 use super::world::World;
 
 const ROUND_TRIP: Duration = Duration::from_millis(4);

@@ -219,8 +219,10 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) -> bool {
 /// Returns the longest time for which one of those keys was missed, or a write was refused.
 pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     let weather = world.cluster.weather;
-    if matches!(weather, Weather::Storm | Weather::Bumpy | Weather::ServerAway)
-        || weather == Weather::SickRouter(router)
+    if matches!(
+        weather,
+        Weather::Storm | Weather::Bumpy | Weather::ServerAway | Weather::Spike
+    ) || weather == Weather::SickRouter(router)
     {
         return Duration::ZERO;
     }

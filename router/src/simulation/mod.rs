@@ -11,6 +11,8 @@ mod plan;
 mod copies;
 mod identity;
 
+mod capacity;
+
 mod cache_server;
 mod coordinator;
 mod scenes;
@@ -32,11 +34,16 @@ mod commands;
 mod load;
 mod prefix;
 
+mod talk;
+
+mod spike;
+
 mod story;
 
 mod runner;
 mod script;
 
+mod busy;
 mod costs;
 mod regressions;
 mod replies;

@@ -37,6 +37,8 @@ pub(super) enum Weather {
     ServerAway,
     /// The servers of a pool with copies restart empty, one at a time. No item may be lost.
     Rolling,
+    /// Clients ask for more than the servers can do. No work may be wasted, and no item lost permanently.
+    Spike,
     /// Any fault can happen. Items may be lost, but no client may read an outdated value.
     Storm,
 }
@@ -175,6 +177,10 @@ pub(super) enum What {
     Restart(Process, End, Folder),
     Pause(Process),
     Disk(usize, DiskState),
+    /// Clients ask for so many times the capacity of the servers.
+    Spike {
+        times: u32,
+    },
     /// Sets the state of the network link from a router to a process, and of the link back.
     Links(usize, Process, Link, Link),
     /// Disrupts the network links between one router and all servers.
@@ -409,7 +415,9 @@ impl Cluster {
         Some(match (self.weather, dice.below(20)) {
             (Weather::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
             (Weather::Calm, 3..5) => What::Routes(Edit::Harmless),
-            (Weather::Calm | Weather::Rolling, _) | (Weather::Bumpy, 0..10) => self.draw_list(dice),
+            (Weather::Calm | Weather::Rolling | Weather::Spike, _) | (Weather::Bumpy, 0..10) => {
+                self.draw_list(dice)
+            }
             (Weather::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
             (Weather::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
             (Weather::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),

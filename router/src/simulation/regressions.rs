@@ -11,7 +11,7 @@ use super::plan::{
     ServerKind, Way, Weather, What,
 };
 use super::runner::Runner;
-use crate::OnPartition;
+use crate::{OnPartition, SyncPolicy};
 
 /// Each plan runs with this many seeds for its clients and its network.
 const TRIES: u64 = 4;
@@ -1223,4 +1223,331 @@ fn the_name_of_a_server_without_requests_is_followed() {
     };
     let events = [(2309, 788, What::MoveName(2, OldMachine::HandsOver))];
     keeps_the_promises_with([13_000_032], cluster, &events);
+}
+
+#[test]
+fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
+    let cluster = Cluster {
+        workers: 1,
+        sync: SyncPolicy::Off,
+        latency_max_ms: 0,
+        clocks_differ_ms: 200,
+        has_second_pool: true,
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (
+            197,
+            61,
+            What::Restart(Process::Server(2), End::Kill, Folder::Same),
+        ),
+        (197, 693, What::Routes(Edit::OtherKindOfPool)),
+        (
+            2368,
+            17_994,
+            What::Restart(Process::Coordinator, End::Kill, Folder::Older),
+        ),
+        (
+            2552,
+            7853,
+            What::Links(0, Process::Server(2), Link::Refuses, Link::Refuses),
+        ),
+        (2556, 156, What::NewAddresses),
+        (
+            3336,
+            742,
+            What::Cut(0, Process::Server(0), Direction::ToClient, 204),
+        ),
+        (3501, 1475, What::Isolate(Process::Coordinator, Link::Holds)),
+        (
+            3503,
+            655,
+            What::Cut(0, Process::Server(0), Direction::ToClient, 34),
+        ),
+        (
+            3521,
+            3747,
+            What::Restart(Process::Router(0), End::Orderly, Folder::Same),
+        ),
+        (
+            3972,
+            10_977,
+            What::Restart(Process::Coordinator, End::Kill, Folder::Older),
+        ),
+        (
+            4839,
+            3857,
+            What::Disk(1, DiskState::Slow(Duration::from_millis(869))),
+        ),
+        (5292, 508, What::NoServers(1, Link::Holds)),
+        (6499, 11_193, What::Isolate(Process::Coordinator, Link::Holds)),
+        (6593, 159, What::Routes(Edit::OtherKindOfPool)),
+    ];
+    keeps_the_promises_with([22_003_732, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+fn a_set_that_fails_over_late_does_not_undo_a_later_delete() {
+    let cluster = Cluster {
+        workers: 2,
+        extra: Extra::Failover,
+        server_kind: ServerKind::Memcached,
+        sync: SyncPolicy::Each,
+        latency_max_ms: 10,
+        clocks_differ_ms: 200,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [(
+        1214,
+        7408,
+        What::Stick(0, Process::Server(1), Direction::ToClient, 85),
+    )];
+    keeps_the_promises_with([23_002_816, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() {
+    let cluster = Cluster {
+        workers: 1,
+        coordinator: Coordinator::FirstRouter,
+        copies: 3,
+        zones: 3,
+        server_kind: ServerKind::Memcached,
+        router_dead_after: Duration::from_mins(1),
+        sync: SyncPolicy::Each,
+        latency_max_ms: 0,
+        clocks_differ_ms: 200,
+        names_ttl: Some(Duration::from_secs(1)),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (
+            300,
+            278,
+            What::List {
+                router: 0,
+                without: Some(2),
+                way: Way::Api,
+            },
+        ),
+        (701, 14_145, What::SwapMachines(2)),
+        (
+            2872,
+            3779,
+            What::Restart(Process::Router(1), End::Orderly, Folder::Same),
+        ),
+        (
+            2970,
+            176,
+            What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
+        ),
+    ];
+    keeps_the_promises_with([23_010_456, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+#[ignore = "fails: the record knows contents by address, so the router cleans the wrong machine"]
+fn names_swap_while_a_server_leaves_and_returns() {
+    let cluster = Cluster {
+        workers: 1,
+        on_partition: OnPartition::Miss,
+        extra: Extra::Ejection,
+        servers: 4,
+        server_timeout: Duration::from_millis(400),
+        sync: SyncPolicy::Each,
+        names_ttl: Some(Duration::from_secs(1)),
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (
+            277,
+            61,
+            What::List {
+                router: 0,
+                without: Some(3),
+                way: Way::Api,
+            },
+        ),
+        (435, 1028, What::SwapNames(2)),
+        (
+            1477,
+            133,
+            What::List {
+                router: 0,
+                without: None,
+                way: Way::ApiTwice,
+            },
+        ),
+    ];
+    keeps_the_promises_with([23_015_654, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+#[ignore = "fails: such a server looks dead, and the removal of a dead server must not wait for it"]
+fn every_connection_to_a_leaving_server_breaks_for_ten_seconds() {
+    let cluster = Cluster {
+        workers: 1,
+        servers: 4,
+        sync: SyncPolicy::Off,
+        latency_max_ms: 10,
+        ..cluster(Weather::Bumpy, 1)
+    };
+    let events = [
+        (
+            3140,
+            1764,
+            What::Cut(0, Process::Server(1), Direction::ToClient, 41),
+        ),
+        (
+            3142,
+            52,
+            What::List {
+                router: 0,
+                without: Some(1),
+                way: Way::Api,
+            },
+        ),
+        (
+            4094,
+            9987,
+            What::Cut(0, Process::Server(1), Direction::ToClient, 52),
+        ),
+    ];
+    keeps_the_promises_with([17_010_482, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+#[ignore = "fails: the error comes after more than 5 s, because the waits for the switch and for the server add up"]
+fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
+    let cluster = Cluster {
+        workers: 1,
+        coordinator: Coordinator::FirstRouter,
+        server_kind: ServerKind::Memcached,
+        sync: SyncPolicy::Each,
+        idle_router: Some(1),
+        ..cluster(Weather::Storm, 2)
+    };
+    let events = [
+        (42, 2006, What::Isolate(Process::Router(1), Link::Refuses)),
+        (
+            347,
+            0,
+            What::List {
+                router: 0,
+                without: Some(1),
+                way: Way::ApiWithForce,
+            },
+        ),
+        (
+            1347,
+            0,
+            What::List {
+                router: 0,
+                without: None,
+                way: Way::ApiWithForce,
+            },
+        ),
+        (1642, 4901, What::NoServers(0, Link::Holds)),
+        (3816, 2398, What::Pause(Process::Router(1))),
+        (4784, 3581, What::Routes(Edit::OtherKindOfPool)),
+    ];
+    keeps_the_promises_with([17_014_122, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+#[ignore = "fails: the error comes after more than 5 s, because the waits for the switch and for the disk add up"]
+fn routes_change_on_a_slow_disk_while_no_server_answers() {
+    let cluster = Cluster {
+        workers: 1,
+        servers: 4,
+        server_kind: ServerKind::SavingNode,
+        server_timeout: Duration::from_millis(400),
+        router_dead_after: Duration::from_mins(1),
+        sync: SyncPolicy::Off,
+        latency_max_ms: 0,
+        clocks_differ_ms: 200,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (
+            300,
+            0,
+            What::List {
+                router: 0,
+                without: Some(3),
+                way: Way::ApiWithForce,
+            },
+        ),
+        (1207, 7303, What::Late(3, Request::Flush)),
+        (
+            1326,
+            0,
+            What::List {
+                router: 0,
+                without: None,
+                way: Way::ApiWithForce,
+            },
+        ),
+        (
+            3233,
+            1167,
+            What::Restart(Process::Server(3), End::Orderly, Folder::Same),
+        ),
+        (
+            3235,
+            12_063,
+            What::Disk(0, DiskState::Slow(Duration::from_millis(544))),
+        ),
+        (3262, 2900, What::Routes(Edit::Harmless)),
+        (
+            3452,
+            570,
+            What::Cut(0, Process::Server(2), Direction::ToServer, 263),
+        ),
+        (5398, 2229, What::Routes(Edit::Harmless)),
+        (5944, 7916, What::NoServers(0, Link::Refuses)),
+    ];
+    keeps_the_promises_with([18_007_618, 0, 1, 2], cluster, &events);
+}
+
+#[test]
+#[ignore = "fails: the record knows contents by address, so it cannot follow two machines that swap"]
+fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
+    let cluster = Cluster {
+        workers: 2,
+        coordinator: Coordinator::Separate,
+        on_partition: OnPartition::Miss,
+        zones: 3,
+        server_kind: ServerKind::SavingNode,
+        server_timeout: Duration::from_millis(400),
+        sync: SyncPolicy::Each,
+        latency_max_ms: 0,
+        names_ttl: Some(Duration::from_secs(5)),
+        has_second_pool: true,
+        ..cluster(Weather::Storm, 1)
+    };
+    let events = [
+        (232, 137, What::SwapMachines(2)),
+        (
+            2763,
+            1232,
+            What::Links(0, Process::Server(0), Link::Holds, Link::Holds),
+        ),
+        (3854, 2598, What::NoServers(0, Link::Refuses)),
+        (
+            3871,
+            2805,
+            What::List {
+                router: 0,
+                without: Some(0),
+                way: Way::File,
+            },
+        ),
+        (
+            3983,
+            120,
+            What::Restart(Process::Router(0), End::Kill, Folder::Same),
+        ),
+    ];
+    keeps_the_promises_with([31_100_416, 0, 1, 2], cluster, &events);
 }

@@ -7,7 +7,8 @@ use host::simulation::Link;
 use tokio::time::sleep;
 
 use super::plan::{Cluster, Extra};
-use super::script::{SECOND, Talk, cluster, in_cluster, in_cluster_without, set_links};
+use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
+use super::talk::Talk;
 
 #[test]
 fn a_pipelined_read_never_sees_the_write_behind_it() {

@@ -192,8 +192,9 @@ impl RouterProcess {
         let checked = Checked::new(&options, start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
         let ledger = ledger::open(&options, &checked.settings.tls, &disk)?;
+        let disk_of_records = Disk::start().map_err(StartError::Thread)?;
         let store = start.keeper.map(|keeper| match keeper == machine {
-            true => keep_records(&start.calls, &disk),
+            true => keep_records(&start.calls, &disk_of_records),
             false => start.calls.client(keeper),
         });
         let Assembled {

@@ -10,7 +10,7 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
+pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 42] = [
     (Rule::ContentsAreChecked, (169, 0), |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -20,10 +20,10 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
     (Rule::RoutesSwitchTogether, (30, 0), |plan| {
         plan.cluster.routers > 1 && has(plan, moves_keys)
     }),
-    (Rule::DeletesWaitUntilKnown, (14, 0), |plan| {
+    (Rule::DeletesWaitUntilKnown, (14, 1), |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    (Rule::NoticesOnTheServers, (2970, 0), |plan| {
+    (Rule::NoticesOnTheServers, (2970, 5), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
     (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
@@ -63,7 +63,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
     (Rule::FailoverDeletesAtFirstChild, (443, 0), |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    (Rule::NoRouteDropsOwnDeletes, (0, 0), |plan| {
+    (Rule::NoRouteDropsOwnDeletes, (0, 1), |plan| {
         plan.cluster.extra == Extra::RowsAndRateLimit
     }),
     (Rule::TruncateFollowsChangedKeys, (36, 0), |plan| {
@@ -93,7 +93,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
     (Rule::Refill, (311, 0), |plan| {
         plan.cluster.weather == Weather::Rolling
     }),
-    (Rule::DeletesClaim, (116, 37), |plan| plan.cluster.has_copies()),
+    (Rule::DeletesClaim, (116, 63), |plan| plan.cluster.has_copies()),
     (Rule::ChangesClearOtherOwners, (100_421, 18), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
@@ -103,7 +103,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
     (Rule::NamesAreAskedAgain, (24, 0), |plan| {
         plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
     }),
-    (Rule::RoutersAgreeOnMachines, (241, 1), |plan| {
+    (Rule::RoutersAgreeOnMachines, (241, 2), |plan| {
         plan.cluster.routers > 1 && has(plan, moves_name)
     }),
     (Rule::RoutersShareContents, (2742, 0), |plan| {
@@ -118,7 +118,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
                 matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))
             })
     }),
-    (Rule::WritesWaitForEarlierGets, (0, 0), |plan| {
+    (Rule::WritesWaitForEarlierGets, (0, 9), |plan| {
         plan.cluster.weather == Weather::Calm && has(plan, lists)
     }),
     (Rule::ItemsMoveBeforeWrites, (0, 0), |plan| {
@@ -129,6 +129,12 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 40] = [
     }),
     (Rule::MissedServersAreAnnouncedFirst, (0, 0), |plan| {
         plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
+    }),
+    (Rule::WindowsShrink, (29, 0), |plan| {
+        plan.cluster.weather == Weather::Spike
+    }),
+    (Rule::SecondTriesHaveABudget, (29, 0), |plan| {
+        plan.cluster.weather == Weather::Spike && plan.cluster.has_copies()
     }),
 ];
 

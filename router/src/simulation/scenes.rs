@@ -38,6 +38,7 @@ impl Plan {
         }
         plan.draw_prefix();
         plan.draw_identity();
+        plan.draw_spike();
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
         plan

@@ -4,12 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use host::Rule;
-use host::simulation::{self, Dice, Link, Setup, Stream, connect, elapsed};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use host::simulation::{self, Dice, Link, Setup};
 use tokio::time::sleep;
 
 use super::plan::{Cluster, Coordinator, Extra, Plan, Pool, Process, ServerKind, Weather};
-use super::router::PORT;
 use super::story;
 use super::world::World;
 use crate::OnPartition;
@@ -76,31 +74,5 @@ pub(super) fn set_links(world: &World, server: usize, link: Link) {
         router
             .machine
             .set_link(world.machine(Process::Server(server)), link);
-    }
-}
-
-pub(super) struct Talk(BufReader<Stream>);
-
-impl Talk {
-    pub(super) async fn with(world: &World, router: usize) -> Self {
-        let address = (world.routers[router].machine.address(), PORT);
-        Self(BufReader::new(connect(address.into()).await.unwrap()))
-    }
-
-    /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
-    pub(super) async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
-        let (began, mut lines) = (elapsed(), Vec::<String>::new());
-        self.0
-            .write_all(requests.replace('~', "\r\n").as_bytes())
-            .await
-            .unwrap();
-        while replies > 0 {
-            let mut line = String::new();
-            assert!(self.0.read_line(&mut line).await.unwrap() > 0);
-            let follows_header = lines.last().is_some_and(|last| last.starts_with("VALUE"));
-            replies -= usize::from(!line.starts_with("VALUE") && !follows_header);
-            lines.push(line.trim_end().to_owned());
-        }
-        (lines, elapsed() - began)
     }
 }

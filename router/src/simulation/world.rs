@@ -12,6 +12,7 @@ use host::simulation::{Dice, Machine, elapsed};
 use tokio::sync::oneshot;
 
 use super::cache_server::{self, CacheServer};
+use super::capacity::Capacity;
 use super::coordinator::Calls;
 use super::history::History;
 use super::impossible::Situations;
@@ -34,6 +35,8 @@ pub(super) enum Broken {
     LostItem,
     LostSet,
     NoService,
+    /// Under overload, the work of the servers has not reached the clients.
+    WastedWork,
     SlowWrites,
     UndoneDrain,
     NoRecovery,
@@ -55,6 +58,7 @@ pub(super) struct Router {
 pub(super) struct Server {
     pub machine: Cell<Machine>,
     pub process: RefCell<CacheServer>,
+    pub capacity: Rc<Capacity>,
     /// The snapshots of items that this server saved at its orderly stops, oldest first.
     pub saved: RefCell<Vec<Saved>>,
 }
@@ -91,6 +95,7 @@ impl World {
         let servers = (0..count).map(|number| Server {
             machine: Cell::new(machine(format!("s{number}"))),
             process: RefCell::default(),
+            capacity: Rc::default(),
             saved: RefCell::default(),
         });
         let servers: Vec<Server> = servers.collect();
@@ -172,7 +177,14 @@ impl World {
                 router.process.replace(RouterProcess::start(machine, start));
             }
             Process::Server(number) => {
-                let server = CacheServer::start(machine, self.cluster.server_kind, saved);
+                let server = CacheServer::start(
+                    machine,
+                    (
+                        self.cluster.server_kind,
+                        Rc::clone(&self.servers[number].capacity),
+                    ),
+                    saved,
+                );
                 self.servers[number].process.replace(server);
             }
             Process::Coordinator => machine.start(async move {

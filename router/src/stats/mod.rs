@@ -273,7 +273,9 @@ const fn result_of_reply(kind: Kind) -> &'static str {
 const fn result_of_error(error: UpstreamError) -> &'static str {
     match error {
         UpstreamError::Connect => "connect_timeout",
-        UpstreamError::Late => "deadline_exceeded",
+        UpstreamError::Late | UpstreamError::Shed | UpstreamError::Skipped | UpstreamError::Overtaken => {
+            "deadline_exceeded"
+        }
         UpstreamError::Closed | UpstreamError::Protocol | UpstreamError::Refused => "remote_error",
         _ => error.name(),
     }

@@ -23,19 +23,22 @@ use std::time::Duration;
 use bytes::BytesMut;
 use client::Pipeline;
 use invalidation::{Ending, FIRST_CONTACT_MAX, Ledger, NamedConnection, ServerBacklog};
-use servers::clock::Micros;
+use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{self, Change, Health, Outcome};
 use servers::server::Server;
 use servers::tls::Tls;
 use tracing::{debug, warn};
 
+use super::backlog::Backlog;
 use super::greet::greet;
 use super::open::open;
-use super::value_sizes::ValueSizes;
-use super::{Entry, PendingRequest, closing};
+use super::second_tries::SecondTries;
+use super::window::Window;
+use super::{PendingRequest, closing};
 use crate::counters::ServerCounters;
 use crate::counters::closed::ClosedConnections;
+use crate::counters::large_keys::LARGE_BYTES;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::failure::UpstreamError;
@@ -45,8 +48,8 @@ use crate::wire::request::{Op, ReplyFormat};
 /// The error text for a connection that the server rejected at its connection limit.
 pub(super) const FULL: &str = "the server is at its limit of connections";
 
-/// Limit on the unsent bytes for one server. Above it, new requests are rejected.
-const UNSENT_MAX_BYTES: usize = 64 * 1024 * 1024;
+/// Requests with `noreply` may take up one part in this many of `--max-inflight`.
+const SILENT_PART: usize = 4;
 /// The capacity that an empty send buffer may keep.
 const UNSENT_KEPT_BYTES: usize = 256 * 1024;
 /// Maximum connect timeout for a probe.
@@ -57,14 +60,14 @@ pub(super) const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 /// Failed requests that the worker has yet to report to their senders.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
-    entries: Vec<(Entry, UpstreamError, usize)>,
+    entries: Vec<(PendingRequest, UpstreamError, usize)>,
     notes: Vec<u8>,
 }
 
 impl Failures {
-    pub(super) fn push(&mut self, entry: Entry, note: &[u8], error: UpstreamError) {
+    pub(super) fn push(&mut self, asked: PendingRequest, note: &[u8], error: UpstreamError) {
         self.notes.extend_from_slice(note);
-        self.entries.push((entry, error, self.notes.len()));
+        self.entries.push((asked, error, self.notes.len()));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -72,12 +75,12 @@ impl Failures {
     }
 
     /// Yields each failed request with its error and the bytes that were saved to handle its reply.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Entry, UpstreamError, &[u8])> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&PendingRequest, UpstreamError, &[u8])> {
         let mut start = 0;
-        self.entries.iter().map(move |(entry, error, end)| {
+        self.entries.iter().map(move |(asked, error, end)| {
             let note = &self.notes[start..*end];
             start = *end;
-            (entry, *error, note)
+            (asked, *error, note)
         })
     }
 }
@@ -104,6 +107,9 @@ pub(crate) struct ServerConnection {
     pub counters: Arc<ServerCounters>,
     pub(super) link: ConnectionState,
     pub(super) flight: Pipeline<PendingRequest, Micros>,
+    pub window: Window,
+    pub(super) backlog: Backlog,
+    pub(super) second_tries: SecondTries,
     /// The send buffer, of which the first `sent` bytes are already written. It always starts at a request
     /// boundary.
     pub(super) out: BytesMut,
@@ -130,15 +136,19 @@ pub(crate) struct ServerConnection {
     /// requests were in flight on it.
     pub(super) parting: Option<Socket>,
     pub(super) health: Health,
-    /// When data last arrived. A server that is still sending is not dead, however long its reply takes.
-    pub(super) last_received: Micros,
+    /// When the server last sent data, or took more of a long request. Such a server is not late.
+    pub(super) progress_at: Micros,
+    /// Nothing times out before this time, because the router itself has stood still.
+    pub(super) excused_until: Micros,
     pub(super) connected_at: Micros,
     /// A copy of the unanswered requests that were sent after an idle period, for a retry: see
     /// [`super::idle`].
     pub(super) unanswered: BytesMut,
+    /// A second connection, which shows whether the first one was dropped.
+    pub(super) rival: Option<Opening<(Socket, NamedConnection)>>,
     max_inflight: usize,
-    unsent_max_bytes: usize,
-    tls: Tls,
+    waiting_max_bytes: usize,
+    pub(super) tls: Tls,
     pub ready: Arc<SocketWaker>,
     pub(super) waker: Waker,
     /// Set when the server is found unresponsive, until the worker has notified its other connections to that
@@ -152,7 +162,7 @@ pub(crate) struct ServerConnection {
     pub round_trip_us: Option<u64>,
     /// An operator has drained the server. In-flight requests complete, but no new ones are sent.
     drained: bool,
-    ledger: Arc<Ledger>,
+    pub(super) ledger: Arc<Ledger>,
     /// The state of this server's pending deletes, shared by all workers.
     pub account: Arc<ServerBacklog>,
     /// The registration of the latest socket with the pending-delete ledger, which tracks timed-out writes that
@@ -164,7 +174,6 @@ pub(crate) struct ServerConnection {
     /// The number of the worker's server connections that have closed so far.
     pub ended: Rc<ClosedConnections>,
     pub open_line: Option<OpenLine>,
-    pub value_sizes: ValueSizes,
 }
 
 /// An unfinished retrieval line at the end of the send buffer, to which more keys can be added.
@@ -173,7 +182,8 @@ pub(crate) struct OpenLine {
     pub of: MultigetId,
     /// The index of this `get` line among the lines that the multiget sends to its servers.
     pub part: u32,
-    /// The offset in the send buffer at which the keys of this get line begin.
+    /// The offsets in the send buffer at which the line and its keys begin.
+    pub start: usize,
     pub keys_at: usize,
     pub attempt: Attempt,
 }
@@ -191,6 +201,9 @@ impl ServerConnection {
         let lanes = destination.connections.max(1);
         let account = ledger.replica(&destination);
         Self {
+            window: Window::new(limits.window_max_bytes / lanes, destination.server_timeout),
+            backlog: Backlog::default(),
+            second_tries: SecondTries::default(),
             destination,
             lane,
             counters,
@@ -208,11 +221,13 @@ impl ServerConnection {
             lost_count: false,
             parting: None,
             health: Health::new(limits.timeouts_until_tko),
-            last_received: Micros(0),
+            progress_at: Micros(0),
+            excused_until: Micros(0),
+            rival: None,
             connected_at: Micros(0),
             unanswered: BytesMut::new(),
             max_inflight: (limits.max_inflight / lanes).max(1),
-            unsent_max_bytes: UNSENT_MAX_BYTES / lanes,
+            waiting_max_bytes: limits.waiting_max_bytes,
             tls: limits.tls.clone(),
             waker: Waker::from(Arc::clone(&ready)),
             ready,
@@ -227,7 +242,6 @@ impl ServerConnection {
             named: None,
             ended: Rc::default(),
             open_line: None,
-            value_sizes: ValueSizes::default(),
         }
     }
 
@@ -238,7 +252,7 @@ impl ServerConnection {
         if self.health.tko().is_some() {
             return Err(UpstreamError::Tko);
         }
-        if self.flight.len() >= self.max_inflight || self.out.len() - self.sent > self.unsent_max_bytes {
+        if self.unanswered_requests() >= self.max_inflight || self.waiting_bytes() > self.waiting_max_bytes {
             return Err(UpstreamError::Busy);
         }
         if self.is_special.load(Ordering::Acquire) {
@@ -249,6 +263,21 @@ impl ServerConnection {
             });
         }
         Ok(())
+    }
+
+    #[inline]
+    fn unanswered_requests(&self) -> usize {
+        self.flight.len() + self.backlog.len()
+    }
+
+    /// Whether so many requests are unanswered that clients must pause those with `noreply`. No reply would tell them
+    /// of a refusal.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.unanswered_requests() > self.max_inflight / SILENT_PART
+    }
+
+    pub(super) fn has_pending_deletes(&self) -> bool {
+        self.account.is_behind.load(Ordering::Acquire)
     }
 
     /// Drains or undrains the server.
@@ -277,16 +306,32 @@ impl ServerConnection {
         self.flight.note().extend_from_slice(&self.out[keys_at..]);
     }
 
-    /// Registers the request that was just written to the send buffer as in flight, and connects if
-    /// necessary.
+    /// Registers the request that was just written to the send buffer from offset `start`. Returns false if it has to
+    /// [wait](ServerConnection::queue).
     #[inline]
-    pub(crate) fn commit(&mut self, asked: PendingRequest, now: Micros) {
+    pub(crate) fn commit(&mut self, asked: PendingRequest, start: usize, now: Micros) -> bool {
+        self.counters.requests.add(1);
+        let len_bytes = self.out.len() - start;
+        if len_bytes >= LARGE_BYTES && !asked.op.is_get() {
+            (self.counters.large_keys).count_request(&self.out[start..], len_bytes, clock::micros());
+        }
+        let cost = self.window.cost(len_bytes, asked.keys_read());
+        let has_room = !self.has_waiting() && (self.window.has_room(cost) || self.flight.is_empty());
+        if has_room {
+            self.launch(asked, cost, now);
+        }
+        has_room
+    }
+
+    /// Counts the last request of the send buffer as in flight, and connects if necessary.
+    #[inline]
+    pub(super) fn launch(&mut self, mut asked: PendingRequest, cost: usize, now: Micros) {
+        asked.load = self.window.send(cost);
         if asked.watcher != Watcher::NONE || asked.attempt != Attempt::NONE {
             self.has_watchers |= asked.is_watched();
             self.next_attempt_late = self.next_attempt_late.or_else(|| asked.attempt.late_at(now));
         }
         self.flight.push(asked, now);
-        self.counters.requests.add(1);
         if matches!(self.link, ConnectionState::Idle) {
             self.connect(now);
         }
@@ -333,6 +378,9 @@ impl ServerConnection {
         let mut cx = Context::from_waker(&self.waker);
         match socket.write(&mut cx, &self.out[self.sent..]) {
             Ok(written) => {
+                if self.sent > 0 && written > 0 {
+                    self.progress_at = now;
+                }
                 self.sent += written;
                 self.counters.bytes_written.add(written as u64);
                 if self.sent == self.out.len() {
@@ -371,7 +419,7 @@ impl ServerConnection {
         self.reset(ConnectionState::Idle);
         self.changed(change, now);
         self.pause(now);
-        self.abandon(UpstreamError::Late);
+        self.abandon(UpstreamError::Late, now);
     }
 
     /// Reconnects if this idle connection skipped the initial handshake commands, because the type of server
@@ -392,7 +440,7 @@ impl ServerConnection {
         if named.found_unclean() && self.flight.tags().any(|asked| !asked.op.ignores_item()) {
             // The handshake showed that the server may hold stale values. Fail the requests that were queued
             // before that was known.
-            self.abandon(UpstreamError::Enqueued);
+            self.abandon(UpstreamError::Enqueued, now);
         }
         self.named = Some(named);
         if self.health.tko().is_none() {
@@ -404,15 +452,7 @@ impl ServerConnection {
         let mut cx = Context::from_waker(&self.waker);
         match socket.write(&mut cx, protocol::encode::request::VERSION) {
             Ok(_) => {
-                let probe = PendingRequest {
-                    to: ReplyTo::Probe,
-                    op: Op::Get,
-                    expect: ReplyFormat::Version,
-                    quiet: false,
-                    watcher: Watcher::NONE,
-                    attempt: Attempt::NONE,
-                    keys: 0,
-                };
+                let probe = PendingRequest::new(ReplyTo::Probe, Op::Get, ReplyFormat::Version);
                 self.flight.push(probe, now);
                 let by = now.after(self.destination.server_timeout);
                 self.link = ConnectionState::Probing(socket, by);
@@ -460,7 +500,7 @@ impl ServerConnection {
         self.changed(change, now);
         // If the server is TKO, schedule the next probe.
         self.pause(now);
-        self.abandon(error);
+        self.abandon(error, now);
     }
 
     pub(super) fn connect_failed(&mut self, now: Micros) {
@@ -469,7 +509,7 @@ impl ServerConnection {
         self.reset(ConnectionState::Idle);
         self.changed(change, now);
         self.pause(now);
-        self.abandon(UpstreamError::Connect);
+        self.abandon(UpstreamError::Connect, now);
     }
 
     pub(super) fn changed(&mut self, change: Change, now: Micros) {
@@ -500,9 +540,10 @@ impl ServerConnection {
         }
         self.partial = BytesMut::new();
         self.unanswered = BytesMut::new();
+        self.rival = None;
     }
 
-    pub(super) fn abandon(&mut self, error: UpstreamError) {
+    pub(super) fn abandon(&mut self, error: UpstreamError, now: Micros) {
         let begun = match self.parting {
             Some(_) => self.take_begun(),
             None => None,
@@ -523,16 +564,23 @@ impl ServerConnection {
             }
             if !matches!(entry.tag.to, ReplyTo::Probe) {
                 counters.errors.count(error);
-                failures.push(entry, note, error);
+                if error == UpstreamError::Timeout {
+                    counters
+                        .latency
+                        .record(entry.tag.op.family(), entry.tag.latency_us(entry.sent_at, now));
+                }
+                failures.push(entry.tag, note, error);
             }
         });
+        self.window.recount(std::iter::empty());
+        self.abandon_waiting(error, now);
         let Some(socket) = self.parting.take() else { return };
         let Some(mut named) = self.named.take() else {
             return socket.abort();
         };
         named.timed_out(late);
         if error == UpstreamError::Timeout && named.has_late_writes() && !named.can_be_fenced() {
-            return closing::close_with_quit(socket, begun, named, counters);
+            return closing::close_with_quit(socket, begun, named, &self.counters);
         }
         // Reset the connection, so that buffered requests cannot reach the server after newer writes.
         socket.abort();
@@ -550,7 +598,7 @@ impl ServerConnection {
         if matches!(change, Change::Down(_)) {
             self.reset(ConnectionState::Idle);
             self.changed(change, now);
-            self.abandon(UpstreamError::Timeout);
+            self.abandon(UpstreamError::Timeout, now);
         }
     }
 
@@ -568,31 +616,26 @@ impl ServerConnection {
                 }
                 // A TKO server has no in-flight request except its probe, so it is safe to reset.
                 self.reset(ConnectionState::Idle);
-                self.abandon(UpstreamError::Closed);
+                self.abandon(UpstreamError::Closed, now);
                 self.health.reset();
                 self.connect(now);
             }
         }
     }
 
-    /// When the oldest request that still awaits its reply was queued.
-    pub(crate) fn oldest(&self) -> Option<Micros> {
-        self.flight.oldest()
-    }
-
     /// Whether any request still awaits a reply on this connection.
     pub(crate) fn awaits_replies(&self) -> bool {
-        self.flight.oldest().is_some()
+        self.flight.oldest().is_some() || self.has_waiting()
     }
 
     /// Marks the server as removed from the configuration. Returns true once no request awaits a reply.
-    pub(crate) fn retire(&mut self) -> bool {
+    pub(crate) fn retire(&mut self, now: Micros) -> bool {
         self.retired = true;
         self.drain(self.drained);
         let is_done = !self.awaits_replies();
         if is_done && self.named.as_ref().is_some_and(NamedConnection::has_late_writes) {
             self.reset(ConnectionState::Idle);
-            self.abandon(UpstreamError::Timeout);
+            self.abandon(UpstreamError::Timeout, now);
         }
         is_done
     }
@@ -613,6 +656,10 @@ pub(crate) enum AdminState {
 pub(crate) struct UpstreamConfig {
     pub timeouts_until_tko: u32,
     pub max_inflight: usize,
+    /// The widest window of a worker for one server.
+    pub window_max_bytes: usize,
+    /// New requests are refused while this much waits for one connection. Clients are paused long before.
+    pub waiting_max_bytes: usize,
     /// The TLS state for servers that use TLS.
     pub tls: Tls,
 }

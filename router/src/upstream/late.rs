@@ -1,7 +1,8 @@
 //! Stops waiting for slow gets that another replica can answer.
 //!
 //! Such a get stays in the connection's queue, so its reply is still matched to it, and a timeout still
-//! counts against the server's health.
+//! counts against the server's health. A get keeps waiting if its server is sending, or has no
+//! [second tries](super::second_tries) left.
 
 use std::time::Duration;
 
@@ -11,21 +12,27 @@ use super::connection::ServerConnection;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, ReplyTo, Watcher};
 
+/// The part of the timeout for which a busy server still counts as sending.
+const BUSY_PAUSE_PART: u32 = 8;
+
 impl Attempt {
     /// Returns the time at which a get that was queued at `sent_at` becomes overdue, or `None` if it has no
     /// time limit.
     pub(super) fn late_at(self, sent_at: Micros) -> Option<Micros> {
-        let patience = Duration::from_millis(self.patience_ms.into());
-        (self.patience_ms > 0).then(|| sent_at.after(patience))
+        (self.patience_ms > 0).then(|| sent_at.after(self.patience()))
+    }
+
+    fn patience(self) -> Duration {
+        Duration::from_millis(self.patience_ms.into())
     }
 }
 
 impl ServerConnection {
-    /// Whether the server still owes the reply to an overdue get. A new request would have to wait behind it.
+    /// Whether a new get would have to wait behind overdue ones.
     #[inline]
-    pub(crate) fn is_late(&self) -> bool {
-        self.newest_late
-            .is_some_and(|late| self.flight.oldest().is_some_and(|oldest| oldest <= late))
+    pub(crate) fn is_late(&self, attempt: Attempt, now: Micros) -> bool {
+        let owes_reply = |late| self.flight.oldest().is_some_and(|oldest| oldest <= late);
+        self.newest_late.is_some_and(owes_reply) || self.backlog.has_lasted(attempt.patience(), now)
     }
 
     /// Fails the gets whose time limit has passed at `now`, so that another replica is asked. Their replies
@@ -35,15 +42,36 @@ impl ServerConnection {
             return;
         }
         self.next_attempt_late = None;
-        self.flight
-            .for_each_awaited(|entry, note| match entry.tag.attempt.late_at(entry.sent_at) {
+        // A server that is in the middle of a reply, or has a queue, may pause for longer.
+        let quiet_from = match self.partial.is_empty() && !self.has_waiting() {
+            true => self.progress_at,
+            false => self
+                .progress_at
+                .after(self.destination.server_timeout / BUSY_PAUSE_PART),
+        };
+        self.flight.for_each_awaited(|entry, note| {
+            match entry.tag.attempt.late_at(entry.sent_at.max(quiet_from)) {
                 Some(late) if late <= now => {
-                    self.failures.push(*entry, note, UpstreamError::Late);
                     self.newest_late = Some(entry.sent_at);
-                    entry.tag.to = ReplyTo::Superseded;
-                    (entry.tag.attempt, entry.tag.watcher) = (Attempt::NONE, Watcher::NONE);
+                    if self.second_tries.take(entry.tag.keys, now) {
+                        self.failures.push(entry.tag, note, UpstreamError::Overtaken);
+                        entry.tag.to = ReplyTo::Superseded;
+                        (entry.tag.attempt, entry.tag.watcher) = (Attempt::NONE, Watcher::NONE);
+                    }
+                    entry.tag.attempt.patience_ms = 0;
                 }
-                late => self.next_attempt_late = self.next_attempt_late.into_iter().chain(late).min(),
-            });
+                late => {
+                    self.next_attempt_late = self.next_attempt_late.into_iter().chain(late).min();
+                    if entry
+                        .tag
+                        .attempt
+                        .late_at(entry.sent_at)
+                        .is_some_and(|late| late <= now)
+                    {
+                        self.newest_late = Some(entry.sent_at);
+                    }
+                }
+            }
+        });
     }
 }

@@ -1,14 +1,18 @@
 //! Connections to servers, with their in-flight requests and health.
 
+mod backlog;
 mod closing;
 pub(crate) mod connection;
 mod greet;
 mod idle;
 mod late;
 mod open;
+pub(crate) mod queue;
 mod receive;
+mod second_tries;
 mod timeouts;
-mod value_sizes;
+mod waiting;
+mod window;
 
 pub(crate) use connection::ServerConnection;
 pub(crate) use receive::Received;
@@ -32,12 +36,43 @@ pub(crate) struct PendingRequest {
     pub attempt: Attempt,
     /// Number of keys in the request line.
     pub keys: u16,
+    /// How long it has waited in the router before it was sent.
+    pub waited_us: u32,
+    pub load: window::Load,
 }
 
 impl PendingRequest {
+    /// A request for one key that no route handle follows.
+    #[inline]
+    pub(crate) fn new(to: ReplyTo, op: Op, expect: ReplyFormat) -> Self {
+        Self {
+            to,
+            op,
+            expect,
+            quiet: false,
+            watcher: Watcher::NONE,
+            attempt: Attempt::NONE,
+            keys: 1,
+            waited_us: 0,
+            load: window::Load::default(),
+        }
+    }
+
+    /// The time from the request's arrival at its connection.
+    #[inline]
+    fn latency_us(&self, sent_at: Micros, now: Micros) -> u64 {
+        now.0.saturating_sub(sent_at.0) + u64::from(self.waited_us)
+    }
+
+    /// For how many keys the reply may have a value.
+    #[inline]
+    const fn keys_read(&self) -> usize {
+        if self.op.is_get() { self.keys as usize } else { 0 }
+    }
+
     /// Whether a route handle must be told which of this get's keys missed.
     #[inline]
-    fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         self.watcher != Watcher::NONE || self.attempt.pool != PoolId::NONE
     }
 }

@@ -3,14 +3,16 @@
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BytesMut};
+use client::internal::{FirstValues, split_reply};
 use client::{ParsedReply, ValueAt, without_placeholders};
-use servers::clock::Micros;
+use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{Change, Outcome};
 use tracing::{debug, info};
 
 use super::connection::{ConnectionState, FULL, ServerConnection};
 use super::{Entry, PendingRequest};
+use crate::counters::large_keys::LARGE_BYTES;
 use crate::net::socket::Read;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{PoolId, ReplyTo};
@@ -95,6 +97,7 @@ impl ServerConnection {
             socket.read_more(&mut cx, &mut self.partial)
         };
         let (length, more) = match read {
+            Ok(Read::Pending) if self.rival.is_some() && self.poll_rival(now) => return Received::Connected,
             Ok(Read::Pending) => return Received::Nothing,
             Ok(Read::Full(length)) => (length, true),
             Ok(Read::Drained(length)) => (length, false),
@@ -104,9 +107,9 @@ impl ServerConnection {
             }
         };
         self.counters.bytes_read.add(length as u64);
-        self.last_received = now;
+        self.progress_at = now;
         if !self.unanswered.is_empty() {
-            self.unanswered = BytesMut::new();
+            (self.unanswered, self.rival) = (BytesMut::new(), None);
         }
         if is_new {
             Received::Scratch(length, more)
@@ -166,21 +169,26 @@ impl ServerConnection {
         } = &matched
         {
             self.answered(entry.tag.to, *given_up, *kind);
+            self.window
+                .answered(entry.tag.load, now.0.saturating_sub(entry.sent_at.0));
+            if body.len() >= LARGE_BYTES {
+                self.counters.large_keys.count_values(body, clock::micros());
+            }
             if *given_up {
                 if let Some(named) = self.named.as_mut().filter(|_| entry.tag.op.may_land_late()) {
                     named.answered_late();
                 }
             } else if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.replies.count(*kind);
-                let is_multiget = entry.tag.keys > 1 || matches!(entry.tag.to, ReplyTo::Line { .. });
-                if is_multiget && matches!(kind, Kind::Hit | Kind::Miss) {
-                    self.value_sizes.read(body.len(), self.flight.found());
-                    if entry.tag.keys > 1 {
+                self.second_tries.answered(entry.tag.keys);
+                if entry.tag.op.is_get() {
+                    self.window.learn(body.len(), entry.tag.keys.into());
+                    if entry.tag.keys > 1 && matches!(kind, Kind::Hit | Kind::Miss) {
                         self.counters
                             .count_keys(usize::from(entry.tag.keys), self.flight.found());
                     }
                 }
-                let micros = now.0.saturating_sub(entry.sent_at.0);
+                let micros = entry.tag.latency_us(entry.sent_at, now);
                 self.round_trip_us = Some(micros);
                 self.counters.latency.record(entry.tag.op.family(), micros);
             }
@@ -193,6 +201,21 @@ impl ServerConnection {
             }
         }
         matched
+    }
+
+    /// Takes the complete values from an incomplete reply to a line of a multiget, so that the connection need not
+    /// hold all of them. Returns them as if their keys had been a line of their own.
+    #[cold]
+    pub(crate) fn split_reply(&mut self, input: &[u8]) -> Option<FirstValues<PendingRequest>> {
+        let first = split_reply(&mut self.flight, |asked, keys| {
+            asked.keys = asked.keys.saturating_sub(u16::try_from(keys).unwrap_or(u16::MAX));
+        })?;
+        self.window.learn(first.len_bytes, first.keys);
+        (self.counters.large_keys).count_values(&input[..first.len_bytes], clock::micros());
+        if !first.is_given_up {
+            self.counters.count_more_keys(first.keys, first.values.len());
+        }
+        Some(first)
     }
 
     /// Saves the keys of the get that is being answered, if some may have missed and a route handle watches
@@ -243,7 +266,7 @@ impl ServerConnection {
     /// arrived.
     pub(crate) fn fail_refused(&mut self, entry: Entry) {
         self.failures
-            .push(entry, &self.refused_key, UpstreamError::Refused);
+            .push(entry.tag, &self.refused_key, UpstreamError::Refused);
     }
 
     /// Takes the VALUE blocks of the last reply. Return the buffer with [`ServerConnection::reply_done`].
@@ -258,12 +281,11 @@ impl ServerConnection {
         self.still_agrees()
     }
 
-    /// Ends the handling of the reply that was parsed last, like `reply_done`, and also returns its number of
-    /// VALUE blocks.
+    /// The same for a reply whose VALUE blocks were not taken.
     #[inline]
-    pub(crate) fn one_reply_done(&mut self) -> (usize, Result<(), &'static str>) {
-        let hits = self.flight.clear_values();
-        (hits, self.still_agrees())
+    pub(crate) fn one_reply_done(&mut self) -> Result<(), &'static str> {
+        self.flight.clear_values();
+        self.still_agrees()
     }
 
     /// Returns the last reply with its [placeholders](client::PLACEHOLDER_FLAGS) removed, or `None` if it has

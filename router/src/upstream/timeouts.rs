@@ -1,7 +1,11 @@
 //! Timeouts for connects, probes and requests. A request that times out before it is sent is removed from the
 //! send buffer, which spares an already slow server useless work.
+//!
+//! A request that was sent times out only while its server is silent. A reply that is on its way has cost the server its
+//! work, so it is delivered.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use protocol::{RequestDecoder, RequestLimits, Step};
@@ -11,6 +15,9 @@ use tracing::debug;
 
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
 use crate::wire::failure::UpstreamError;
+
+/// After this many timeouts, a request fails also if its server keeps sending.
+const TIMEOUTS_MAX: u32 = 10;
 
 /// Whether any request timed out. Requests that time out together count as one failure for the server's
 /// health.
@@ -22,18 +29,35 @@ enum TimeoutOutcome {
 
 impl ServerConnection {
     fn next_late(&self) -> Option<Micros> {
-        let queued = self.flight.oldest()?;
-        Some(queued.after(self.destination.server_timeout))
+        let (sent, timeout) = (self.flight.oldest()?, self.destination.server_timeout);
+        Some(match self.progress_at > sent {
+            true => (self.progress_at.after(timeout)).min(sent.after(timeout.saturating_mul(TIMEOUTS_MAX))),
+            false => sent.after(timeout),
+        })
+    }
+
+    /// Gives the server time to answer after the router has not run for `pause`. It does so once per timeout at most,
+    /// so that a router that is always short of time still notices dead servers.
+    pub(crate) fn excuse(&mut self, pause: Duration, now: Micros) {
+        let timeout = self.destination.server_timeout;
+        if self.excused_until.after(timeout / 2) <= now {
+            self.excused_until = now.after(pause.min(timeout / 2));
+        }
     }
 
     /// The next time at which [`ServerConnection::on_time`] must be called.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
+        let late = self.next_attempt_late.filter(|_| !self.flight.is_empty());
         let timeout = self.next_timeout();
-        match self.next_attempt_late {
-            Some(late) if !self.flight.is_empty() => Some(timeout.map_or(late, |timeout| timeout.min(late))),
-            _ => timeout,
+        if late.is_none() && !self.has_waiting() {
+            return timeout.map(|timeout| timeout.max(self.excused_until));
         }
+        let nearest = [timeout, late, self.backlog.check_at()]
+            .into_iter()
+            .flatten()
+            .min();
+        nearest.map(|nearest| nearest.max(self.excused_until))
     }
 
     #[inline]
@@ -53,6 +77,9 @@ impl ServerConnection {
 
     /// Handles the timeouts that are due at `now`.
     pub(crate) fn on_time(&mut self, now: Micros) {
+        if now < self.excused_until {
+            return;
+        }
         self.pass_over(now);
         match &self.link {
             ConnectionState::Idle => {}
@@ -79,7 +106,7 @@ impl ServerConnection {
                     self.counters.failures.add(1);
                     let _ = self.health.on(Outcome::ProbeFailed);
                     self.pause(now);
-                    self.abandon(UpstreamError::Timeout);
+                    self.abandon(UpstreamError::Timeout, now);
                 }
             }
             ConnectionState::Pausing(by) => {
@@ -92,8 +119,8 @@ impl ServerConnection {
                 }
             }
             ConnectionState::Open(_) => {
-                if self.next_suspicion().is_some_and(|at| at <= now) && self.reconnect_and_repeat(now) {
-                    return;
+                if self.next_suspicion().is_some_and(|at| at <= now) {
+                    self.suspect(now);
                 }
                 let may_be_forgotten = self.may_be_forgotten();
                 if self.expire(now) == TimeoutOutcome::Some {
@@ -101,34 +128,55 @@ impl ServerConnection {
                         // A firewall may have dropped the idle connection. Do not count a failure, and let
                         // the next request reconnect.
                         self.reset(ConnectionState::Idle);
-                        self.abandon(UpstreamError::Timeout);
+                        self.abandon(UpstreamError::Timeout, now);
                         return;
                     }
                     self.counters.failures.add(1);
-                    let silent_since = self.last_received.after(self.destination.server_timeout);
-                    let change = if silent_since <= now {
-                        self.health.on(Outcome::Timeout)
-                    } else {
-                        Change::None
+                    let change = match self.is_silent(now) {
+                        true => self.health.on(Outcome::Timeout),
+                        false => Change::None,
                     };
                     if matches!(change, Change::Down(_)) {
                         self.found_dead = true;
                         self.reset(ConnectionState::Idle);
                         self.changed(change, now);
-                        self.abandon(UpstreamError::Timeout);
+                        self.abandon(UpstreamError::Timeout, now);
                     }
                 }
             }
         }
     }
 
+    /// Whether the server has owed a reply for a whole timeout, and has sent nothing meanwhile.
+    fn is_silent(&self, now: Micros) -> bool {
+        let since = self
+            .flight
+            .head_sent_at()
+            .map_or(self.progress_at, |sent| sent.max(self.progress_at));
+        since.after(self.destination.server_timeout) <= now
+    }
+
     /// Fails the requests that have timed out, and removes the unsent ones from the send buffer.
     fn expire(&mut self, now: Micros) -> TimeoutOutcome {
+        let has_expired = self.expire_waiting(now);
         if self.next_late().is_none_or(|late| late > now) {
-            return TimeoutOutcome::None;
+            // The window of a silent server is full of requests that have timed out.
+            return if has_expired && self.is_silent(now) {
+                TimeoutOutcome::Some
+            } else {
+                TimeoutOutcome::None
+            };
         }
-        let timeout = u64::try_from(self.destination.server_timeout.as_micros()).unwrap_or(u64::MAX);
-        let before = Micros(now.0.saturating_sub(timeout));
+        let timeout = self.destination.server_timeout;
+        let age = if self.progress_at.after(timeout) <= now {
+            timeout
+        } else {
+            timeout.saturating_mul(TIMEOUTS_MAX)
+        };
+        let before = Micros(
+            now.0
+                .saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX)),
+        );
         let unsent = unsent(&self.out, self.sent);
         // Queued requests that are no longer in the send buffer have been sent.
         let first_unsent = match &unsent {
@@ -144,7 +192,8 @@ impl ServerConnection {
                 UpstreamError::Late
             };
             self.counters.errors.count(error);
-            self.failures.push(entry, note, error);
+            (self.counters.latency).record(entry.tag.op.family(), entry.tag.latency_us(entry.sent_at, now));
+            self.failures.push(entry.tag, note, error);
         }
         if let (Some(named), ConnectionState::Open(_)) = (&mut self.named, &self.link) {
             named.timed_out(late);
@@ -152,6 +201,7 @@ impl ServerConnection {
         let taken_back = self.flight.take_back(first_unsent);
         if let (Some(unsent), 1..) = (unsent, taken_back) {
             self.cut(unsent[0].start..unsent[taken_back - 1].end);
+            self.window.recount(self.flight.tags().map(|asked| asked.load));
         }
         TimeoutOutcome::Some
     }

@@ -15,7 +15,7 @@ pub(crate) enum UpstreamError {
     Drained,
     /// Too many requests or bytes are queued for the server. Nothing was sent.
     Busy,
-    /// The request timed out in the send buffer. It was not sent and never will be.
+    /// The request timed out in the router. It was not sent and never will be.
     Late,
     /// The server was removed from the configuration before the request could be sent.
     Removed,
@@ -32,10 +32,16 @@ pub(crate) enum UpstreamError {
     Protocol,
     /// The server replied to a delete with `SERVER_ERROR`, so it may still have the item.
     Refused,
+    /// A get timed out in the router, and must not add its load to another server. Nothing was sent.
+    Shed,
+    /// A get that another copy can answer was not sent, because the server owes overdue replies.
+    Skipped,
+    /// Such a get was sent, and its reply is overdue.
+    Overtaken,
 }
 
 impl UpstreamError {
-    /// All variants, for tables of counters.
+    /// The variants that are counted apart. The others count as [`Self::Late`].
     pub(crate) const ALL: [Self; 12] = [
         Self::Tko,
         Self::Connect,
@@ -60,7 +66,10 @@ impl UpstreamError {
             | Self::Busy
             | Self::Late
             | Self::Removed
-            | Self::Enqueued => false,
+            | Self::Enqueued
+            | Self::Shed
+            | Self::Skipped
+            | Self::Overtaken => false,
             Self::NotSpooled | Self::Timeout | Self::Closed | Self::Protocol | Self::Refused => true,
         }
     }
@@ -75,7 +84,10 @@ impl UpstreamError {
             | Self::Timeout
             | Self::Closed
             | Self::Protocol
-            | Self::Refused => true,
+            | Self::Refused
+            | Self::Shed
+            | Self::Skipped
+            | Self::Overtaken => true,
             // A request can fail with these errors before it has a server, so there is no server to queue a
             // pending delete for.
             Self::Busy | Self::Removed | Self::Enqueued | Self::NotSpooled => false,
@@ -84,7 +96,10 @@ impl UpstreamError {
 
     /// Returns this error's index in [`UpstreamError::ALL`].
     pub(crate) const fn index(self) -> usize {
-        self as usize
+        match self {
+            Self::Shed | Self::Skipped | Self::Overtaken => Self::Late as usize,
+            _ => self as usize,
+        }
     }
 
     /// Returns this error's label in metrics.
@@ -94,7 +109,7 @@ impl UpstreamError {
             Self::Connect => "connect",
             Self::Drained => "drained",
             Self::Busy => "busy",
-            Self::Late => "late",
+            Self::Late | Self::Shed | Self::Skipped | Self::Overtaken => "late",
             Self::Removed => "removed",
             Self::Enqueued => "pending",
             Self::NotSpooled => "not_spooled",
@@ -115,7 +130,7 @@ impl UpstreamError {
                 b"SERVER_ERROR Server unavailable. Reason: drained by an operator, or until it has been emptied\r\n"
             }
             Self::Busy => b"SERVER_ERROR Server busy: too many requests wait for it\r\n",
-            Self::Late => b"SERVER_ERROR Deadline exceeded before it could be sent\r\n",
+            Self::Late | Self::Shed | Self::Skipped | Self::Overtaken => b"SERVER_ERROR Deadline exceeded before it could be sent\r\n",
             Self::Removed => b"SERVER_ERROR Server was removed from the configuration\r\n",
             Self::Enqueued => {
                 b"SERVER_ERROR Server unavailable. Reason: invalidations are pending for it\r\n"

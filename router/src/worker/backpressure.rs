@@ -1,53 +1,107 @@
-//! Backpressure: pauses clients that send faster than the servers accept, and resumes them.
-//! [`crowding`](super::crowding) keeps the counts.
+//! Moves requests through the queues of the servers, and pauses the clients that fill them. That matters for large
+//! values and for `noreply` requests, which a client's queue of replies does not limit.
 
-use super::core::Core;
-use super::crowding::{SILENT_PART, UNSENT_MAX_BYTES};
-use crate::route::engine::walk::TASKS_MAX;
-use crate::wire::ids::ClientId;
+use super::core::{Core, nearer};
+use crate::route::engine::walk::RequestSink as _;
+use crate::upstream::queue::Class;
+use crate::upstream::{PendingRequest, ServerConnection};
+use crate::wire::ids::{ClientId, ServerId};
+use crate::wire::request::{Op, ReplyFormat};
 
 impl Core {
-    /// Pauses a client until the servers have caught up.
+    /// Queues the request at the end of a server's send buffer, for which its window has no room.
     #[cold]
-    pub(crate) fn hold_up(&mut self, id: ClientId) {
-        if let Some(client) = self.sessions.clients.get_mut(id)
-            && !client.is_held_up
-        {
-            client.is_held_up = true;
-            self.crowding.waiting.push(id);
-        }
-    }
-
-    /// Whether so many requests are in flight that clients must pause their `noreply` requests.
-    pub(crate) fn has_much_silent(&self) -> bool {
-        let most = self.settings.upstream.max_inflight / SILENT_PART;
-        self.crowding.silent > most || self.calls.under_way() > most.min(TASKS_MAX / 2)
-    }
-
-    /// Resumes paused clients once every send buffer is down to half its limit.
-    pub(super) fn end_crowding(&mut self) {
-        if !self.crowding.is_full && self.crowding.waiting.is_empty() {
-            return;
-        }
-        let ids: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
-        let takes = |id| {
-            let upstream = self.servers.get_mut(id);
-            upstream.is_none_or(|upstream| upstream.out().len() <= UNSENT_MAX_BYTES / 2)
+    pub(crate) fn let_wait(&mut self, server: ServerId, asked: PendingRequest, start: usize) {
+        let sender = self.client(asked.to);
+        let class = match (asked.op, asked.expect) {
+            (Op::Get | Op::Gets, ReplyFormat::Retrieval | ReplyFormat::MetaGet) => Class::Read,
+            (op, _) if op.is_get() && (sender.is_none() || asked.expect == ReplyFormat::MetaPeek) => {
+                Class::Step
+            }
+            _ => Class::Write,
         };
-        if !ids.into_iter().all(takes) {
+        let Some(upstream) = self.servers.get_mut(server) else {
             return;
+        };
+        let before = upstream.waiting_bytes();
+        upstream.queue(asked, start, (sender, class), self.now);
+        self.backpressure.waiting_bytes += upstream.waiting_bytes() - before;
+        if before == 0 && !self.backpressure.servers.contains(&server) {
+            self.backpressure.servers.push(server);
         }
-        self.crowding.is_full = false;
-        if !self.awaits_replies() {
-            self.crowding.silent = 0;
+        let is_short = class == Class::Write && self.room_for_requests().is_none();
+        if let Some(client) = sender.filter(|client| is_short || self.is_crowded_by(server, *client)) {
+            self.hold_up(client, server);
         }
-        if self.has_much_silent() {
-            return;
+    }
+
+    fn is_crowded_by(&self, server: ServerId, client: ClientId) -> bool {
+        self.servers
+            .get(server)
+            .is_some_and(|upstream| upstream.is_crowded_by(client))
+    }
+
+    /// Pauses a client until a server has caught up.
+    #[cold]
+    pub(super) fn hold_up(&mut self, id: ClientId, server: ServerId) {
+        if let Some(client) = self.sessions.clients.get_mut(id)
+            && !std::mem::replace(&mut client.is_held_up, true)
+        {
+            self.backpressure.clients.push((id, server));
         }
-        for id in std::mem::take(&mut self.crowding.waiting) {
-            if let Some(client) = self.sessions.clients.get_mut(id) {
+    }
+
+    /// Sends the waiting requests for which there is room now, and resumes their clients.
+    #[inline]
+    pub(super) fn relieve_queues(&mut self) {
+        if !self.backpressure.servers.is_empty() || !self.backpressure.clients.is_empty() {
+            self.relieve();
+        }
+    }
+
+    #[cold]
+    fn relieve(&mut self) {
+        let mut waiting_bytes = 0;
+        for id in std::mem::take(&mut self.backpressure.servers) {
+            let Some(upstream) = self.servers.get_mut(id) else {
+                continue;
+            };
+            upstream.send_waiting(self.now);
+            waiting_bytes += upstream.waiting_bytes();
+            self.nearest = nearer(self.nearest, upstream.deadline());
+            if upstream.has_waiting() && !self.backpressure.servers.contains(&id) {
+                self.backpressure.servers.push(id);
+            }
+            if upstream.unsent() {
+                self.mark_server(id);
+            }
+            self.report_failures(id);
+        }
+        self.backpressure.waiting_bytes = waiting_bytes;
+        let is_short = self.room_for_requests().is_none();
+        let (servers, sessions) = (&self.servers, &mut self.sessions);
+        self.backpressure.clients.retain(|&(id, server)| {
+            let is_held = servers.get(server).is_some_and(|upstream| {
+                upstream.is_crowded() || upstream.is_crowded_by(id) || is_short && upstream.has_waiting()
+            });
+            if let Some(client) = sessions.clients.get_mut(id).filter(|_| !is_held) {
                 client.is_held_up = false;
-                self.sessions.mark(id);
+                sessions.mark(id);
+            }
+            is_held
+        });
+    }
+
+    /// Lets the queues learn from a client that has closed its connection.
+    pub(super) fn lose_client(&mut self, client: ClientId) {
+        for id in self.backpressure.servers.clone() {
+            let awaited = self.servers.get_mut(id).map(ServerConnection::awaited);
+            let own = awaited
+                .into_iter()
+                .flatten()
+                .find(|(to, _)| self.client(*to) == Some(client));
+            if let Some(upstream) = self.servers.get_mut(id) {
+                upstream.lose_client(client, own.map(|(_, came)| came), self.now);
             }
         }
     }

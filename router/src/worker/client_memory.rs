@@ -1,10 +1,10 @@
 //! Keeps a worker's clients within its part of `--client-memory`:
 //!
-//! 1. Long requests wait for their share of it ([`uploads`](super::sessions::uploads)).
-//! 2. Gets of large values wait while unread replies take their share ([`flight`](super::sessions::flight)).
+//! 1. Long requests wait for their [share](super::sessions::allowance) of it.
+//! 2. Values for which there is no room are [dropped](super::sessions::dropped), and requested again later.
 //! 3. Clients that have stalled are closed if others wait for their memory.
 //! 4. At the limit, the largest users are closed. A worker may exceed its part while all workers together use less
-//!    than half, because the size of a reply is known only when it arrives.
+//!    than half, because some values cannot be dropped.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,18 +15,13 @@ use tracing::warn;
 
 use super::core::{Core, nearer};
 use super::sessions::Client;
-use super::sessions::flight::Unread;
-use super::sessions::uploads::Upload;
+use super::sessions::reservations::{Reservation, Room};
 use crate::wire::ids::ClientId;
 
 /// A request of this size needs a reservation if it arrives in parts.
 const LONG_REQUEST_BYTES: usize = 32 << 10;
 /// The free space behind a long request, so that the read of its end shows whether the socket is empty.
 const SLACK_BYTES: usize = 4 << 10;
-/// The eighths of the limit for long requests.
-const UPLOAD_EIGHTHS: u64 = 2;
-/// The eighths of the limit from which unread replies count as many, and as too many.
-const UNREAD_EIGHTHS: (u64, u64) = (4, 5);
 /// A client has stalled if it makes no [progress](Client::note_transfer) for this long.
 const STALL: Duration = Duration::from_secs(5);
 /// How often a worker looks for stalled clients while others wait.
@@ -35,39 +30,35 @@ const STALL_CHECK: Duration = Duration::from_millis(250);
 const REPORT: Duration = Duration::from_secs(10);
 
 impl Core {
-    fn eighths(&self, count: u64) -> u64 {
-        self.settings.client_memory / 8 * count
-    }
-
-    fn upload_limit_bytes(&self) -> usize {
-        usize::try_from(self.eighths(UPLOAD_EIGHTHS)).unwrap_or(usize::MAX)
+    pub(super) fn room_for_requests(&self) -> Room {
+        self.sessions
+            .allowance
+            .room_for_requests(self.backpressure.waiting_bytes)
     }
 
     /// Appends `received` to a client's input, and makes room for the `additional` bytes that its next request then
     /// lacks. Pauses the client if there is no memory for them.
     pub(super) fn await_rest(&mut self, id: ClientId, received: &[u8], additional: usize) {
-        let limit_bytes = self.upload_limit_bytes();
+        let room = self.room_for_requests();
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let whole_bytes = client.input.len() + received.len() + additional;
-        if client.upload == Upload::None && whole_bytes >= LONG_REQUEST_BYTES && additional >= SLACK_BYTES {
-            client.upload = self
-                .sessions
-                .uploads
-                .claim(id, whole_bytes + SLACK_BYTES, limit_bytes);
+        if client.upload == Reservation::None
+            && whole_bytes >= LONG_REQUEST_BYTES
+            && additional >= SLACK_BYTES
+        {
+            client.upload = self.sessions.uploads.claim(id, whole_bytes + SLACK_BYTES, room);
             client.holds_since = Some(self.now);
-            // A client that stores large values probably reads them too.
-            client.usual.learn(whole_bytes);
         }
         match client.upload {
-            Upload::None => client.input.reserve(received.len() + additional.max(SLACK_BYTES)),
-            Upload::Waiting => {}
-            Upload::Admitted { .. } if client.input.capacity() > whole_bytes => {}
-            Upload::Admitted { .. } => client.input = copy_of(&client.input, whole_bytes + SLACK_BYTES),
+            Reservation::None => client.input.reserve(received.len() + additional.max(SLACK_BYTES)),
+            Reservation::Waiting => {}
+            Reservation::Admitted { .. } if client.input.capacity() > whole_bytes => {}
+            Reservation::Admitted { .. } => client.input = copy_of(&client.input, whole_bytes + SLACK_BYTES),
         }
         client.input.extend_from_slice(received);
-        if client.upload == Upload::Waiting {
+        if client.upload == Reservation::Waiting {
             self.pause(id);
         }
         self.enforce_client_memory(id);
@@ -78,7 +69,7 @@ impl Core {
     #[cold]
     pub(super) fn end_upload(&mut self, id: ClientId, rest: &mut BytesMut) {
         if let Some(client) = self.sessions.clients.get_mut(id) {
-            let upload = std::mem::replace(&mut client.upload, Upload::None);
+            let upload = std::mem::replace(&mut client.upload, Reservation::None);
             self.sessions.uploads.end(upload);
             *rest = copy_of(rest, rest.len());
         }
@@ -94,7 +85,7 @@ impl Core {
 
     #[inline]
     fn is_memory_awaited(&self) -> bool {
-        self.sessions.uploads.has_waiting() || self.sessions.flight.awaits_readers()
+        self.sessions.uploads.has_waiting() || self.sessions.downloads.has_waiting()
     }
 
     #[cold]
@@ -106,9 +97,10 @@ impl Core {
             .is_some()
         {
             self.close_stalled_clients();
+            self.end_standstill();
             self.close_largest_clients();
         }
-        while let Some((id, upload)) = self.sessions.uploads.next(self.upload_limit_bytes()) {
+        while let Some((id, upload)) = self.sessions.uploads.next(self.room_for_requests()) {
             match self.sessions.clients.get_mut(id) {
                 Some(client) => {
                     client.upload = upload;
@@ -117,17 +109,36 @@ impl Core {
                 None => self.sessions.uploads.end(upload),
             }
         }
+        while let Some((id, reservation)) = self
+            .sessions
+            .downloads
+            .next(self.sessions.allowance.room_for_dropped())
+        {
+            self.download(id, reservation);
+        }
         let check_at = self.client_memory.check_at.unwrap_or(self.now.after(STALL_CHECK));
         self.client_memory.check_at = (self.is_memory_awaited() || self.exceeds_part()).then_some(check_at);
         self.nearest = nearer(self.nearest, self.client_memory.check_at);
     }
 
+    /// Admits a client without room if all memory holds replies that wait behind dropped values.
+    fn end_standstill(&mut self) {
+        let is_read = self
+            .sessions
+            .clients
+            .iter()
+            .any(|(_, client)| client.out.len() > client.sent);
+        if !is_read && let Some((id, reservation)) = self.sessions.downloads.next(Some(0)) {
+            self.download(id, reservation);
+        }
+    }
+
     fn close_stalled_clients(&mut self) {
-        let (uploads, flight) = (&self.sessions.uploads, &self.sessions.flight);
+        let (uploads, downloads) = (&self.sessions.uploads, &self.sessions.downloads);
         let is_in_the_way = |client: &Client| {
             let has_unread = client.out.len() > client.sent && client.withheld == 0;
-            let has_room = matches!(client.upload, Upload::Admitted { .. });
-            flight.awaits_readers() && has_unread
+            let has_room = matches!(client.upload, Reservation::Admitted { .. });
+            downloads.has_waiting() && has_unread
                 || uploads.has_waiting() && has_room && (has_unread || !client.paused)
         };
         let is_slow = |client: &Client| {
@@ -141,7 +152,7 @@ impl Core {
             .collect();
         // Clients often stall together. A new client must not wait until each of them has had its turn.
         self.sessions.uploads.prefer_newest(stalled.len().div_ceil(2));
-        self.sessions.flight.prefer_newest(stalled.len().div_ceil(2));
+        self.sessions.downloads.prefer_newest(stalled.len().div_ceil(2));
         for id in stalled {
             self.close_for_memory(id);
         }
@@ -188,13 +199,14 @@ impl Core {
         let (holds, replies) = (client.holds(), client.reply_bytes());
         if holds == 0 {
             client.holds_since = None;
-        } else if client.holds_since.is_none() || client.counted_replies == 0 && replies > 0 {
+        } else if client.holds_since.is_none() || client.out.is_empty() && replies > 0 || client.counted == 0
+        {
             client.holds_since = Some(self.now);
         }
         let held = std::mem::replace(&mut client.counted, holds);
         let before = std::mem::replace(&mut client.counted_replies, replies);
         self.count_memory(held, holds);
-        self.count_replies(before, replies);
+        self.sessions.allowance.count(before, replies);
         if self.exceeds_part() {
             // The worker checks again later, because the clients of other workers may grow meanwhile.
             (self.client_memory.check_at).get_or_insert(self.now.after(STALL_CHECK));
@@ -222,7 +234,8 @@ impl Core {
     pub(super) fn release_client_memory(&mut self, client: &Client) {
         self.count_memory(client.counted, 0);
         self.sessions.uploads.end(client.upload);
-        self.count_replies(client.counted_replies, 0);
+        self.sessions.downloads.end(client.dropped.reservation);
+        self.sessions.allowance.count(client.counted_replies, 0);
     }
 
     /// Records that a client held `before` bytes, and holds `after` now.
@@ -235,20 +248,6 @@ impl Core {
             own.set(own.get().wrapping_add(change));
             self.common.client_bytes.fetch_add(change, Ordering::Relaxed);
         }
-    }
-
-    /// Records that a client's replies took `before` bytes, and take `after` now.
-    fn count_replies(&mut self, before: usize, after: usize) {
-        let bytes = self.client_memory.reply_bytes + after as u64 - before as u64;
-        self.client_memory.reply_bytes = bytes;
-        let unread = if bytes < self.eighths(UNREAD_EIGHTHS.0) {
-            Unread::Few
-        } else if bytes < self.eighths(UNREAD_EIGHTHS.1) {
-            Unread::Many
-        } else {
-            Unread::TooMany
-        };
-        self.sessions.flight.note_unread(unread);
     }
 
     #[cold]
@@ -280,7 +279,8 @@ fn copy_of(bytes: &[u8], capacity: usize) -> BytesMut {
 /// Scores a client for disconnection at the limit: bytes held times the time without progress. The time in a queue
 /// is not the client's fault.
 fn greed(client: &Client, now: Micros) -> u128 {
-    let is_queued = client.counted_replies == 0 && (client.awaits_turn || client.upload == Upload::Waiting);
+    let is_queued =
+        client.out.is_empty() && [client.upload, client.dropped.reservation].contains(&Reservation::Waiting);
     let since = client.holds_since.filter(|_| !is_queued);
     let held_us = since.map_or(0, |since| now.0.saturating_sub(since.0));
     client.counted as u128 * u128::from(held_us + 1)

@@ -17,8 +17,8 @@ use crate::wire::ids::ClientId;
 use crate::wire::request::FROM_ROUTER;
 use crate::worker::dispatch::{ReadOutcome, multiget_send};
 use crate::worker::sessions::Client;
+use crate::worker::sessions::reservations::Reservation;
 use crate::worker::sessions::session::ClientProtocol;
-use crate::worker::sessions::uploads::Upload;
 
 /// The size of a read while long requests wait for memory. A client that must wait too keeps that much.
 const SHORT_READ_BYTES: usize = 16 * 1024;
@@ -101,6 +101,7 @@ impl Core {
                 Ok((Read::Eof, _)) => {
                     client.closing = true;
                     self.sessions.mark(id);
+                    self.lose_client(id);
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Scratch)) => {
@@ -194,7 +195,7 @@ impl Core {
             return;
         };
         let mut input = std::mem::take(&mut client.input);
-        let is_upload = client.upload != Upload::None;
+        let is_upload = client.upload != Reservation::None;
         let consumed = self.requests(id, &input);
         let used = match consumed {
             ReadOutcome::Waiting { used, .. } | ReadOutcome::Paused { used } => used,
@@ -267,7 +268,7 @@ impl Core {
         }
         let written = client.flush(&mut self.sessions.buffers);
         self.sessions.counters.bytes_written.add(written as u64);
-        if client.holds() != 0 || client.counted != 0 {
+        if client.holds() != 0 || client.counted != 0 || client.counted_replies != 0 {
             client.note_transfer(written, self.now);
             self.enforce_client_memory(id);
         }
@@ -277,11 +278,14 @@ impl Core {
         if client.relay.is_some() && client.out.is_empty() && written > 0 {
             client.ready.queue();
         }
+        if !client.dropped.gaps.is_empty() || client.dropped.reservation != Reservation::None {
+            return self.request_dropped(id);
+        }
         // Do not close a paused client yet, because the router may still have unprocessed requests from it in
         // its buffer.
         if client.closing && client.is_settled() && !client.paused {
             self.disconnect(id);
-        } else if client.paused && client.may_go_on() {
+        } else if client.paused && client.may_go_on(self.sessions.allowance.share_bytes()) {
             if client.rest.is_some() {
                 return multiget_send::go_on(self, id);
             }
@@ -309,8 +313,9 @@ impl Core {
 
     pub(super) fn disconnect(&mut self, id: ClientId) {
         if let Some(client) = self.sessions.clients.remove(id) {
+            self.lose_client(id);
             self.release_client_memory(&client);
-            self.sessions.flight.end(client.queue.expected());
+            self.give_up_dropped(client.dropped.gaps);
             self.sessions.counters.connections_open.sub(1);
             self.common.clients.fetch_sub(1, Ordering::Relaxed);
         }

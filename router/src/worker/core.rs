@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
-use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::deadline::SERVER_WAITS_MAX;
@@ -21,6 +20,7 @@ use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
 use crate::route::state::gate::ClosedRoute;
+use crate::route::state::recovery::Recovery;
 use crate::route::tree::Config;
 use crate::settings::Settings;
 use crate::shared::Shared;
@@ -31,17 +31,27 @@ use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::follower::Follower;
-use crate::worker::sessions::multiget_keys::Batch;
+use crate::worker::sessions::multiget_keys::{Batch, Expected};
 use crate::worker::sessions::samples::Tally;
+
+/// A worker that has not run for this long was idle or paused.
+pub(super) const PAUSE_MIN_MICROS: u64 = 50_000;
 
 /// What one worker knows about the memory of its clients, beside the total in its counters.
 #[derive(Debug, Default)]
 pub(super) struct ClientMemory {
-    /// The part of the total that holds replies.
-    pub(super) reply_bytes: u64,
     /// When to look for stalled clients. It is set while clients wait for memory.
     pub(super) check_at: Option<Micros>,
     pub(super) reported_at: Option<Micros>,
+}
+
+/// The servers for which requests wait, and the clients that are paused for one.
+#[derive(Debug, Default)]
+pub(super) struct Backpressure {
+    pub servers: Vec<ServerId>,
+    pub clients: Vec<(ClientId, ServerId)>,
+    /// The size of all waiting requests.
+    pub waiting_bytes: usize,
 }
 
 /// The state with which a worker handles requests and replies.
@@ -52,12 +62,14 @@ pub(crate) struct Core {
     /// The route that replaces the route tree while the router may not send requests to servers. It keeps the
     /// real route tree meanwhile.
     pub(super) closed: Rc<ClosedRoute>,
-    is_open: bool,
+    pub(super) is_open: bool,
+    /// The route that replaces the route tree while leases that have ended in a pause are being renewed.
+    pub(super) recovery: Option<Rc<Recovery>>,
     /// When the worker's clock started, in microseconds of the process-wide clock.
-    began_micros: u64,
+    pub(super) began_micros: u64,
     /// When the worker must next verify that the router has recently checked for pending deletes announced by
     /// other routers.
-    lease_until: Micros,
+    pub(super) lease_until: Micros,
     trees: RetiredRoutes,
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
@@ -69,15 +81,15 @@ pub(crate) struct Core {
     /// The multiget that is being routed, and the servers that have an unfinished request line for it.
     pub batch: Option<Batch>,
     pub lines: Vec<ServerId>,
-    /// Backpressure state for servers that cannot keep up.
-    pub(crate) crowding: Crowding,
+    pub expected: Expected,
+    pub(super) backpressure: Backpressure,
     pub(super) client_memory: ClientMemory,
     /// The server connection into whose send buffer a request is currently being written.
     pub(super) writing: Option<ServerId>,
     /// The client whose `noreply` request is being routed.
     pub serving: Option<ClientId>,
-    /// The client and key of each write that runs as a task, by task index.
-    pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes)>,
+    /// The client, key and size of each write that runs as a task, by task index.
+    pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize)>,
     pub(super) batch_delay: BatchDelay,
     /// The server connections that have unsent requests.
     pub(super) dirty_servers: Vec<ServerId>,
@@ -123,12 +135,21 @@ impl Core {
             is_line_whole: false,
         };
         let mut core = Self {
-            sessions: Sessions::new(counters, tally, &shared.invalidations, &ack_queue),
+            sessions: Sessions::new(
+                counters,
+                (
+                    tally,
+                    usize::try_from(shared.settings.client_memory).unwrap_or(usize::MAX),
+                ),
+                &shared.invalidations,
+                &ack_queue,
+            ),
             calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::pool::null::handle(),
             closed: ClosedRoute::new(Arc::clone(&shared.gate), crate::route::pool::null::handle()),
             is_open: false,
+            recovery: None,
             began_micros: servers::clock::micros(),
             lease_until: Micros(0),
             trees: RetiredRoutes::default(),
@@ -142,7 +163,8 @@ impl Core {
             now: Micros(0),
             batch: None,
             lines: Vec::new(),
-            crowding: Crowding::default(),
+            expected: Expected::default(),
+            backpressure: Backpressure::default(),
             client_memory: ClientMemory::default(),
             writing: None,
             serving: None,
@@ -162,8 +184,13 @@ impl Core {
 
     /// Sets the worker's clock at the start of an event loop iteration.
     pub(super) fn set_time(&mut self, now: Micros) {
-        self.now = now;
+        let before = std::mem::replace(&mut self.now, now);
         self.calls.worker.now.set(now);
+        if (now.0.saturating_sub(before.0) > PAUSE_MIN_MICROS || self.recovery.is_some())
+            && self.awaits_leases(before)
+        {
+            return;
+        }
         if self.shared.gate.is_open_at(self.began_micros + now.0) != self.is_open {
             self.follow_gate();
         }
@@ -173,11 +200,12 @@ impl Core {
     }
 
     #[cold]
-    fn follow_gate(&mut self) {
+    pub(super) fn follow_gate(&mut self) {
         self.is_open = self.shared.gate.is_open_at(self.began_micros + self.now.0);
-        self.root = match self.is_open {
-            true => Rc::clone(&self.closed.routes.borrow()),
-            false => Rc::clone(&self.closed) as Handle,
+        self.root = match (&self.recovery, self.is_open) {
+            (Some(recovery), _) => Rc::clone(recovery) as Handle,
+            (None, true) => Rc::clone(&self.closed.routes.borrow()),
+            (None, false) => Rc::clone(&self.closed) as Handle,
         };
     }
 
@@ -263,10 +291,10 @@ impl Core {
 
     /// Whether all requests that started under earlier configurations have ended.
     pub(super) fn retired_routes_are_idle(&mut self) -> bool {
-        let oldest = self
-            .servers
-            .iter()
-            .filter_map(|(_, upstream)| upstream.oldest())
+        let all = Vec::from_iter(self.servers.iter().map(|(id, _)| id));
+        let oldest = all
+            .into_iter()
+            .filter_map(|id| self.servers.get_mut(id)?.oldest())
             .min();
         self.trees.old_requests_ended(self.now, oldest)
     }
@@ -282,7 +310,10 @@ impl Core {
 
     /// Removes a server connection, immediately or after its last reply.
     fn retire(&mut self, id: ServerId) {
-        if self.servers.get_mut(id).is_some_and(ServerConnection::retire)
+        if self
+            .servers
+            .get_mut(id)
+            .is_some_and(|upstream| upstream.retire(self.now))
             && let Some(upstream) = self.servers.remove(id)
         {
             let connection = (self.number, upstream.lane);
@@ -347,13 +378,13 @@ impl Core {
     }
     /// Ends an event loop iteration: polls tasks, then writes to servers, then writes to clients.
     pub(super) fn end_turn(&mut self) {
-        self.take_turns();
         // A failed write to a server can wake tasks that send more requests. Repeat a few times, and leave
         // the rest to the next loop iteration.
         for _ in 0..4 {
             if !self.calls.is_idle() {
                 walk::run_tasks(self);
             }
+            self.relieve_queues();
             if self.dirty_servers.is_empty() {
                 break;
             }
@@ -363,9 +394,6 @@ impl Core {
             .counters
             .suspended_requests
             .set(self.calls.tasks() as u64);
-        // Check backpressure after the tasks have run. The last task may have just ended, and nothing else
-        // would wake the worker.
-        self.end_crowding();
         self.flush_clients();
         self.share_client_memory();
         self.nearest = nearer(self.nearest, self.next_task_timer());
@@ -377,10 +405,7 @@ impl Core {
     /// Whether work remains that needs no new event: woken tasks, or data queued for servers or clients. The
     /// worker must not sleep while this is true. Add every new work queue here.
     fn has_work(&self) -> bool {
-        !self.calls.is_idle()
-            || !self.dirty_servers.is_empty()
-            || !self.sessions.dirty.is_empty()
-            || self.sessions.flight.has_next()
+        !self.calls.is_idle() || !self.dirty_servers.is_empty() || !self.sessions.dirty.is_empty()
     }
 
     fn flush_servers(&mut self) {
@@ -431,7 +456,7 @@ impl Core {
     }
 
     /// Applies `change` to every server connection and reports the requests that fail as a result.
-    fn for_servers(&mut self, change: impl Fn(&mut ServerConnection, Micros)) {
+    pub(super) fn for_servers(&mut self, change: impl Fn(&mut ServerConnection, Micros)) {
         let all: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
         for id in all {
             if let Some(upstream) = self.servers.get_mut(id) {

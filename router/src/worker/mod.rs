@@ -14,10 +14,11 @@ mod clients;
 pub(crate) mod common;
 pub(crate) mod config_barrier;
 mod core;
-pub(crate) mod crowding;
 mod dispatch;
+mod downloads;
 pub(crate) mod listener;
 mod panics;
+mod pauses;
 mod request_sink;
 mod retired_routes;
 mod rounds;
@@ -404,10 +405,10 @@ impl Worker {
 
     /// Runs the timers that are due.
     fn on_time(&mut self) {
-        if self.timer_at.is_none_or(|at| at > self.core.now) {
+        let Some(due) = self.timer_at.take_if(|at| *at <= self.core.now) else {
             return;
-        }
-        self.timer_at = None;
+        };
+        self.core.excuse_servers(due);
         if self.accept_again.is_some_and(|at| at <= self.core.now) {
             self.accept_again = None;
             self.listener_waker.0.queue();

@@ -13,6 +13,7 @@ use servers::server::FailureReply;
 use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
+use super::sessions::multiget_reply::{Multiget, Room};
 use super::sessions::reads::HeldRequest;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::{Origin, PendingWrite, TaskWaker};
@@ -20,12 +21,14 @@ use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{Attempt, ClientId, FrameId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
+use crate::wire::ids::{ClientId, FrameId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
 /// Maximum reads from one server in one event loop iteration, so that other connections are not starved.
 const READS_PER_TURN: usize = 16;
+/// A longer reply to a line of a multiget is passed on value by value.
+const GATHERED_MAX_BYTES: usize = 256 << 10;
 
 impl RequestSink for Core {
     fn calls(&mut self) -> &mut RequestTable {
@@ -62,8 +65,8 @@ impl RequestSink for Core {
             return Err(refusal);
         }
         let attempt = self.calls.worker.attempt.get();
-        if attempt.patience_ms > 0 && upstream.is_late() {
-            return Err((UpstreamError::Late, upstream.destination.get_errors));
+        if attempt.patience_ms > 0 && upstream.is_late(attempt, self.now) {
+            return Err((UpstreamError::Skipped, upstream.destination.get_errors));
         }
         if let Some(batch) = self.batch
             && request.shares_a_line()
@@ -90,26 +93,30 @@ impl RequestSink for Core {
         request.encode(out);
         if request.op == Op::Set {
             let len_bytes = out.len() - start;
-            upstream.value_sizes.stored(len_bytes);
+            upstream.window.learn(len_bytes, 1);
+        } else if request.op.is_get() {
+            self.expected.len_bytes += upstream.window.value_bytes();
         }
         request.note(upstream.note());
         let asked = PendingRequest {
-            to,
-            op: request.op,
-            expect: request.expect,
             quiet,
             watcher: self.calls.worker.watcher.get(),
             attempt,
-            keys: 1,
+            ..PendingRequest::new(to, request.op, request.expect)
         };
-        upstream.commit(asked, self.now);
-        self.writing = None;
-        self.crowding
-            .queued(upstream.out().len(), matches!(to, ReplyTo::Discard));
+        let is_sent = upstream.commit(asked, start, self.now);
+        let silent = self.serving.filter(|_| upstream.is_crowded());
         if !upstream.dirty {
             upstream.dirty = true;
             self.dirty_servers.push(server);
         }
+        if !is_sent {
+            self.let_wait(server, asked, start);
+        }
+        if let Some(client) = silent {
+            self.hold_up(client, server);
+        }
+        self.writing = None;
         Ok(())
     }
 
@@ -207,8 +214,9 @@ impl RequestSink for Core {
         let client = self.client(to);
         if let Some(client) = client.and_then(|client| self.sessions.clients.get_mut(client)) {
             let key = self.calls.original_key(to).unwrap_or(&request.key);
-            client.writes.begin(key);
-            self.writers.insert(id.index(), (client.id, key.clone()));
+            client.writes.begin(key, request.wire.len());
+            self.writers
+                .insert(id.index(), (client.id, key.clone(), request.wire.len()));
         }
     }
 
@@ -238,11 +246,11 @@ impl RequestSink for Core {
     }
 
     fn task_ended(&mut self, id: TaskId) {
-        let Some((client, key)) = self.writers.remove(&id.index()) else {
+        let Some((client, key, len_bytes)) = self.writers.remove(&id.index()) else {
             return;
         };
         if let Some(client) = self.sessions.clients.get_mut(client) {
-            client.writes.end(&key);
+            client.writes.end(&key, len_bytes);
             if let Some(waited) = &client.waits_for {
                 if client.writes.hold_up(waited) {
                     return;
@@ -416,13 +424,10 @@ impl Core {
                             self.shared.invalidations.miss(&upstream.destination, key);
                         }
                     }
-                    if matches!(to, ReplyTo::Discard) && !given_up && !is_missed {
-                        self.crowding.silent_ended();
-                    }
                     let gets = upstream.destination.get_errors;
                     let done = if is_missed {
                         upstream.fail_refused(entry);
-                        upstream.one_reply_done().1
+                        upstream.one_reply_done()
                     } else if upstream.has_watched_keys() {
                         let (values, keys) = (upstream.take_values(), upstream.take_watched());
                         if !given_up && !self.attempt_replied((id, entry.tag), (kind, body), (&keys, &values))
@@ -443,11 +448,11 @@ impl Core {
                         }
                         self.servers.get_mut(id)?.reply_done(values)
                     } else {
-                        let (hits, done) = upstream.one_reply_done();
+                        let done = upstream.one_reply_done();
                         if !given_up {
                             match upstream.shown(entry.tag.expect, body) {
-                                None => self.replied(&entry, (kind, body), hits),
-                                Some((kind, body)) => self.replied(&entry, (kind, &body), hits),
+                                None => self.replied(&entry, (kind, body)),
+                                Some((kind, body)) => self.replied(&entry, (kind, &body)),
                             }
                         }
                         done
@@ -457,7 +462,12 @@ impl Core {
                         Err(why) => why,
                     }
                 }
-                ParsedReply::NeedMore { additional } => return Some((*used, additional)),
+                ParsedReply::NeedMore { additional } => {
+                    if input.len() - *used + additional > GATHERED_MAX_BYTES {
+                        *used += self.deal_out_first_values(id, &input[*used..], to).unwrap_or(0);
+                    }
+                    return Some((*used, additional));
+                }
                 ParsedReply::Broken(why) => why,
             };
             self.servers.get_mut(id)?.violated(why, self.now);
@@ -495,19 +505,35 @@ impl Core {
         }
     }
 
-    /// Delivers one reply. `hits` is the number of values in it.
-    #[inline]
-    fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
-        if entry.tag.keys > 1 && !matches!(entry.tag.to, ReplyTo::Superseded) {
-            if matches!(kind, Kind::Hit | Kind::Miss) {
-                self.sessions.count_line(entry.tag.keys.into(), hits);
+    /// Delivers the first values of an incomplete reply to a line of a multiget. Returns their length.
+    #[cold]
+    fn deal_out_first_values(&mut self, server: ServerId, input: &[u8], to: &mut ReplyTo) -> Option<usize> {
+        let upstream = self.servers.get_mut(server)?;
+        let (first, gets) = (upstream.split_reply(input)?, upstream.destination.get_errors);
+        if let (ReplyTo::Line { id, part }, false) = (first.tag.to, first.is_given_up)
+            && let Some(retrieval) = self.sessions.multigets.get_mut(id)
+        {
+            let part = retrieval.split_part(part, first.keys);
+            *to = ReplyTo::Line { id, part };
+            let asked = PendingRequest {
+                to: *to,
+                keys: u16::try_from(first.keys).unwrap_or(u16::MAX),
+                ..first.tag
+            };
+            let keys = if asked.is_watched() { &first.note[..] } else { &[] };
+            let reply = (Kind::Hit, &input[..first.len_bytes]);
+            if !self.attempt_replied((server, asked), reply, (keys, &first.values)) {
+                self.line_replied((id, part), reply, &first.values, (keys, gets));
             }
-            if hits > 1 {
-                self.sessions.usual_value.learn(body.len() / hits);
-            }
+            self.sessions.pass_on_first_values(id);
         }
+        Some(first.len_bytes)
+    }
+
+    #[inline]
+    fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8])) {
         let reply = ReplyRef::Encoded { kind, bytes: body };
-        walk::deliver(self, &target(entry, &[]), reply);
+        walk::deliver(self, &target(&entry.tag, &[]), reply);
     }
 
     /// Delivers the reply to a get whose misses a route handle watches. That handle is notified of the
@@ -523,22 +549,16 @@ impl Core {
             return self.line_replied((id, part), (kind, body), values, (keys, gets));
         }
         let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
-        if is_answer && values.len() < usize::from(entry.tag.keys) {
-            let mut hits = values.iter().map(|value| value.key).peekable();
-            let all = (0_u32..).zip(keys.split(|byte| *byte == b' '));
-            let missing = all.filter(|(place, _)| hits.next_if_eq(place).is_none());
-            let missing: Vec<&[u8]> = missing.map(|(_, key)| key).collect();
-            // This reply goes to the client as a whole, so holding it back would lose its hits.
+        if is_answer && values.is_empty() {
             let origin = self.origin(entry.tag.to).map(|origin| Origin {
-                has_hits: !values.is_empty(),
-                may_wait: values.is_empty(),
+                has_hits: false,
                 ..origin
             });
-            if self.is_held_back(&missing, origin, entry.tag, entry.tag.to) {
+            if self.is_held_back(&[keys], origin, entry.tag, entry.tag.to) {
                 return;
             }
         }
-        self.replied(entry, (kind, body), values.len());
+        self.replied(entry, (kind, body));
     }
 
     /// Reports the missing keys to the route handle that watches for misses. Returns true if the handle makes
@@ -576,13 +596,8 @@ impl Core {
             return;
         };
         let asked = PendingRequest {
-            to: ReplyTo::Discard,
-            op: retrieval.op,
-            expect: ReplyFormat::Retrieval,
-            quiet: false,
             watcher: retrieval.watcher,
-            attempt: Attempt::NONE,
-            keys: 0,
+            ..PendingRequest::new(ReplyTo::Discard, retrieval.op, ReplyFormat::Retrieval)
         };
         let Some(key) = missing.first() else { return };
         // Make the multiget expect one more reply before the task for the missing key starts, because that
@@ -597,7 +612,7 @@ impl Core {
         if !self.is_held_back(&keys, origin, asked, to)
             && let Some(retrieval) = self.sessions.multigets.get_mut(id)
         {
-            retrieval.answered_one(key, &[]);
+            retrieval.answered_one(key, &[], Room::ANY);
         }
     }
 
@@ -610,15 +625,21 @@ impl Core {
         values: &[ValueAt],
         (keys, gets): (&[u8], FailureReply),
     ) {
+        let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
+        if is_answer && keys.is_empty() && self.sessions.pass_on(id, values, body) {
+            return;
+        }
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
-        let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
+        let op = retrieval.op;
         if is_answer {
             if !keys.is_empty() && values.len() < retrieval.keys_of(part) {
                 retrieval.note_missing(part, values, keys);
             }
-            retrieval.answered(part, values, body);
+            let take =
+                |retrieval: &mut Multiget, room: Room<'_>| retrieval.answered(part, values, body, room);
+            self.sessions.gather(id, body.len(), take);
         } else {
             // On an error, the pool's `get_errors` decides between misses and failing the multiget.
             if gets == FailureReply::Error {
@@ -628,14 +649,10 @@ impl Core {
             }
             retrieval.missed(part);
         }
-        let calls = retrieval.take_calls(part);
-        self.sessions.count_gathered(id);
-        let op = self
-            .sessions
-            .multigets
-            .get(id)
-            .map_or(Op::Get, |retrieval| retrieval.op);
-        let held = self.calls.worker.misses_held.get();
+        let retrieval = self.sessions.multigets.get_mut(id);
+        let calls = retrieval
+            .map(|retrieval| retrieval.take_calls(part))
+            .unwrap_or_default();
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
@@ -658,12 +675,6 @@ impl Core {
         }
         if !keys.is_empty() {
             self.end_gather(id);
-        }
-        // A multiget that waits for the miss limiter must not make other large replies wait for it.
-        if self.calls.worker.misses_held.get() != held
-            && let Some(retrieval) = self.sessions.multigets.get_mut(id)
-        {
-            retrieval.leave(&mut self.sessions.flight);
         }
         self.sessions.finish_multiget(id);
     }
@@ -691,19 +702,16 @@ impl Core {
         let mut failures = failures.iter();
         let at_hand = Cell::new(ReplyTo::Discard);
         let mut notify = |core: &mut Self| {
-            for (entry, error, note) in failures.by_ref() {
-                let to = entry.tag.to;
+            for (asked, error, note) in failures.by_ref() {
+                let to = asked.to;
                 at_hand.set(to);
-                if let ReplyTo::Discard = to {
-                    core.crowding.silent_ended();
-                }
-                if entry.tag.op.needs_delete_at(&server, note, error) {
+                if asked.op.needs_delete_at(&server, note, error) {
                     core.shared.invalidations.miss(&server, note);
-                    core.write_failed(id, (entry.tag.op, to), error);
+                    core.write_failed(id, (asked.op, to), error);
                 }
                 let failure = ReplyRef::Failed { error, gets };
-                if entry.tag.attempt.pool != PoolId::NONE
-                    && core.try_elsewhere((id, entry.tag), (note, &[]), failure)
+                if asked.attempt.pool != PoolId::NONE
+                    && core.try_elsewhere((id, *asked), (note, &[]), failure)
                 {
                     if let ReplyTo::Line { id, part } = to {
                         core.line_replied((id, part), (Kind::Miss, &[]), &[], (&[], gets));
@@ -711,11 +719,8 @@ impl Core {
                 } else if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
                 } else {
-                    let gets = entry.tag.op.failure_at(&server);
-                    if gets == FailureReply::Miss && matches!(to, ReplyTo::Client { .. }) {
-                        core.sessions.count_line(entry.tag.keys.into(), 0);
-                    }
-                    walk::deliver(core, &target(entry, note), ReplyRef::Failed { error, gets });
+                    let gets = asked.op.failure_at(&server);
+                    walk::deliver(core, &target(asked, note), ReplyRef::Failed { error, gets });
                 }
             }
         };
@@ -731,7 +736,7 @@ impl Core {
             return;
         };
         let (op, has_plain_keys) = (retrieval.op, retrieval.misses_of(part) > 0);
-        if has_plain_keys && !retrieval.is_dropped(part) {
+        if has_plain_keys {
             self.sessions.counters.failures.count(error);
             if gets == FailureReply::Error {
                 retrieval.fail(error);
@@ -805,12 +810,12 @@ impl Core {
     }
 }
 
-const fn target<'a>(entry: &Entry, note: &'a [u8]) -> ReplyTarget<'a> {
+const fn target<'a>(asked: &PendingRequest, note: &'a [u8]) -> ReplyTarget<'a> {
     ReplyTarget {
-        to: entry.tag.to,
-        op: entry.tag.op,
-        expect: entry.tag.expect,
-        quiet: entry.tag.quiet,
+        to: asked.to,
+        op: asked.op,
+        expect: asked.expect,
+        quiet: asked.quiet,
         note,
     }
 }

@@ -100,6 +100,8 @@ fn a_client_that_does_not_read_is_not_read_and_disturbs_nobody() {
     assert_eq!(client.get("big").map(|value| value.len()), Some(500_000));
 
     let mut lazy = Client::of(router.addr());
+    // Its thread learns the size. Otherwise it would request all values, and drop most.
+    assert!(lazy.get("big").is_some());
     let asked = 400;
     lazy.send("get big\r\n".repeat(asked).as_bytes());
     let admin = router.admin_addr().expect("an admin side");

@@ -10,6 +10,9 @@ use router::embedded::Handle;
 
 use crate::support::{Client, PATIENCE, fake_server, metric};
 
+/// Keys with this prefix are answered at once. Behind a full window, `get release` would wait.
+const UNHELD: &str = "unheld:";
+
 enum Event {
     /// The server holds the first request of a round trip.
     Holding,
@@ -30,6 +33,13 @@ struct Bench {
 impl Bench {
     fn start() -> Self {
         Self::with(|server| vec!["--sharded".to_owned(), server().to_string()])
+    }
+
+    fn with_little_memory() -> Self {
+        Self::with(|server| {
+            let flags = format!("--sharded {} -I 1m --client-memory 8MiB", server());
+            flags.split(' ').map(str::to_owned).collect()
+        })
     }
 
     /// `flags` gets a function that starts a server.
@@ -104,10 +114,11 @@ fn keys(prefix: &str, sizes: &[usize]) -> Vec<String> {
 fn serve(mut stream: &TcpStream, events: &Sender<Event>) {
     let mut held: Vec<String> = Vec::new();
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
-        if held.is_empty() && line.contains('=') {
+        let is_held = line.contains('=') && !line.contains(UNHELD);
+        if held.is_empty() && is_held {
             let _ = events.send(Event::Holding);
         }
-        let is_due = line.ends_with("release") || held.is_empty() && !line.contains('=');
+        let is_due = line.ends_with("release") || held.is_empty() && !is_held;
         held.push(line);
         if is_due
             && held
@@ -194,15 +205,13 @@ fn large_values_in_one_pool_do_not_slow_down_multigets_of_another() {
 
 #[test]
 fn values_that_are_far_larger_than_expected_are_requested_again_and_counted_once() {
-    let mut bench = Bench::start();
+    let mut bench = Bench::with_little_memory();
     // Large values follow small ones and misses, both between multigets and within one.
     let sudden = [&[100; 10][..], &[300_000, 0, 100].repeat(30)].concat();
     let late = [&[0; 300][..], &[500_000; 40], &[100; 300]].concat();
     let mut hits = 0;
     for sizes in [vec![100; 100], sudden, late] {
-        let round_trips = bench.get("", &sizes);
-        // One portion cannot hold that much.
-        assert!(round_trips > sizes.iter().sum::<usize>() / 8_000_000);
+        bench.get(UNHELD, &sizes);
         hits += sizes.iter().filter(|size| **size > 0).count();
     }
     let mut client = Client::of(bench.router.addr());
@@ -216,17 +225,15 @@ fn values_that_are_far_larger_than_expected_are_requested_again_and_counted_once
             .find_map(|line| line.strip_prefix(&format!("STAT {name} ")));
         value.expect("a statistic").parse().expect("a number")
     };
+    assert!(bench.metric("router_values_requested_again_total") > 0.0);
     assert_eq!(stat("get_hits"), hits);
     assert_eq!(stat("cmd_get"), hits + stat("get_misses"));
 }
 
 #[test]
 fn a_client_is_not_closed_for_values_that_the_router_has_requested_ahead() {
-    let mut bench = Bench::with(|server| {
-        let flags = format!("--sharded {} -I 1m --client-memory 8MiB", server());
-        flags.split(' ').map(str::to_owned).collect()
-    });
-    bench.get("", &[100; 100]);
-    bench.get("", &[500_000; 100]);
+    let mut bench = Bench::with_little_memory();
+    bench.get(UNHELD, &[100; 100]);
+    bench.get(UNHELD, &[500_000; 100]);
     assert_eq!(bench.metric("router_client_connections_over_memory_total"), 0.0);
 }

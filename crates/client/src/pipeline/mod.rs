@@ -10,6 +10,8 @@
 //!
 //! Any other input makes the connection unusable.
 
+pub(crate) mod split;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 

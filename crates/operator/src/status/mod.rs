@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server, Unused};
+use admin_api::overload::AtServer;
 use overview::hit_rate_at;
 pub(crate) use overview::{Cluster, hit_rate, why_reads_miss};
 pub(crate) use problems::{Problem, notes, problems};
@@ -149,11 +150,20 @@ fn server_row(cluster: &Overview, change: &Change, pool: &Pool, server: &Server)
         .get(&pool.name)
         .is_some_and(|copies| copies.filling.contains(&server.name));
     let state = match unused {
+        _ if server.error.as_deref().is_some_and(problems::is_at_limit) => "REFUSES",
         _ if server.error.is_some() => "DOWN",
         _ if server.leaves => "leaving",
         Some(Unused::Drained) => "drained",
         Some(Unused::Ejected) => "ejected",
         Some(_) => "unused",
+        None if cluster
+            .recent()
+            .servers
+            .get(&server.name)
+            .is_some_and(AtServer::is_overloaded) =>
+        {
+            "OVERLOADED"
+        }
         None if is_filling => "filling",
         None if slow::usual_latency(pool, server).is_some() => "slow",
         None => "up",

@@ -2,6 +2,7 @@
 
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Report, Router, Unused};
+use admin_api::overload::Recent;
 use miss_reason::ByReason;
 
 /// For this long after its start, a router may still be learning the state of the cluster.
@@ -68,6 +69,10 @@ pub(crate) trait Cluster {
     /// Returns the report of a change of servers that shows the most progress. Only the leading router copies items,
     /// and the other routers learn of a change later.
     fn change(&self) -> Change;
+    /// What the clients of all routers have felt in the last seconds.
+    fn recent(&self) -> Recent {
+        Recent::sum(self.reports().map(|(_, report)| &report.recent))
+    }
 }
 
 impl Cluster for Overview {

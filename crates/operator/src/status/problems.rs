@@ -141,11 +141,29 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         };
         found.push(problem);
     }
+    let is_down = |server: &str| {
+        let is_unused = |(_, report): (_, &Report)| report.unused_servers.contains_key(server);
+        silent.contains(server) || cluster.reports().any(is_unused)
+    };
+    let felt = cluster.recent().findings(is_down).into_iter();
+    found.extend(felt.map(|finding| problem(finding.code, &finding.what, finding.cure)));
     found
+}
+
+/// Whether a server's error is memcached's reply at its limit of connections.
+pub(super) fn is_at_limit(error: &str) -> bool {
+    error.contains("Too many open connections")
 }
 
 fn of_silent_server(server: &Server, why: &str, change: &Change) -> Problem {
     let Server { name, address, .. } = server;
+    if is_at_limit(why) {
+        return problem(
+            "server_refuses_connections",
+            &format!("the server {name} has reached its limit of connections, and refuses new ones"),
+            "Find the clients that connect to it directly, and let them use the router. Give it a larger -c at its next start.",
+        );
+    }
     let is_new = change.pools.values().any(|lists| {
         lists.old.iter().all(|old| old.address != *address)
             && lists.new.iter().any(|new| new.address == *address)

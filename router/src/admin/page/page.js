@@ -44,6 +44,7 @@ const problems = (status, cluster) => {
       : `Until then, ${amount(share, "percent")} of the keys of pool ${pool.name} are misses, or another server answers.`;
     found.push(["bad", names.length > 3 ? `${names.length} servers do not answer` : `${listed(names)} ${one ? "does" : "do"} not answer`, `The router uses ${listed(down(pool).map(withAddress))} again when ${one ? "it answers" : "they answer"}. ${meaning}`]);
   }
+  for (const { title, what, cure } of cluster.overload) found.push(["bad", title, `${what} ${cure.replace(/`(.*?)`/g, "“$1”")}`]);
   const leaving = pools.flatMap((pool) => pool.leaving);
   for (const server of status.change.phase === "settle" ? [] : leaving.filter(isDown)) {
     found.push(["bad", `${server.name} does not answer`, `The leaving server ${withAddress(server)} does not answer, so its items cannot be copied. Start it again, or run “hearth confirm --cold”.`]);
@@ -123,6 +124,7 @@ const memoryOf = ({ name, memory, servers }) => {
   return card;
 };
 
+let overloaded = [];
 const drawPools = (status, current) => {
   byId("memories").replaceChildren(...status.pools.filter((pool) => pool.servers.length).map(memoryOf));
   byId("pools").replaceChildren(...status.pools.map((pool) => {
@@ -135,7 +137,10 @@ const drawPools = (status, current) => {
       const isFilling = status.change.copies[pool.name]?.filling.includes(server.name) && !isDown(server);
       if (server.name !== server.address) name.title = server.address;
       const memory = server.memory_limit_bytes ? `${amount(server.memory_bytes, "bytes")} of ${amount(server.memory_limit_bytes, "bytes")}` : "–";
-      return [name, isFilling ? make("span", "filling", "state warn") : stateOf(server), amount(now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
+      /* The hit rate counts only the server's replies, so it would hide the gets that have waited in vain. */
+      const isOverloaded = overloaded.includes(server.name) && !isDown(server);
+      const state = isOverloaded ? make("span", "overloaded", "state bad") : isFilling ? make("span", "filling", "state warn") : stateOf(server);
+      return [name, state, amount(isOverloaded ? null : now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
         amount(now("errors_per_second"), "per second"), memory, server.share === null ? "all" : amount(server.share, "percent")];
     });
     card.append(blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "p99 latency", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));
@@ -170,7 +175,9 @@ const drawCluster = (cluster) => {
   ]), ["", "text"]));
   byId("prefixes").replaceChildren(traffic.prefixes.length ? blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic", "Main reason for misses"], traffic.prefixes.slice(0, 12).map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
-    return [one.name || "other keys", percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
+    /* A hit rate from fewer than 1,000 samples in the minute is uncertain by several points. */
+    const isRough = hits > 0 && misses > 0 && (hits + misses) * 60 < 64 * 1000;
+    return [one.name || "other keys", isRough ? `about ${5 * Math.round(20 * hits / (hits + misses))} %` : percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
   }), ["", "", "", "", "", "text reason"]) : make("p", "There were too few requests in the last minute.", "dim"));
   const hot = traffic.keys.slice(0, 8).map((key) => [key.name, barOf(key.requests_per_second / traffic.keys[0].requests_per_second), percent(key.requests_per_second, traffic.requests_per_second)]);
   byId("hot").replaceChildren(hot.length ? tableOf(["Key", "", "Requests"], hot, ["", "bars"]) : make("p", "No key stands out.", "dim"));
@@ -223,6 +230,7 @@ const refresh = async () => {
     const json = (path) => fetch(path).then((reply) => reply.json());
     const [status, cluster, metrics] = await Promise.all([json("status"), json("cluster"), fetch("metrics").then((reply) => reply.text())]);
     last = status;
+    overloaded = cluster.overloaded_servers;
     drawState(status, cluster);
     drawCluster(cluster);
     drawPools(status, current);

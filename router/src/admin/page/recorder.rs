@@ -12,6 +12,7 @@ use servers::clock;
 use servers::server::Address;
 use service::histogram::Totals;
 use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
@@ -22,6 +23,7 @@ use super::misses::{Explainer, News};
 use super::needed::{self, Needed, Traffic};
 use super::traffic::{self, Reading, Readings};
 use super::watch::Watcher;
+use crate::admin::overload;
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -58,6 +60,7 @@ pub(crate) struct Recorder {
     folder: Option<PathBuf>,
     history: Mutex<History>,
     readings: Mutex<Readings>,
+    pub(super) overload: Arc<overload::Readings>,
     /// Lock it after `history`.
     explained: Mutex<Explained>,
     memory: Mutex<HashMap<String, ServerMemory>>,
@@ -92,6 +95,7 @@ impl Recorder {
             folder,
             history: Mutex::new(history),
             readings: Mutex::default(),
+            overload: overload::Readings::start(shared),
             explained: Mutex::default(),
             memory: Mutex::default(),
             estimates: Mutex::default(),
@@ -114,9 +118,11 @@ impl Recorder {
 
     /// What clients have requested from this router in the last minute.
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
-        let hot_keys = shared.registry.recent_keys();
+        let (hot_keys, large_keys) = (shared.registry.recent_keys(), shared.registry.large_keys());
         let reasons = self.explained.lock().recent();
-        self.readings.lock().until(&reading(shared), &hot_keys, &reasons)
+        self.readings
+            .lock()
+            .until(&reading(shared), (&hot_keys, &large_keys), &reasons)
     }
 
     pub(crate) fn explained(&self) -> MutexGuard<'_, Explained> {
@@ -187,9 +193,9 @@ impl Recorder {
     }
 
     fn save(&self) {
-        if let Some(folder) = &self.folder
-            && let Err(error) = history::save(folder, &self.history.lock())
-        {
+        let Some(folder) = &self.folder else { return };
+        let history = self.history.lock().clone();
+        if let Err(error) = history::save(folder, &history) {
             warn!(%error, "cannot write the file `history` in the --state folder: the next start loses the charts");
         }
     }
@@ -220,7 +226,9 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
         }
         if now >= saved_at + SAVE_SECONDS {
             saved_at = now;
-            recorder.save();
+            // This thread also renews the router's session, so it must not wait for a disk.
+            let recorder = Arc::clone(recorder);
+            let _is_stopping = spawn_blocking(move || recorder.save()).await;
         }
     }
 }

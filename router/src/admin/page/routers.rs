@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use admin_api::misses::Misses;
+use admin_api::overload::Recent;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use servers::health::ServerState;
 use service::admin::pages::{self, HistoryQuery};
 
 use super::Recorder;
@@ -29,6 +31,8 @@ pub(crate) struct Report {
     pub clients: u64,
     /// Why the router is not ready, if it is not.
     pub unready: Option<String>,
+    #[serde(default)]
+    pub recent: Recent,
     #[serde(flatten)]
     pub traffic: Traffic,
 }
@@ -42,6 +46,7 @@ impl Report {
             uptime_seconds: shared.settings.started.elapsed().as_secs(),
             clients: shared.registry.sum(|worker| worker.connections_open.get()),
             unready: admin.why_unready().map(str::to_owned),
+            recent: recorder.overload.recent(&shared.registry),
             traffic: recorder.traffic(shared),
         }
     }
@@ -80,6 +85,14 @@ pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<
         });
     let known = Vec::from_iter(reports.iter().flatten().map(|report| &report.traffic));
     let traffic = Traffic::sum(&known);
+    let recent = Recent::sum(reports.iter().flatten().map(|report| &report.recent));
+    let is_down = |name: &str| {
+        matches!(
+            shared.registry.state(name),
+            ServerState::SoftTko | ServerState::HardTko
+        )
+    };
+    let overloaded = recent.servers.iter().filter(|(_, server)| server.is_overloaded());
     let unlisted = unlisted(shared);
     let coordinator = shared.cluster.as_ref();
     let coordinator =
@@ -92,6 +105,8 @@ pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<
         "hit_rate": traffic.hit_rate(),
         "miss_sentence": traffic.miss_reasons.sentence(),
         "traffic": traffic,
+        "overload": recent.findings(is_down),
+        "overloaded_servers": Vec::from_iter(overloaded.map(|(name, _)| name)),
     });
     pages::json(StatusCode::OK, &typed::<admin_api::keys::Cluster>(&document, &[]))
 }

@@ -11,6 +11,7 @@ use service::history::Counted;
 
 use super::misses::report;
 use crate::counters::hot_keys::{FOLLOW_EVERY, HotKey};
+use crate::counters::large_keys::Carried;
 use crate::counters::prefixes::ByPrefix;
 
 const WINDOW: Duration = Duration::from_secs(60);
@@ -37,11 +38,24 @@ impl Readings {
 
     /// The traffic between the oldest reading and `now`. `reasons` has the misses per second of each prefix.
     #[expect(clippy::cast_precision_loss, reason = "rates")]
-    pub(super) fn until(&self, now: &Reading, hot_keys: &[HotKey], reasons: &report::ByPrefix) -> Traffic {
+    pub(super) fn until(
+        &self,
+        now: &Reading,
+        (hot_keys, large_keys): (&[HotKey], &BTreeMap<Vec<u8>, Carried>),
+        reasons: &report::ByPrefix,
+    ) -> Traffic {
         let before = self.0.front().unwrap_or(now);
         let seconds = (now.at - before.at).as_secs_f64().max(1.0);
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
+        let mut large_bytes = BTreeMap::<_, f64>::new();
+        for (key, carried) in large_keys {
+            let prefixes = now.prefixes.keys().filter(|prefix| key.starts_with(prefix));
+            *large_bytes
+                .entry(prefixes.max_by_key(|prefix| prefix.len()))
+                .or_default() += rate(carried.bytes, 0);
+        }
         let prefixes = now.prefixes.iter().map(|(prefix, new)| {
+            let large_bytes = large_bytes.get(&Some(prefix)).copied().unwrap_or(0.0);
             let old = before.prefixes.get(prefix).copied().unwrap_or_default();
             let rate = |new, old| rate(new, old) * FOLLOW_EVERY as f64;
             Share {
@@ -49,12 +63,18 @@ impl Readings {
                 requests_per_second: rate(new.requests, old.requests),
                 hits_per_second: rate(new.hits, old.hits),
                 misses_per_second: rate(new.misses, old.misses),
-                bytes_per_second: rate(new.bytes, old.bytes),
+                bytes_per_second: rate(new.bytes, old.bytes).max(large_bytes),
                 miss_reasons: reasons.get(prefix).copied(),
                 main_reason: None,
             }
         });
         let requests_per_second = rate(now.all.requests, before.all.requests);
+        let large = large_keys.iter().map(|(key, carried)| Share {
+            name: key_text::write(key),
+            requests_per_second: rate(carried.values, 0),
+            bytes_per_second: rate(carried.bytes, 0),
+            ..Share::default()
+        });
         let keys = hot_keys.iter().map(|hot| Share {
             name: key_text::write(&hot.key),
             requests_per_second: hot.share * requests_per_second,
@@ -68,7 +88,7 @@ impl Readings {
             errors_per_second: rate(now.all.errors, before.all.errors),
             miss_reasons: report::sum(reasons.values().copied()),
             prefixes: merged(prefixes),
-            keys: largest(merged(keys)),
+            keys: largest(merged(larger(keys.chain(large)))),
         }
     }
 }
@@ -151,6 +171,18 @@ fn merged(shares: impl Iterator<Item = Share>) -> Vec<Share> {
     shares
 }
 
+/// Takes the larger figures of a key that was both sampled and counted.
+fn larger(keys: impl Iterator<Item = Share>) -> impl Iterator<Item = Share> {
+    let mut by_name: BTreeMap<String, Share> = BTreeMap::new();
+    for key in keys {
+        let known = by_name.entry(key.name.clone()).or_default();
+        known.name = key.name;
+        known.requests_per_second = known.requests_per_second.max(key.requests_per_second);
+        known.bytes_per_second = known.bytes_per_second.max(key.bytes_per_second);
+    }
+    by_name.into_values()
+}
+
 /// Keeps the first keys, and those with the most bytes.
 fn largest(keys: Vec<Share>) -> Vec<Share> {
     let mut by_bytes: Vec<usize> = (0..keys.len()).collect();
@@ -194,7 +226,7 @@ mod tests {
             share: 0.1 / f64::from(number),
             bytes: if number == 100 { 1_000_000 } else { 10 },
         });
-        let traffic = readings.until(&reading(365), &Vec::from_iter(hot), &[].into());
+        let traffic = readings.until(&reading(365), (&Vec::from_iter(hot), &[].into()), &[].into());
         let both = Traffic::sum(&[&traffic, &traffic]);
         assert_eq!((both.hit_rate(), both.requests_per_second), (Some(0.25), 8.0));
         assert_eq!(both.keys.len(), KEYS_SHOWN + 1);

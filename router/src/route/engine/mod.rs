@@ -52,11 +52,6 @@ pub(crate) trait Route {
         true
     }
 
-    /// Whether this route handle may make a client wait instead of returning a miss at once.
-    fn holds_back(&self) -> bool {
-        false
-    }
-
     /// Rebuilds this handle's per-request state (`memo`) after its first [attempt](Step::Attempt) at a get
     /// went to `server`. The fast path does not save that state.
     fn after_attempt(&self, _server: &ServerBacklog) -> u64 {

@@ -98,8 +98,6 @@ pub(crate) struct WorkerContext {
     pub attempt: Cell<Attempt>,
     /// What the configuration adds to the [deadline](super::deadline) of each task.
     pub allowed_wait: Cell<Duration>,
-    /// How many misses have begun to wait for the miss limiter.
-    pub misses_held: Cell<u64>,
     /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.
     pub lost_tokens: Cell<u32>,
     /// This worker's most requested keys.

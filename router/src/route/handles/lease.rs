@@ -208,7 +208,6 @@ impl LeaseRoute {
 
     /// Waits until the miss limiter has decided the outcome for a waiting client.
     async fn decided(&self, wait: &Wait, cx: &TaskContext) -> Outcome {
-        self.worker.misses_held.update(|held| held + 1);
         let longest = Duration::from_micros(self.limit.settings().wait_us);
         let deadline = cx.now().after(longest);
         let mut next = self.guard.on_time(self.worker.unix_us());
@@ -411,10 +410,6 @@ impl Route for LeaseRoute {
         let goes_on = wait.is_none();
         self.waits.set(wait);
         goes_on
-    }
-
-    fn holds_back(&self) -> bool {
-        self.guard.holds_back()
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

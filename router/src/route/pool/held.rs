@@ -36,6 +36,15 @@ impl Held {
         }
     }
 
+    /// The same without the cas unique of a stale item whose right to recache the read has taken. The router gives that
+    /// right back, and memcached before 1.6.27 then changes the cas unique.
+    pub(crate) fn lasting(reply: &Reply) -> Result<Self, Reply> {
+        match Self::of(reply)? {
+            Self::Item(_) if reply.meta_flag_is_there(b'W') => Ok(Self::Item(0)),
+            held => Ok(held),
+        }
+    }
+
     /// Asks a server what it holds under the key of `request`. The question is sent before the first poll.
     pub(crate) fn at(
         server: &Handle,
@@ -45,8 +54,10 @@ impl Held {
         let asked = request
             .describe()
             .map(|describe| cx.ask(server, &Rc::new(describe)));
+        let needs_unique = request.has_condition();
         async move {
             match asked {
+                Some(reply) if !needs_unique => Self::lasting(&reply.await),
                 Some(reply) => Self::of(&reply.await),
                 None => Ok(Self::Unknown),
             }
@@ -98,7 +109,9 @@ pub(crate) fn is_done(reply: &Reply) -> bool {
 /// Words the reply to a rewritten command as one to the client's `request`.
 pub(crate) fn as_reply_to(request: &OwnedRequest, reply: Reply) -> Reply {
     match reply.kind() {
-        kind @ (Kind::Stored | Kind::Deleted) if !request.expect.is_meta() => Reply::plain(kind, request),
+        kind @ (Kind::Stored | Kind::Deleted | Kind::NotStored) if !request.expect.is_meta() => {
+            Reply::plain(kind, request)
+        }
         _ => reply,
     }
 }

@@ -94,8 +94,6 @@ impl Guards {
 #[derive(Debug)]
 pub(crate) struct Guard {
     gate: Mutex<Gate<Arc<Wait>>>,
-    /// Whether the database is slow or the limit is reached, so that the next miss may have to wait.
-    holds_back: AtomicBool,
     /// Whether a client has been given a miss yet. Until then, no store can be the refill of a missed key.
     has_fills: AtomicBool,
     hasher: RandomState,
@@ -164,7 +162,6 @@ impl Guard {
     fn new(settings: Settings) -> Self {
         Self {
             gate: Mutex::new(Gate::new(settings)),
-            holds_back: AtomicBool::new(false),
             has_fills: AtomicBool::new(false),
             hasher: RandomState::new(),
             last_values: OnceLock::new(),
@@ -181,10 +178,6 @@ impl Guard {
         let is_taken = gate.is_taken(now, self.hash(key), client);
         wake_decided(gate);
         is_taken
-    }
-
-    pub(crate) fn holds_back(&self) -> bool {
-        self.holds_back.load(Ordering::Relaxed)
     }
 
     /// The hash by which the miss limiter identifies a key.
@@ -204,8 +197,6 @@ impl Guard {
         let mut gate = self.gate.lock();
         let ticket = || (Arc::clone(wait.insert(Arc::new(Wait::default()))), level());
         let decision = gate.ask(now, request, ticket);
-        self.holds_back
-            .store(gate.is_full() || gate.is_slow(), Ordering::Relaxed);
         wake_decided(gate);
         if decision == Decision::Miss && !self.has_fills.load(Ordering::Relaxed) {
             self.has_fills.store(true, Ordering::Relaxed);

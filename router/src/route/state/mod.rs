@@ -6,4 +6,5 @@ pub(crate) mod lease_pairing;
 pub(crate) mod lease_settings;
 pub(crate) mod miss_guard;
 pub(crate) mod near_caches;
+pub(crate) mod recovery;
 pub(crate) mod write_versions;

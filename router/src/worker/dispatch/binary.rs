@@ -15,19 +15,16 @@ use servers::server::SetErrors;
 use tracing::{info, warn};
 
 use super::ReadOutcome;
-use super::multiget_send::Opened;
+use super::multiget_send::{FIRST_KEYS_MAX, Opened};
 use super::{admin_gets, flush, local, multiget_send, screening};
 use crate::route::engine::walk;
 use crate::route::pool::fixed;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
-use crate::worker::crowding::LARGE_REQUEST_BYTES;
-use crate::worker::sessions::Client;
 use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
 use crate::worker::sessions::binary::reply;
 use crate::worker::sessions::binary::request::Spelling;
-use crate::worker::sessions::portion::share_keys;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -46,12 +43,20 @@ impl Core {
                 break ReadOutcome::Waiting { used, additional: 0 };
             }
             // An open multiget already has its reply slot, so the client may fill it.
-            if gets.is_none() && self.sessions.clients.get(id).is_none_or(Client::is_ahead) {
-                break ReadOutcome::Paused { used };
-            }
-            if self.crowding.is_full && input.len() - used >= LARGE_REQUEST_BYTES {
-                self.hold_up(id);
-                break ReadOutcome::Paused { used };
+            if gets.is_none() {
+                let (expected, share_bytes) = (
+                    std::mem::take(&mut self.expected),
+                    self.sessions.allowance.share_bytes(),
+                );
+                let Some(client) = self.sessions.clients.get_mut(id) else {
+                    break ReadOutcome::Closing;
+                };
+                if used > 0 {
+                    client.expected_bytes = expected.len_bytes;
+                }
+                if client.is_ahead(share_bytes) {
+                    break ReadOutcome::Paused { used };
+                }
             }
             let step = talk.session.next(&input[used..]);
             if let Step::Request { request, consumed } = &step
@@ -69,9 +74,6 @@ impl Core {
                     } else if self.awaits_clearing(id, [key.as_bytes()]) {
                         break ReadOutcome::Paused { used };
                     }
-                }
-                if reply::reads(request.tag) && self.expects_large(id) && !self.has_turn(id) {
-                    break ReadOutcome::Paused { used };
                 }
                 used += consumed;
                 let client = self.sessions.clients.get(id);
@@ -146,11 +148,13 @@ impl Core {
 
     /// Whether a binary command must wait for an earlier write of the same client. See [`Core::has_to_wait`].
     fn overtakes(&mut self, id: ClientId, command: &Command<'_>) -> bool {
+        let keys_max = self.writes_max();
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
         };
         let (writes, key) = (&client.writes, command.key().map(Key::as_bytes));
         client.waits_for = match key {
+            _ if writes.are_many(keys_max) => Some(Bytes::new()),
             Some(key) => writes.include(key).then(|| Bytes::copy_from_slice(key)),
             None if matches!(command, Command::FlushAll { .. }) => (!writes.is_empty()).then(Bytes::new),
             None => None,
@@ -168,16 +172,13 @@ impl Core {
     ) -> Option<(Opened, usize)> {
         let (opened, room) = match gets {
             Some(gets) => gets,
-            None => (
-                multiget_send::open(self, id, Op::Gets, cost)?,
-                share_keys(multiget_send::usual_value(self, id)),
-            ),
+            None => (multiget_send::open(self, id, Op::Gets, cost)?, FIRST_KEYS_MAX),
         };
         if let Some(retrieval) = self.sessions.multigets.get_mut(opened.id) {
             retrieval.tags.push(tag);
         }
-        multiget_send::ask(self, opened, get);
-        if room <= 1 {
+        multiget_send::ask(self, opened, get, 1);
+        if room <= 1 || self.expects_enough() {
             self.end_quiet_gets(Some((opened, 0)));
             return None;
         }
@@ -262,6 +263,9 @@ impl Core {
         let (from, seq) = (client.from, Some(client.queue.newest()));
         let may_wait = client.gets.begin_request(seq, &client.queue);
         let request = RequestRef::new(single, key, from);
+        if !matches!(request.op, Op::Get | Op::Gets) {
+            client.note_write(key, true);
+        }
         if screening::is_suspect(single, key)
             && let Some(reply) = self.refusal(id, single, key)
         {
@@ -277,30 +281,11 @@ impl Core {
         self.route_in_order((id, seq, may_wait), &root, &request, (to, false));
     }
 
-    /// Whether a value for this client would probably count as a large reply.
-    fn expects_large(&self, id: ClientId) -> bool {
-        let sessions = &self.sessions;
-        let client = sessions.clients.get(id);
-        client.is_some_and(|client| sessions.flight.is_large(client.next_reply(sessions.first_reply)))
-    }
-
-    /// Whether the client may request a large reply now. Otherwise it is queued.
-    fn has_turn(&mut self, id: ClientId) -> bool {
-        self.sessions
-            .clients
-            .get(id)
-            .is_some_and(|client| client.has_turn)
-            || self.sessions.is_its_turn(id)
-    }
-
     /// Reserves a reply slot for a request of `cost` bytes.
     fn awaited(&mut self, client: ClientId, tag: Tag, key: &[u8], cost: usize) -> ReplyTo {
         let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
             return ReplyTo::Discard;
         };
-        if reply::reads(tag) && self.expects_large(client) {
-            self.sessions.expect_reply(client);
-        }
         let touch_misses =
             self.shared.settings.defaults.set_errors == SetErrors::Miss && reply::is_touch(tag);
         let key = if tag.wants_key() || touch_misses {

@@ -5,21 +5,30 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use protocol::encode::response as lines;
 use protocol::{Admin, AdminVerb};
+use servers::server::Server;
 
 use super::merged_stats;
+use crate::net::ready::{SocketWaker, Token};
 use crate::route::engine::task::{TaskContext, join_all};
 use crate::route::engine::{Answer, Explanation, Handle, walk};
 use crate::route::engine::{Route, RouteContext, Step, Tried};
 use crate::route::handles::all::worst;
 use crate::route::pool::server;
 use crate::stats;
-use crate::wire::ids::{ClientId, ReplyTo};
+use crate::upstream::ServerConnection;
+use crate::wire::failure::UpstreamError;
+use crate::wire::ids::{ClientId, ReplyTo, ServerId};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::Core;
+
+/// The lane of the connections for slow commands, and how long a server may work on one.
+const ASIDE: usize = usize::MAX;
+const SLOW_COMMAND_MAX: Duration = Duration::from_secs(10);
 
 /// How the servers' replies are merged into one.
 pub(super) enum Merge {
@@ -51,7 +60,11 @@ impl Core {
         } else {
             Merge::Lists
         };
-        self.ask_all(id, OwnedRequest::stats(group), merge, to);
+        let servers = match merged_stats::is_slow(group) {
+            true => self.every_server_aside(),
+            false => self.every_server(),
+        };
+        self.ask_each(id, OwnedRequest::stats(group), (servers, merge), to);
     }
 
     /// Handles `cache_memlimit MB`. The limit is divided equally among the servers, so that `stats` reports
@@ -92,22 +105,71 @@ impl Core {
         place.map_or(ReplyTo::Discard, |seq| ReplyTo::Client { id, seq })
     }
 
-    fn every_server(&self) -> Box<[Handle]> {
+    /// One connection to each server.
+    fn connections(&self) -> impl Iterator<Item = (ServerId, &ServerConnection)> {
         let mut seen = ahash::AHashSet::new();
-        let servers = self
-            .servers
-            .iter()
-            .filter(|(_, upstream)| !upstream.retired && seen.insert(&upstream.destination.address));
-        servers
+        (self.servers.iter()).filter(move |(_, upstream)| {
+            !upstream.retired && upstream.lane != ASIDE && seen.insert(&upstream.destination.address)
+        })
+    }
+
+    fn every_server(&self) -> Box<[Handle]> {
+        self.connections()
             .map(|(id, upstream)| server::over(id, &upstream.destination))
             .collect()
     }
 
-    pub(super) fn ask_all(&mut self, id: ClientId, request: OwnedRequest, merge: Merge, to: ReplyTo) {
-        let all_servers: Handle = Rc::new(EveryServer {
-            servers: self.every_server(),
-            merge,
+    /// The same over connections that carry no other requests. A server that is down gets none.
+    fn every_server_aside(&mut self) -> Box<[Handle]> {
+        let usual = self
+            .connections()
+            .map(|(id, upstream)| (id, Arc::clone(&upstream.destination), upstream.admits()));
+        let usual = Vec::from_iter(usual);
+        let aside = |(id, server, admits): (ServerId, Arc<Server>, _)| match admits {
+            Err(UpstreamError::Tko | UpstreamError::Drained) => server::over(id, &server),
+            _ => server::over(self.connection_aside(&server), &server),
+        };
+        usual.into_iter().map(aside).collect()
+    }
+
+    /// The connection stays until the configuration changes.
+    fn connection_aside(&mut self, server: &Server) -> ServerId {
+        let is_meant = |upstream: &ServerConnection| {
+            upstream.lane == ASIDE && !upstream.retired && upstream.destination.address == server.address
+        };
+        if let Some((id, _)) = self.servers.iter().find(|(_, upstream)| is_meant(upstream)) {
+            return id;
+        }
+        let server_timeout = server.server_timeout.max(SLOW_COMMAND_MAX);
+        let patient = Arc::new(Server {
+            server_timeout,
+            ..server.clone()
         });
+        self.servers.insert_with(|id| {
+            let waker = SocketWaker::new(Token::Server(id.index()), &self.ready);
+            ServerConnection::new(
+                patient,
+                ASIDE,
+                Arc::default(),
+                &self.shared.invalidations,
+                waker,
+                &self.settings.upstream,
+            )
+        })
+    }
+
+    pub(super) fn ask_all(&mut self, id: ClientId, request: OwnedRequest, merge: Merge, to: ReplyTo) {
+        self.ask_each(id, request, (self.every_server(), merge), to);
+    }
+
+    fn ask_each(
+        &mut self,
+        id: ClientId,
+        request: OwnedRequest,
+        (servers, merge): (Box<[Handle]>, Merge),
+        to: ReplyTo,
+    ) {
+        let all_servers: Handle = Rc::new(EveryServer { servers, merge });
         self.serving = matches!(to, ReplyTo::Discard).then_some(id);
         walk::begin(
             self,

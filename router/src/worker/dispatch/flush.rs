@@ -78,6 +78,9 @@ impl Core {
             _ => None,
         };
         let request = OwnedRequest::flush_all(flush);
+        if let Some(client) = self.sessions.clients.get_mut(id) {
+            client.note_write(b"", !matches!(to, ReplyTo::Discard));
+        }
         if !self.settings.own_keys.are_all() {
             return self.flush_own_keys(id, request, due, to);
         }

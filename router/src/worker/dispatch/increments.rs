@@ -45,6 +45,7 @@ impl Core {
         let (later, used) = Some(following(first, input)).filter(|(later, _)| !later.is_empty())?;
         let client = self.sessions.clients.get_mut(id)?;
         let delta = later.iter().copied().fold(first.delta, u64::wrapping_add);
+        client.note_write(key, false);
         let (from, count) = (client.from, later.len() as u64 + 1);
         let to = if first.noreply {
             ReplyTo::Discard

@@ -19,6 +19,14 @@ pub(super) fn is_of_servers(group: &[u8]) -> bool {
     ) && group.iter().all(is_plain)
 }
 
+/// Whether a server may need long for a `stats` group, because it walks its items or connections.
+pub(super) fn is_slow(group: &[u8]) -> bool {
+    matches!(
+        group.split(|byte| *byte == b' ').next(),
+        Some(b"sizes" | b"conns" | b"cachedump" | b"detail")
+    )
+}
+
 /// Whether a `stats` group changes a setting of the servers, as `stats detail on` does.
 pub(super) fn changes_servers(group: &[u8]) -> bool {
     let mut words = group.split(|byte| *byte == b' ').filter(|word| !word.is_empty());

@@ -25,7 +25,9 @@ use crate::route::engine::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, RequestRef, one_key};
 use crate::worker::Core;
-use crate::worker::crowding::LARGE_REQUEST_BYTES;
+use crate::worker::sessions::Client;
+use crate::worker::sessions::multiget_keys::Expected;
+use crate::worker::sessions::multiget_reply::expires_soon;
 use crate::worker::sessions::session::ClientProtocol;
 
 /// The result of parsing a client's input.
@@ -49,20 +51,18 @@ impl Core {
             let Some(client) = self.sessions.clients.get_mut(id) else {
                 return ReadOutcome::Closing;
             };
-            if used > 0 && used == input.len() && client.rest.is_none() {
-                return ReadOutcome::Waiting { used, additional: 0 };
+            if used > 0 {
+                client.expected_bytes = self.expected.len_bytes;
+                if used == input.len() && client.rest.is_none() {
+                    return ReadOutcome::Waiting { used, additional: 0 };
+                }
             }
-            let is_ahead = client.is_ahead();
-            let reply_bytes = client.next_reply(self.sessions.first_reply);
-            let needs_turn = !client.has_turn && self.sessions.flight.is_large(reply_bytes);
+            self.expected = Expected::default();
+            let is_ahead = client.is_ahead(self.sessions.allowance.share_bytes());
             let ClientProtocol::Text(decoder) = &mut client.speaks else {
                 return self.other_requests(id, input);
             };
             if is_ahead {
-                return ReadOutcome::Paused { used };
-            }
-            if self.crowding.is_full && input.len() - used >= LARGE_REQUEST_BYTES {
-                self.hold_up(id);
                 return ReadOutcome::Paused { used };
             }
             // Match by reference to avoid copying the large request struct.
@@ -73,12 +73,6 @@ impl Core {
                     }
                     if self.shared.invalidations.has_keys_to_clear()
                         && self.request_awaits_clearing(id, request)
-                    {
-                        return ReadOutcome::Paused { used };
-                    }
-                    if needs_turn
-                        && matches!(request, Request::Get(_) | Request::MetaGet(_))
-                        && !self.sessions.is_its_turn(id)
                     {
                         return ReadOutcome::Paused { used };
                     }
@@ -203,18 +197,11 @@ impl Core {
         let from = client.from;
         let seq = (!single.noreply()).then(|| client.queue.reserve_reply_slot(raw.len()));
         let may_wait = client.gets.begin_request(seq, &client.queue);
-        let to = if let Some(seq) = seq {
-            if matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_)) {
-                let reply_bytes = client.next_reply(self.sessions.first_reply);
-                if self.sessions.flight.is_large(reply_bytes) {
-                    self.sessions.expect_reply(id);
-                }
-            }
-            ReplyTo::Client { id, seq }
-        } else {
-            ReplyTo::Discard
-        };
+        let to = seq.map_or(ReplyTo::Discard, |seq| ReplyTo::Client { id, seq });
         let request = RequestRef::spelled(single, key, from, raw);
+        if !matches!(single, KeyRequest::Get { touch: None, .. }) {
+            note_for_repetition(client, single, key, raw);
+        }
         if matches!(
             single,
             KeyRequest::MetaSet(_) | KeyRequest::MetaDelete(_) | KeyRequest::MetaArith(_)
@@ -231,9 +218,6 @@ impl Core {
         let root = Rc::clone(&self.root);
         self.route_in_order((id, seq, may_wait), &root, &request, (to, single.quiet()));
         self.serving = None;
-        if single.noreply() && self.has_much_silent() {
-            self.hold_up(id);
-        }
     }
 
     /// Routes a request in the background and discards its reply.
@@ -244,5 +228,23 @@ impl Core {
         let root = Rc::clone(&self.root);
         let request = RequestRef::new(single, key, 0);
         walk::begin(self, &root, &request, ReplyTo::Discard, false);
+    }
+}
+
+/// Notes what the router must know of a request that is not a plain get, if it has to request a value again.
+#[inline]
+fn note_for_repetition(client: &mut Client, single: &KeyRequest<'_>, key: &[u8], raw: &[u8]) {
+    let (touch, is_write) = match single {
+        KeyRequest::Get { touch, .. } => (*touch, true),
+        KeyRequest::MetaGet(get) => (get.touch, get.touch.is_some() || get.vivify.is_some()),
+        _ => return client.note_write(key, !single.noreply()),
+    };
+    if is_write {
+        client.note_write(key, true);
+    }
+    if !touch.is_some_and(expires_soon) {
+        client
+            .dropped
+            .note_read(client.queue.newest(), raw, &client.queue);
     }
 }

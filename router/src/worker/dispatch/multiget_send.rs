@@ -1,8 +1,7 @@
 //! Sends a multiget as one `get` per server, whatever the order of the keys.
 //!
-//! A multiget that exceeds its client's share is sent in [portions](crate::worker::sessions::portion), each after
-//! the client has read the previous one. It then does not block other clients' requests to those servers, and
-//! the router buffers only one portion.
+//! A multiget that exceeds its client's share is sent in *portions*, each after the client has read the previous one.
+//! A portion ends where the values that its servers expect would fill the share, or take them long.
 
 use std::rc::Rc;
 
@@ -11,23 +10,24 @@ use invalidation::own_items::is_own_name;
 use protocol::{Get, Key, encode};
 
 use super::{admin_gets, screening};
+use crate::route::engine::walk;
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
-use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
+use crate::wire::request::{KeyRequest, Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
 use crate::worker::sessions::Multiget;
-use crate::worker::sessions::flight::Room;
-use crate::worker::sessions::multiget_keys::{Batch, Earlier, Rest};
-use crate::worker::sessions::portion::{Fill, LATER_KEYS_MAX, Portion, UNSEEN_VALUE_BYTES, share_keys};
-use crate::worker::sessions::typical_size::TypicalSize;
+use crate::worker::sessions::multiget_keys::{Batch, Earlier, Expected, Rest};
+use crate::worker::sessions::multiget_reply::{Room, expires_soon};
 
-/// A line of a portion has at most this many keys. The router buffers the whole reply to a line before it can
-/// drop any value.
-const PORTION_LINE_KEYS_MAX: usize = 16;
-/// Large values are requested ahead only while the clients hold less than their memory limit divided by this
-/// number.
-const AHEAD_MEMORY_PART: u64 = 4;
+/// The most keys in the first portion of a multiget, and in a later one. They limit the traffic that a wrong estimate
+/// causes.
+pub(super) const FIRST_KEYS_MAX: usize = 256;
+const LATER_KEYS_MAX: usize = 1024;
+/// The same for a `gat` whose values cannot be requested again.
+const UNREPEATABLE_KEYS_MAX: usize = 16;
+/// A portion fills the window of a server at most this often, so that its last line does not wait long.
+const WINDOWS_MAX: usize = 4;
 /// Maximum line length for `gat` and `gats`. memcached closes the connection on a longer line, which it
 /// allows only for `get` and `gets`.
 const TOUCH_LINE_LEN_BYTES: usize = 2048;
@@ -36,184 +36,127 @@ const TOUCH_LINE_ROOM_BYTES: usize = "gats -9223372036854775808 \r\n".len() + Ke
 
 /// Starts handling a client's get of several keys.
 pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize) {
-    let client = core.sessions.clients.get(id);
-    if get.touch.is_none() && client.is_none_or(|client| client.hung_up) {
+    let Some(client) = core
+        .sessions
+        .clients
+        .get_mut(id)
+        .filter(|client| get.touch.is_some() || !client.hung_up)
+    else {
         return;
+    };
+    for key in get.keys.into_iter().take_while(|_| get.touch.is_some()) {
+        client.note_write(key.as_bytes(), false);
     }
-    let value = usual_value(core, id);
-    let expected = share_bytes(value, get.keys.len());
-    let is_its_turn = core.sessions.flight.takes(expected);
-    if is_its_turn && get.keys.len() <= share_keys(value) {
-        return ask_for_all(core, id, get, (cost, expected), None);
-    }
-    if let Some(client) = core.sessions.clients.get_mut(id) {
-        client.rest = Some(Rest {
-            with_cas: get.with_cas,
-            touch: get.touch,
-            keys: get.keys.into(),
-            earlier: None,
-            asked: None,
-        });
-    }
-    go_on(core, id);
+    ask_for_portion(core, id, get, cost, None);
 }
 
-/// Sends the next portion of a client's large multiget. If too many large replies are in flight, the client
-/// is queued instead.
+/// Sends the next portion of a client's long multiget.
 pub(crate) fn go_on(core: &mut Core, id: ClientId) {
-    let value = usual_value(core, id);
     let Some(client) = core.sessions.clients.get_mut(id) else {
         return;
     };
     client.shrink_output();
-    let Some(rest) = client.rest.take() else {
-        return;
-    };
-    let expected = share_bytes(value, rest.keys.as_keys().len());
-    if !core.sessions.flight.takes(expected) {
-        client.rest = Some(rest);
-        client.awaits_turn = true;
-        return core.sessions.flight.wait(id, expected);
+    if let Some(Rest {
+        with_cas,
+        touch,
+        keys,
+        earlier,
+    }) = client.rest.take()
+    {
+        let keys = keys.as_keys();
+        core.expected = Expected {
+            ignores_windows: earlier.is_some_and(|earlier| earlier.has_failures),
+            ..Expected::default()
+        };
+        ask_for_portion(
+            core,
+            id,
+            &Get {
+                with_cas,
+                touch,
+                keys,
+            },
+            0,
+            earlier,
+        );
     }
-    ask_for_rest(core, id, rest, value);
 }
 
-/// Estimates the size of the values that a client will get, from its earlier values or else from those of
-/// other clients.
-pub(super) fn usual_value(core: &Core, id: ClientId) -> TypicalSize {
-    let others = core.sessions.usual_value.at_least(UNSEEN_VALUE_BYTES);
-    let client = core.sessions.clients.get(id);
-    client.map_or(others, |client| client.value.or(others))
-}
-
-/// The expected size of the values in a client's share of `keys` keys.
-fn share_bytes(value: TypicalSize, keys: usize) -> usize {
-    value.times(keys.min(share_keys(value)))
-}
-
-/// Requests the keys that a multiget has left, or the next portion of them.
-fn ask_for_rest(core: &mut Core, client: ClientId, rest: Rest, value: TypicalSize) {
-    let get = Get {
-        with_cas: rest.with_cas,
-        touch: rest.touch,
-        keys: rest.keys.as_keys(),
-    };
-    let expected = share_bytes(value, get.keys.len());
-    if get.keys.len() <= share_keys(value) {
-        return ask_for_all(core, client, &get, (0, expected), rest.earlier);
+impl Core {
+    /// Whether the multiget that is being routed should get no more keys for now.
+    #[inline]
+    pub(super) fn expects_enough(&self) -> bool {
+        self.expected.is_enough && !self.expected.ignores_windows
+            || self.expected.len_bytes >= self.sessions.allowance.share_bytes()
     }
-    let own_value = core
-        .sessions
-        .clients
-        .get(client)
-        .map_or(value, |client| client.value);
-    let previous_bytes = rest.earlier.map(|earlier| earlier.key_bytes);
-    let mut portion = Portion::new(own_value, previous_bytes, room(core, &rest));
+}
+
+/// Requests the first keys of `get`, and leaves the others with the client. `cost` is the length of the request.
+fn ask_for_portion(core: &mut Core, client: ClientId, get: &Get<'_>, cost: usize, earlier: Option<Earlier>) {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
-    let Some(opened @ Opened { id, .. }) = open(core, client, op, 0) else {
+    let Some(opened @ Opened { id, .. }) = open(core, client, op, cost) else {
         return;
     };
     if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
-        retrieval.earlier = rest.earlier;
-        retrieval.line_keys_max = PORTION_LINE_KEYS_MAX;
+        (retrieval.earlier, retrieval.touch) = (earlier, get.touch);
     }
-    let held = core.calls.worker.misses_held.get();
-    let (keys, _) = get.keys.split(LATER_KEYS_MAX);
-    route(core, opened, &Get { keys, ..get }, |core| {
-        let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
-            return Fill::Full;
-        };
-        // A route handle may send the key later, so that its pool is not known.
-        let fill = portion.add(retrieval.server_value_bytes.take().unwrap_or(value.len_bytes()));
-        // A near cache answers at once.
-        match retrieval.len_bytes() < portion.kept_max_bytes() {
-            true => fill,
-            false => Fill::Full,
-        }
-    });
-    count_keys(core, op, portion.keys(), rest.earlier);
-    let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
-        return;
+    let keys_max = match earlier {
+        _ if get.touch.is_some_and(expires_soon) => UNREPEATABLE_KEYS_MAX,
+        None => FIRST_KEYS_MAX,
+        Some(_) => LATER_KEYS_MAX,
     };
-    retrieval.continues = portion.keys() < get.keys.len();
-    if rest.only_reads() {
-        retrieval.kept_max_bytes = portion.kept_max_bytes();
-    }
-    // The keys of a server that is down may already wait for the miss limiter.
-    if core.calls.worker.misses_held.get() == held {
-        retrieval.expected = core.sessions.flight.begin(expected);
-        retrieval.ahead = core.sessions.flight.begin_ahead(portion.ahead_bytes());
-    }
-    if let Some(client) = core.sessions.clients.get_mut(client) {
-        let asked = Some((id, portion));
-        client.rest = Some(Rest { asked, ..rest });
+    let asked = ask(core, opened, get, keys_max);
+    if asked < get.keys.len()
+        && let Some(keys) = get.keys.split(asked).1
+        && let Some((retrieval, client)) = core
+            .sessions
+            .multigets
+            .get_mut(id)
+            .zip(core.sessions.clients.get_mut(client))
+    {
+        let (with_cas, touch, keys) = (get.with_cas, get.touch, keys.into());
+        retrieval.continues = true;
+        client.rest = Some(Rest {
+            with_cas,
+            touch,
+            keys,
+            earlier,
+        });
     }
     close(core, id);
 }
 
-/// Returns how much the next portion may request ahead.
-fn room(core: &Core, rest: &Rest) -> Room {
-    // A `gat` cannot be repeated for a dropped value, because it may have made the item expire.
-    if !rest.only_reads() {
-        return Room::NONE;
-    }
-    let held = core.sessions.counters.client_memory.get();
-    let free = (core.settings.client_memory / AHEAD_MEMORY_PART).saturating_sub(held);
-    core.sessions
-        .flight
-        .room(usize::try_from(free).unwrap_or(usize::MAX))
-}
-
-/// Counts the keys of a portion as requests, except those that an earlier portion has counted.
-fn count_keys(core: &Core, op: Op, keys: usize, earlier: Option<Earlier>) {
-    let new = keys.saturating_sub(earlier.map_or(0, |earlier| earlier.repeated_keys));
-    core.sessions.counters.requests.count(op, new as u64);
-}
-
-/// Requests a whole multiget, or its last keys, within the client's share. The client's next request may follow
-/// at once. `cost` is the length of the request, and `expected` that of its values, in bytes.
-fn ask_for_all(
-    core: &mut Core,
-    client: ClientId,
-    get: &Get<'_>,
-    (cost, expected): (usize, usize),
-    earlier: Option<Earlier>,
-) {
-    let op = retrieval_op(get.with_cas, get.touch.is_some());
-    let Some(opened) = open(core, client, op, cost) else {
-        return;
-    };
-    let Opened { id, seq, .. } = opened;
-    if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
-        retrieval.earlier = earlier;
-    }
-    let held = core.calls.worker.misses_held.get();
-    count_keys(core, op, get.keys.len(), earlier);
-    route(core, opened, get, |_| Fill::Open);
+/// Requests the first dropped values of a multiget again, which had `len_bytes` together.
+pub(crate) fn ask_again(core: &mut Core, id: MultigetId, len_bytes: usize, from: u64) {
     let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
         return;
     };
-    // The keys of a server that is down may already wait for the miss limiter.
-    if core.calls.worker.misses_held.get() == held {
-        retrieval.expected = core.sessions.flight.begin(expected);
+    let (op, touch, root) = (retrieval.op, retrieval.touch, Rc::clone(&core.root));
+    for value in retrieval.reopen(len_bytes) {
+        let (with_cas, key) = (
+            matches!(op, Op::Gets | Op::Gats),
+            Key::new(&value.key).expect("a server has returned the key"),
+        );
+        core.batch = Some(Batch {
+            id,
+            op,
+            touch,
+            key: value.number,
+        });
+        let single = KeyRequest::Get { with_cas, touch, key };
+        let to = ReplyTo::Key {
+            id,
+            key: value.number,
+        };
+        walk::begin(
+            core,
+            &root,
+            &RequestRef::new(&single, &value.key, from),
+            to,
+            false,
+        );
     }
-    let watcher = core.calls.worker.watching(retrieval.watcher);
-    let is_held_back = watcher.is_some_and(|watcher| watcher.holds_back());
-    if let [only] = *core.lines
-        && !is_held_back
-        && earlier.is_none()
-        && retrieval.expected == 0
-        && retrieval.is_one_line()
-        && let Some(line) = core.servers.get(only).and_then(|upstream| upstream.open_line)
-        && line.attempt == Attempt::NONE
-    {
-        core.lines.clear();
-        core.end_line(only, ReplyTo::Client { id: client, seq });
-        if let Some(retrieval) = core.sessions.multigets.remove(id) {
-            core.sessions.spare_multigets.push(retrieval);
-        }
-        return;
-    }
+    core.batch = None;
     close(core, id);
 }
 
@@ -251,16 +194,9 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
     })
 }
 
-/// Counts and routes all keys of `get`.
-pub(super) fn ask(core: &mut Core, opened: Opened, get: &Get<'_>) {
-    let op = retrieval_op(get.with_cas, get.touch.is_some());
-    count_keys(core, op, get.keys.len(), None);
-    route(core, opened, get, |_| Fill::Open);
-}
-
-/// Routes the keys of a multiget until `after_key` finds it full. Keys for the same server are appended to one
-/// unfinished `get` line.
-fn route(
+/// Counts and routes the keys of `get` until the multiget has enough, and returns their number. Keys for the same
+/// server are appended to one unfinished `get` line.
+pub(super) fn ask(
     core: &mut Core,
     Opened {
         id,
@@ -270,8 +206,8 @@ fn route(
         may_wait,
     }: Opened,
     get: &Get<'_>,
-    mut after_key: impl FnMut(&mut Core) -> Fill,
-) {
+    keys_max: usize,
+) -> usize {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
     let root = Rc::clone(&core.root);
     core.batch = Some(Batch {
@@ -281,6 +217,7 @@ fn route(
         key: 0,
     });
     let has_nul = screening::has_nul(get.keys.as_wire());
+    let mut asked = 0;
     for key in get.keys {
         let Some(number) = core.sessions.multigets.get_mut(id).map(Multiget::key) else {
             break;
@@ -292,11 +229,11 @@ fn route(
         if admin_gets::is_question(bytes) {
             let block = admin_gets::block(core, bytes, get.with_cas);
             if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
-                retrieval.answered_one(number, &block);
+                retrieval.answered_one(number, &block, Room::ANY);
             }
         } else if is_own_name(bytes) || has_nul && screening::has_nul(bytes) {
             if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
-                retrieval.answered_one(number, &[]);
+                retrieval.answered_one(number, &[], Room::ANY);
             }
         } else {
             if core.calls.worker.hot_keys.seen(bytes) {
@@ -312,11 +249,14 @@ fn route(
             let to = ReplyTo::Key { id, key: number };
             core.route_in_order((client, Some(seq), may_wait), &root, &request, (to, false));
         }
-        if after_key(core) == Fill::Full {
+        asked += 1;
+        if asked == keys_max || core.expects_enough() {
             break;
         }
     }
     core.batch = None;
+    core.sessions.counters.requests.count(op, asked as u64);
+    asked
 }
 
 /// Closes a multiget to new keys and completes its unfinished request lines.
@@ -338,23 +278,6 @@ pub(crate) fn abandon(core: &mut Core, batch: Batch) {
 }
 
 impl Core {
-    /// Resumes the clients that were waiting because too many large replies were in flight, as far as there
-    /// is room now.
-    pub(crate) fn take_turns(&mut self) {
-        while let Some(id) = self.sessions.flight.next() {
-            if let Some(client) = self.sessions.clients.get_mut(id) {
-                client.awaits_turn = false;
-                if let Some(rest) = client.rest.take() {
-                    let value = usual_value(self, id);
-                    ask_for_rest(self, id, rest, value);
-                } else {
-                    client.has_turn = true;
-                    self.go_on_reading(id);
-                }
-            }
-        }
-    }
-
     /// Adds a key of a multiget to the `get` line for its server, and starts such a line if there is none.
     pub(crate) fn add_to_line(&mut self, server: ServerId, key: &[u8], batch: Batch, call: Option<CallId>) {
         let attempt = self.calls.worker.attempt.get();
@@ -381,8 +304,11 @@ impl Core {
         if watcher != Watcher::NONE {
             retrieval.watcher = watcher;
         }
-        retrieval.server_value_bytes = Some(upstream.value_sizes.expected_bytes());
-        let is_full = retrieval.keys_of(line.part) >= retrieval.line_keys_max;
+        let (value_bytes, window_bytes) = (upstream.window.value_bytes(), upstream.window.limit_bytes());
+        self.expected.len_bytes += value_bytes;
+        self.expected.is_enough |= self.expected.len_bytes >= WINDOWS_MAX * window_bytes;
+        // Other clients get their turns between the lines.
+        let is_full = 2 * retrieval.keys_of(line.part) * value_bytes >= window_bytes;
         let out = upstream.out();
         out.extend_from_slice(b" ");
         out.extend_from_slice(key);
@@ -397,13 +323,13 @@ impl Core {
     /// Completes a server's unfinished multiget line, if any, so that another request can follow.
     pub(crate) fn close_line(&mut self, server: ServerId) {
         let open = self.servers.get(server).and_then(|upstream| upstream.open_line);
-        if let Some(OpenLine { of: id, part, .. }) = open {
+        if open.is_some() {
             self.lines.retain(|open| *open != server);
-            self.end_line(server, ReplyTo::Line { id, part });
+            self.end_line(server);
         }
     }
 
-    fn end_line(&mut self, server: ServerId, to: ReplyTo) {
+    fn end_line(&mut self, server: ServerId) {
         let Some(upstream) = self.servers.get_mut(server) else {
             return;
         };
@@ -416,16 +342,19 @@ impl Core {
         let keys = retrieval.map_or(0, |retrieval| retrieval.keys_of(line.part));
         upstream.note_keys(line.keys_at);
         upstream.out().put_slice(encode::CRLF);
+        let to = ReplyTo::Line {
+            id: line.of,
+            part: line.part,
+        };
         let asked = PendingRequest {
-            to,
-            op,
-            expect: ReplyFormat::Retrieval,
-            quiet: false,
             watcher,
             attempt: line.attempt,
             keys: u16::try_from(keys).unwrap_or(u16::MAX),
+            ..PendingRequest::new(to, op, ReplyFormat::Retrieval)
         };
-        upstream.commit(asked, self.now);
+        if !upstream.commit(asked, line.start, self.now) {
+            self.let_wait(server, asked, line.start);
+        }
         self.mark_server(server);
     }
 }
@@ -439,6 +368,7 @@ fn begin_line(upstream: &mut ServerConnection, batch: Batch, (part, attempt): (u
         _ => b"get",
     };
     let out = upstream.out();
+    let start = out.len();
     out.put_slice(verb);
     if let Some(touch) = batch.touch {
         out.put_u8(b' ');
@@ -447,6 +377,7 @@ fn begin_line(upstream: &mut ServerConnection, batch: Batch, (part, attempt): (u
     let line = OpenLine {
         of: batch.id,
         part,
+        start,
         keys_at: out.len() + b" ".len(),
         attempt,
     };

@@ -22,10 +22,14 @@ use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef
 use crate::worker::Core;
 use crate::worker::sessions::reads::SharedGet;
 
+/// A write that runs as a task has about so many requests at one server.
+const REQUESTS_PER_WRITE: usize = 4;
+
 impl Core {
     /// Whether a request must wait for the client's earlier write of the same key, which is still running as
     /// a task. This gives clients read-your-writes on every route.
     pub(super) fn has_to_wait(&mut self, id: ClientId, request: &Request<'_>) -> bool {
+        let keys_max = self.writes_max();
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
         };
@@ -33,6 +37,10 @@ impl Core {
             return false;
         }
         let writes = &client.writes;
+        if writes.are_many(keys_max) {
+            client.waits_for = Some(Bytes::new());
+            return true;
+        }
         let copy = |key: &[u8]| writes.include(key).then(|| Bytes::copy_from_slice(key));
         client.waits_for = match request {
             Request::Get(get) => get.keys.into_iter().find_map(|key| copy(key.as_bytes())),
@@ -41,6 +49,12 @@ impl Core {
         };
         client.has_waited |= client.waits_for.is_some() && matches!(request, Request::Arith(_));
         client.waits_for.is_some()
+    }
+
+    /// How many writes of one client may run as tasks. While all clients together have many, each gets one at a time.
+    pub(super) fn writes_max(&self) -> usize {
+        let most = (self.settings.upstream.max_inflight / REQUESTS_PER_WRITE).min(walk::TASKS_MAX / 2);
+        if self.calls.under_way() > most { 1 } else { most }
     }
 
     /// Routes a client's request for one key, or one key of its multiget. `seq` is the place of the reply.

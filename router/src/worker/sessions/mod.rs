@@ -3,18 +3,18 @@
 //! [`Sessions`] assembles the replies for clients and multigets. It sends nothing to servers, which is the
 //! job of `dispatch`.
 
+pub(crate) mod allowance;
 pub(crate) mod binary;
-pub(crate) mod flight;
+pub(crate) mod dropped;
 pub(crate) mod follower;
+mod keeping;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
-pub(crate) mod portion;
 pub(crate) mod reads;
 pub(crate) mod replies;
+pub(crate) mod reservations;
 pub(crate) mod samples;
 pub(crate) mod session;
-pub(crate) mod typical_size;
-pub(crate) mod uploads;
 pub(crate) mod writes;
 
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use std::sync::Arc;
 pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
+use client::ValueAt;
 use invalidation::Ledger;
 use servers::clock::Micros;
 use servers::server::FailureReply;
@@ -35,16 +36,15 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag, ReplyTo};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};
 use crate::wire::request::{KeyRequest, Op, ReplyFormat};
+use allowance::Allowance;
 use binary::conversation::PendingFrame;
 use binary::reply;
-use flight::Flight;
+use dropped::{Gap, Lacking};
 use follower::Followed;
 use multiget_keys::{Earlier, Rest};
-use portion::SHARE_BYTES;
+use reservations::Reservations;
 use samples::{Got, Tally};
 use session::{Buffers, Sample};
-use typical_size::TypicalSize;
-use uploads::Uploads;
 
 /// One worker's clients and their outstanding replies.
 pub(crate) struct Sessions {
@@ -57,14 +57,10 @@ pub(crate) struct Sessions {
     /// The clients that have unsent replies.
     pub dirty: Vec<ClientId>,
     pub buffers: Buffers,
-    /// The typical size of a value in a multiget.
-    pub usual_value: TypicalSize,
-    /// The typical size of the first reply on a new client connection.
-    pub first_reply: TypicalSize,
-    /// Limits the large replies in flight.
-    pub flight: Flight,
-    /// Limits the long requests that have partly arrived.
-    pub uploads: Uploads,
+    pub allowance: Allowance,
+    /// The memory for long requests that have partly arrived, and for dropped values that are requested again.
+    pub uploads: Reservations,
+    pub downloads: Reservations,
     pub counters: Arc<WorkerCounters>,
     pub tally: Tally,
     /// The ledger of pending deletes, and the queue through which it reports that it has saved one. `None` if
@@ -77,16 +73,13 @@ pub(crate) struct Sessions {
     pub increments: ahash::AHashMap<(ClientId, u32), Vec<u64>>,
 }
 
-/// Size above which a multiget's buffered values count as client memory. Smaller multigets finish too quickly
-/// to matter.
-const GATHERED_COUNTED_BYTES: usize = 64 * 1024;
 /// Maximum number of finished multigets kept for reuse.
 const SPARE_MULTIGETS: usize = 64;
 
 impl Sessions {
     pub(crate) fn new(
         counters: Arc<WorkerCounters>,
-        tally: Tally,
+        (tally, memory_bytes): (Tally, usize),
         invalidations: &Arc<Ledger>,
         ack_queue: &Arc<AckQueue>,
     ) -> Self {
@@ -98,10 +91,9 @@ impl Sessions {
             spare_multigets: Vec::new(),
             dirty: Vec::new(),
             buffers: Buffers::default(),
-            usual_value: TypicalSize::UNKNOWN,
-            first_reply: TypicalSize::UNKNOWN,
-            flight: Flight::default(),
-            uploads: Uploads::default(),
+            allowance: Allowance::new(memory_bytes),
+            uploads: Reservations::default(),
+            downloads: Reservations::default(),
             counters,
             tally,
             keeps: invalidations.survive().then(keeps),
@@ -133,10 +125,12 @@ impl Sessions {
         if !client.gets.held.is_empty() {
             client.gets.release(seq);
         }
-        if client.usual.is_unknown() {
-            self.first_reply.learn(len_bytes);
+        if !client.dropped.gaps.is_empty()
+            && let Ok(place) = client.dropped.find(seq)
+        {
+            client.dropped.gaps.remove(place);
+            mark(&mut self.dirty, client, id);
         }
-        client.usual.learn(len_bytes);
         if client.samples.iter().any(|sample| sample.seq == seq) {
             self.tally.count_reply(client, seq, got);
         }
@@ -144,7 +138,9 @@ impl Sessions {
             client.out = self.buffers.take(len_bytes);
         }
         if client.queue.fill(seq, &mut client.out, write) {
-            self.flight.end(client.queue.take_arrived());
+            if client.queue.is_empty() {
+                client.dropped.settle();
+            }
             mark(&mut self.dirty, client, id);
         }
     }
@@ -174,15 +170,6 @@ impl Sessions {
         }
     }
 
-    /// Counts the keys of a multiget that went to one server as a whole. Its reply counts for one of them.
-    pub(crate) fn count_line(&mut self, keys: usize, hits: usize) {
-        self.counters.get_hits.add(hits.saturating_sub(1) as u64);
-        self.counters
-            .get_misses
-            .add(keys.saturating_sub(hits.max(1)) as u64);
-        self.tally.is_line_whole = hits == keys;
-    }
-
     #[cold]
     fn await_reply(&mut self, to: ReplyTo, key: &[u8], followed: Option<Followed>) {
         let waits = match to {
@@ -204,30 +191,17 @@ impl Sessions {
         }
     }
 
-    /// Whether a client that gets large replies may send a request now. If too many large replies are in
-    /// flight, the client is queued instead.
-    #[cold]
-    pub(crate) fn is_its_turn(&mut self, id: ClientId) -> bool {
-        let Some(client) = self.clients.get_mut(id) else {
-            return true;
-        };
-        let len_bytes = client.next_reply(self.first_reply);
-        client.has_turn = self.flight.takes(len_bytes);
-        if !client.has_turn {
-            client.awaits_turn = true;
-            self.flight.wait(id, len_bytes);
-        }
-        client.has_turn
-    }
-
-    /// Counts the client's newest reply slot as a large reply in flight.
-    #[cold]
-    pub(crate) fn expect_reply(&mut self, id: ClientId) {
-        if let Some(client) = self.clients.get_mut(id) {
-            client.has_turn = false;
-            let len_bytes = client.next_reply(self.first_reply);
-            client.queue.expect(self.flight.begin(len_bytes));
-        }
+    /// Returns true if `reply` is a value for which there is no room.
+    #[inline]
+    fn is_dropped(
+        &mut self,
+        (id, seq): (ClientId, u32),
+        target: &ReplyTarget<'_>,
+        reply: ReplyRef<'_>,
+    ) -> bool {
+        matches!(reply, ReplyRef::Encoded { kind: Kind::Hit, bytes }
+            if self.clients.get(id).is_some_and(|client| !client.takes_anyway(bytes.len()))
+                && self.drops((id, seq), (target.to, target.op), bytes))
     }
 
     /// Queues a reply that needs no server, behind the client's outstanding replies.
@@ -258,6 +232,7 @@ impl Sessions {
     ) {
         match reply {
             _ if target.op == Op::Incr && self.answer_increments((id, seq), target, reply) => {}
+            _ if self.is_dropped((id, seq), target, reply) => {}
             ReplyRef::Encoded { kind, bytes } => {
                 count(&self.counters, target.op, kind);
                 let hidden = target.quiet && kind.hidden_when_quiet(target.expect);
@@ -423,6 +398,10 @@ impl Sessions {
         {
             return;
         }
+        let whom = self.awaited.get(id).map(|awaited| (awaited.client, awaited.seq));
+        if whom.is_some_and(|whom| self.is_dropped(whom, target, reply)) {
+            return;
+        }
         let Some(awaited) = self.awaited.remove(id) else {
             return;
         };
@@ -472,7 +451,9 @@ impl Sessions {
                 &[]
             }
         };
-        retrieval.answered_one(key, block);
+        self.gather(id, block.len(), |retrieval, room| {
+            retrieval.answered_one(key, block, room)
+        });
         self.finish_multiget(id);
     }
 
@@ -489,99 +470,114 @@ impl Sessions {
         }
     }
 
+    /// Answers a multiget with `body`, if that is the whole reply, and there is room for it.
+    #[inline]
+    pub(crate) fn pass_on(&mut self, id: MultigetId, values: &[ValueAt], body: &[u8]) -> bool {
+        let Some(retrieval) = self
+            .multigets
+            .get(id)
+            .filter(|retrieval| retrieval.is_passed_on())
+        else {
+            return false;
+        };
+        let whom @ (client_id, seq) = (retrieval.client, retrieval.seq);
+        let values_bytes: usize = values.iter().map(|value| value.range().len()).sum();
+        let fits =
+            |client: &Client| client.takes_anyway(body.len()) || self.room_for(client, seq) >= body.len();
+        if values_bytes + protocol::encode::response::END.len() != body.len()
+            || !self.clients.get(client_id).is_some_and(fits)
+        {
+            return false;
+        }
+        self.counters.get_hits.add(values.len() as u64);
+        self.counters
+            .get_misses
+            .add(retrieval.misses() - values.len() as u64);
+        self.tally.is_line_whole = retrieval.misses() == values.len() as u64;
+        self.count_kept(client_id, body.len());
+        self.answer(whom, body.len(), Got::Values(body), |out| {
+            out.extend_from_slice(body)
+        });
+        if let Some(retrieval) = self.multigets.remove(id) {
+            self.keep_spare(retrieval);
+        }
+        true
+    }
+
     /// Sends a multiget's reply to its client if it is complete.
     pub(crate) fn finish_multiget(&mut self, id: MultigetId) {
-        if !self.multigets.get(id).is_some_and(Multiget::is_complete) {
+        let Some(retrieval) = self
+            .multigets
+            .get_mut(id)
+            .filter(|retrieval| retrieval.is_complete())
+        else {
             return;
+        };
+        if retrieval.dropped_keys() > 0 {
+            match self
+                .clients
+                .get_mut(retrieval.client)
+                .filter(|client| !client.hung_up && !retrieval.failed())
+            {
+                Some(client) => {
+                    let (seq, is_next) = (retrieval.seq, client.queue.first() == retrieval.seq);
+                    retrieval.end_round(is_next, |ready| write_values(&mut client.out, ready));
+                    client.gathered -= retrieval.counted;
+                    retrieval.counted = retrieval.len_bytes();
+                    client.gathered += retrieval.counted;
+                    client.dropped.record(Gap {
+                        seq,
+                        lacks: Lacking::Some(id),
+                        is_asked: false,
+                    });
+                    return mark(&mut self.dirty, client, retrieval.client);
+                }
+                None => retrieval.give_up_dropped(),
+            }
         }
         let Some(mut retrieval) = self.multigets.remove(id) else {
             return;
         };
         retrieval.settle_refusal();
-        retrieval.leave(&mut self.flight);
-        let value_bytes = retrieval.received_bytes().checked_div(retrieval.hits);
-        let mut reply_bytes = retrieval.len_bytes();
-        if let Some(client) = self.clients.get_mut(retrieval.client)
-            && let Some(rest) = client
-                .rest
-                .take_if(|rest| rest.asked.is_some_and(|(asked, _)| asked == id))
-        {
-            client.rest = after_portion(rest, &mut retrieval);
-            // The client's next request must not wait for more room than its share needs.
-            reply_bytes = reply_bytes.min(SHARE_BYTES.max(value_bytes.unwrap_or(0)));
-        }
-        if retrieval.counted > 0
-            && let Some(client) = self.clients.get_mut(retrieval.client)
-        {
+        if let Some(client) = self.clients.get_mut(retrieval.client) {
             client.gathered -= retrieval.counted;
+            if retrieval.continues {
+                let earlier = Some(Earlier {
+                    seq: retrieval.number(),
+                    has_hits: retrieval.has_hits(),
+                    has_failures: !retrieval.unanswered.is_empty(),
+                });
+                client.rest =
+                    (client.rest.take().filter(|_| !retrieval.failed())).map(|rest| Rest { earlier, ..rest });
+            }
         }
         if retrieval.failed() {
             self.counters.replies.count(Kind::ServerError);
         } else {
             self.counters.get_hits.add(retrieval.hits as u64);
             self.counters.get_misses.add(retrieval.misses());
-            if let Some(len_bytes) = value_bytes {
-                self.usual_value.learn(len_bytes);
-                if let Some(client) = self.clients.get_mut(retrieval.client) {
-                    client.value.learn(len_bytes);
-                }
-            } else if self.usual_value.is_unknown() {
-                // Until the first hit, values would count as large: few keys would be requested at a time.
-                self.usual_value.learn(0);
-            }
         }
         let whom = (retrieval.client, retrieval.seq);
-        self.answer(whom, reply_bytes, Got::Gathered(&retrieval), |out| {
-            if retrieval.tags.is_empty() {
-                retrieval.write(out);
-            } else {
-                reply::quiet_gets(out, &retrieval);
-            }
+        self.answer(whom, retrieval.len_bytes(), Got::Gathered(&retrieval), |out| {
+            write_values(out, &retrieval)
         });
+        self.keep_spare(retrieval);
+    }
+
+    fn keep_spare(&mut self, mut retrieval: Multiget) {
         if self.spare_multigets.len() < SPARE_MULTIGETS {
             retrieval.shrink();
             self.spare_multigets.push(retrieval);
         }
     }
-
-    /// Counts a multiget's buffered values as its client's memory, or discards them if the client is gone.
-    pub(crate) fn count_gathered(&mut self, id: MultigetId) {
-        let Some(retrieval) = self.multigets.get_mut(id) else {
-            return;
-        };
-        if retrieval.len_bytes() <= GATHERED_COUNTED_BYTES {
-            return;
-        }
-        match self.clients.get_mut(retrieval.client) {
-            Some(client) => {
-                client.gathered += retrieval.len_bytes() - retrieval.counted;
-                retrieval.counted = retrieval.len_bytes();
-                mark(&mut self.dirty, client, retrieval.client);
-            }
-            None => retrieval.discard(),
-        }
-    }
 }
 
-/// Ends the portion whose values `retrieval` has collected. Returns the keys that are left, unless it has failed.
-fn after_portion(rest: Rest, retrieval: &mut Multiget) -> Option<Rest> {
-    let (_, portion) = rest
-        .asked
-        .filter(|_| retrieval.continues && !retrieval.failed())?;
-    let has_hits = retrieval.has_hits();
-    let answered_keys = retrieval.cut();
-    let counted_keys = rest.earlier.map_or(0, |earlier| earlier.repeated_keys);
-    Some(Rest {
-        keys: rest.keys.split(answered_keys).1?,
-        earlier: Some(Earlier {
-            seq: retrieval.number(),
-            has_hits,
-            key_bytes: portion.next_key_bytes(retrieval.received_bytes()),
-            repeated_keys: counted_keys.max(portion.keys()) - answered_keys,
-        }),
-        asked: None,
-        ..rest
-    })
+fn write_values(out: &mut Vec<u8>, retrieval: &Multiget) {
+    if retrieval.tags.is_empty() {
+        retrieval.write(out);
+    } else {
+        reply::quiet_gets(out, retrieval);
+    }
 }
 
 /// Appends the flags of a meta write that memcached repeats in `NS` and `NF`.

@@ -2,7 +2,6 @@
 
 use protocol::{Exptime, KeysBuf};
 
-use super::portion::Portion;
 use crate::wire::ids::MultigetId;
 use crate::wire::request::Op;
 
@@ -16,16 +15,22 @@ pub(crate) struct Batch {
     pub(in crate::worker) key: u32,
 }
 
-/// The keys of a long multiget that have not been answered yet. They include those of the portion in flight,
-/// because the router may have to request some of them again.
+/// The keys of a long multiget that have not been requested yet.
 #[derive(Debug)]
 pub(crate) struct Rest {
     pub(in crate::worker) with_cas: bool,
     pub(in crate::worker) touch: Option<Exptime>,
     pub(in crate::worker) keys: KeysBuf,
     pub(in crate::worker) earlier: Option<Earlier>,
-    /// The portion in flight, and the multiget that collects its values.
-    pub(in crate::worker) asked: Option<(MultigetId, Portion)>,
+}
+
+/// The size that the servers expect of the replies to the request that is being routed.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Expected {
+    pub len_bytes: usize,
+    /// Whether one of the servers would need long for more.
+    pub is_enough: bool,
+    pub ignores_windows: bool,
 }
 
 /// The portions of a multiget that were requested before this one.
@@ -34,18 +39,11 @@ pub(crate) struct Earlier {
     /// The reply slot of the first portion.
     pub(in crate::worker) seq: u32,
     pub(in crate::worker) has_hits: bool,
-    /// The expected bytes per key of the next portion.
-    pub(in crate::worker) key_bytes: usize,
-    /// How many of the next keys were requested before, and are already counted as requests.
-    pub(in crate::worker) repeated_keys: usize,
+    /// Whether a server has failed to answer for a key. Small portions would then wait in vain, one after the other.
+    pub(in crate::worker) has_failures: bool,
 }
 
 impl Rest {
-    /// Whether the remaining keys are plain reads, which can be repeated.
-    pub(crate) const fn only_reads(&self) -> bool {
-        self.touch.is_none()
-    }
-
     pub(crate) fn len_bytes(&self) -> usize {
         self.keys.as_keys().as_wire().len()
     }

@@ -4,15 +4,16 @@
 //! returned in the client's order. A failed part yields misses or an error, depending on the pool's
 //! `get_errors`. Keys with waiting handles go back to those handles.
 //!
-//! A [portion](super::portion) of a long multiget keeps a limited number of bytes. Its reply ends before the first
-//! key whose value it has dropped, and the next portion begins with that key.
+//! Values for which there is no room are [dropped](super::dropped). The multiget then stays, and its client gets the
+//! values before the first of them.
 
 use client::ValueAt;
 use protocol::binary::Tag;
+use protocol::{Expiry, Exptime};
 use servers::server::FailureReply;
 
-use super::flight::Flight;
 use super::multiget_keys::Earlier;
+use crate::route::engine::task::unix;
 use crate::wire::failure::{OVERLOADED, UpstreamError};
 use crate::wire::ids::{CallId, ClientId, Watcher};
 use crate::wire::reply::{Kind, ReplyRef};
@@ -20,6 +21,29 @@ use crate::wire::request::Op;
 
 /// The buffer capacity that a finished multiget may keep for reuse.
 const DATA_KEPT_BYTES: usize = 64 * 1024;
+const SOON_SECONDS: u64 = 30;
+
+/// How many more bytes a multiget may keep, and for which keys it may drop the values beyond that.
+#[derive(Clone, Copy)]
+pub(crate) struct Room<'r> {
+    pub len_bytes: usize,
+    pub may_drop: &'r dyn Fn(&[u8]) -> bool,
+}
+
+impl Room<'_> {
+    pub(crate) const ANY: Self = Self {
+        len_bytes: usize::MAX,
+        may_drop: &|_| false,
+    };
+}
+
+/// A key whose value was dropped.
+#[derive(Debug)]
+pub(crate) struct DroppedValue {
+    pub number: u32,
+    pub key: Box<[u8]>,
+    len_bytes: usize,
+}
 
 /// A multiget in progress.
 #[derive(Debug)]
@@ -27,6 +51,7 @@ pub(crate) struct Multiget {
     pub client: ClientId,
     pub seq: u32,
     pub op: Op,
+    pub touch: Option<Exptime>,
     /// For a binary protocol client, the tag of each key's request frame.
     pub tags: Vec<Tag>,
     /// The VALUE blocks received so far, concatenated.
@@ -52,18 +77,9 @@ pub(crate) struct Multiget {
     is_refused: bool,
     /// Bytes of this multiget that are counted as its client's memory.
     pub counted: usize,
-    /// Bytes of this multiget that are counted in [`Flight`], for its client's share and beyond it.
-    pub expected: usize,
-    pub ahead: usize,
-    /// The size of the values from which further ones are dropped.
-    pub kept_max_bytes: usize,
-    /// The index of the first key whose value was dropped.
-    first_dropped: Option<u32>,
-    dropped_bytes: usize,
-    /// A line to a server ends after this many keys.
-    pub line_keys_max: usize,
-    /// The expected value size at the server of the key that was routed last.
-    pub server_value_bytes: Option<usize>,
+    dropped: Vec<DroppedValue>,
+    /// How many of the first keys the client has got.
+    written: usize,
     /// The route handle that must be notified of this multiget's misses.
     pub watcher: Watcher,
     missing: Missing,
@@ -125,6 +141,7 @@ impl Multiget {
             client,
             seq,
             op,
+            touch: None,
             tags: Vec::new(),
             data: Vec::new(),
             blocks: Vec::new(),
@@ -139,13 +156,8 @@ impl Multiget {
             earlier: None,
             is_refused: false,
             counted: 0,
-            expected: 0,
-            ahead: 0,
-            kept_max_bytes: usize::MAX,
-            first_dropped: None,
-            dropped_bytes: 0,
-            line_keys_max: usize::MAX,
-            server_value_bytes: None,
+            dropped: Vec::new(),
+            written: 0,
             watcher: Watcher::NONE,
             missing: Missing {
                 places: Vec::new(),
@@ -173,13 +185,9 @@ impl Multiget {
         self.earlier = None;
         self.is_refused = false;
         self.counted = 0;
-        self.expected = 0;
-        self.ahead = 0;
-        self.kept_max_bytes = usize::MAX;
-        self.first_dropped = None;
-        self.dropped_bytes = 0;
-        self.line_keys_max = usize::MAX;
-        self.server_value_bytes = None;
+        self.touch = None;
+        self.dropped.clear();
+        self.written = 0;
         self.watcher = Watcher::NONE;
         self.missing.clear();
         self.error = None;
@@ -190,12 +198,6 @@ impl Multiget {
         if self.data.capacity() > DATA_KEPT_BYTES {
             self.data = Vec::new();
         }
-    }
-
-    /// Stops counting this multiget among the large replies in flight.
-    pub(crate) fn leave(&mut self, flight: &mut Flight) {
-        flight.end(std::mem::take(&mut self.expected));
-        flight.end_ahead(std::mem::take(&mut self.ahead));
     }
 
     /// Adds the next key of the client's request to the multiget, and returns its index.
@@ -249,14 +251,14 @@ impl Multiget {
 
     /// Stores one server's reply to its part of the multiget, given as the VALUE blocks in `body`. It skips
     /// the keys for which a route handle waits.
-    pub(crate) fn answered(&mut self, part: u32, values: &[ValueAt], body: &[u8]) {
+    pub(crate) fn answered(&mut self, part: u32, values: &[ValueAt], body: &[u8], mut room: Room<'_>) {
         self.waiting -= self.misses_of(part);
         let (Some(first), Some(last)) = (values.first(), values.last()) else {
             return;
         };
         let (base, start, end) = (self.data.len(), first.start as usize, last.end as usize);
         let Part { keys, calls } = &self.parts[part as usize];
-        if calls.is_empty() && base + (end - start) <= self.kept_max_bytes {
+        if calls.is_empty() && end - start <= room.len_bytes {
             // Fast path: all values are kept, so one copy is enough.
             self.data.extend_from_slice(&body[start..end]);
             for value in values {
@@ -275,40 +277,126 @@ impl Multiget {
             if calls.iter().all(|(place, _)| *place != value.key)
                 && let Some(&key) = keys.get(value.key as usize)
             {
-                self.hit(key, &body[value.range()]);
+                self.hit(key, &body[value.range()], &mut room);
             }
         }
     }
 
-    /// Stores or drops the VALUE block of one key. The first key's is always stored, so that each portion makes
-    /// progress.
-    fn hit(&mut self, key: u32, block: &[u8]) {
+    /// Stores or drops the VALUE block of one key. A `gat` that has made its item expire cannot be repeated.
+    fn hit(&mut self, number: u32, block: &[u8], room: &mut Room<'_>) {
+        let is_repeatable =
+            |key: &&[u8]| self.touch.is_none_or(|touch| !expires_soon(touch)) && (room.may_drop)(key);
+        if let Some(key) = (room.len_bytes == 0)
+            .then(|| key_in(block))
+            .flatten()
+            .filter(is_repeatable)
+        {
+            let (key, len_bytes) = (key.into(), block.len());
+            return self.dropped.push(DroppedValue {
+                number,
+                key,
+                len_bytes,
+            });
+        }
         self.hits += 1;
-        if self.data.len() < self.kept_max_bytes || key == 0 {
-            self.blocks[key as usize] = (self.data.len(), block.len());
-            self.data.extend_from_slice(block);
-        } else {
-            self.first_dropped = Some(self.first_dropped.map_or(key, |first| first.min(key)));
-            self.dropped_bytes += block.len();
-            self.continues = true;
+        room.len_bytes = room.len_bytes.saturating_sub(block.len());
+        self.blocks[number as usize] = (self.data.len(), block.len());
+        self.data.extend_from_slice(block);
+    }
+
+    pub(crate) const fn dropped_keys(&self) -> usize {
+        self.dropped.len()
+    }
+
+    /// The size of the first dropped values that have `most_bytes` together, or of the very first.
+    pub(crate) fn dropped_bytes(&self, most_bytes: usize) -> usize {
+        let sums = self.dropped.iter().scan(0, |sum, value| {
+            *sum += value.len_bytes;
+            Some(*sum)
+        });
+        let fitting = sums
+            .enumerate()
+            .take_while(|(place, sum)| *place == 0 || *sum <= most_bytes);
+        fitting.last().map_or(0, |(_, sum)| sum)
+    }
+
+    /// Takes the first dropped keys whose values had `len_bytes` together. The multiget then expects them, and
+    /// stays open.
+    pub(crate) fn reopen(&mut self, len_bytes: usize) -> Vec<DroppedValue> {
+        let mut sum = 0;
+        let is_meant = |value: &&DroppedValue| {
+            sum += value.len_bytes;
+            sum - value.len_bytes < len_bytes
+        };
+        let count = self.dropped.iter().take_while(is_meant).count();
+        (self.waiting, self.open, self.parts_used) = (self.waiting + count, true, 0);
+        self.dropped.drain(..count).collect()
+    }
+
+    /// Ends a round of requests after which values are still dropped. If its client awaits this reply next, `write`
+    /// gets the multiget with the values before the first of them, and these are freed.
+    pub(crate) fn end_round(&mut self, is_next: bool, write: impl FnOnce(&Self)) {
+        self.dropped.sort_by_key(|value| value.number);
+        if !is_next {
+            return;
+        }
+        write(self);
+        self.free_first(self.ready());
+    }
+
+    /// Moves the values before the first key without one to `out`, if they are most of what the multiget holds.
+    pub(crate) fn take_first_hits(&mut self, out: &mut Vec<u8>) {
+        let hits = || {
+            self.blocks()
+                .map(|(_, block)| block)
+                .take_while(|block| !block.is_empty())
+        };
+        let len_bytes: usize = hits().map(<[u8]>::len).sum();
+        if self.tags.is_empty()
+            && self.dropped.is_empty()
+            && !self.failed()
+            && 2 * len_bytes > self.data.len()
+        {
+            hits().for_each(|block| out.extend_from_slice(block));
+            self.free_first(self.written + hits().count());
         }
     }
 
-    /// Whether all keys of one server's part will be requested again, so that its failure does not matter.
-    pub(crate) fn is_dropped(&self, part: u32) -> bool {
-        let keys = &self.parts[part as usize].keys;
-        self.first_dropped
-            .is_some_and(|first| keys.iter().all(|key| *key >= first))
+    /// Frees the values of the first `keys` keys, which the client has got.
+    fn free_first(&mut self, keys: usize) {
+        self.written = keys;
+        let mut data = Vec::new();
+        for (start, length) in &mut self.blocks[self.written..] {
+            data.extend_from_slice(&self.data[*start..*start + *length]);
+            *start = data.len() - *length;
+        }
+        self.data = data;
     }
 
-    /// Removes the keys from the first dropped value on from a complete multiget. Returns the number of keys
-    /// that remain.
-    pub(crate) fn cut(&mut self) -> usize {
-        if let Some(first) = self.first_dropped {
-            self.blocks.truncate(first as usize);
-            self.hits = self.blocks.iter().filter(|(_, length)| *length > 0).count();
-        }
-        self.blocks.len()
+    /// How many of the first keys have their final replies.
+    fn ready(&self) -> usize {
+        self.dropped
+            .first()
+            .map_or(self.blocks.len(), |first| first.number as usize)
+    }
+
+    /// Lets the dropped values count as misses, because nobody will get them.
+    pub(crate) fn give_up_dropped(&mut self) {
+        self.dropped.clear();
+    }
+
+    /// Makes a new part of the first `keys` keys of `part`, and returns its index.
+    pub(crate) fn split_part(&mut self, part: u32, keys: usize) -> u32 {
+        let first = self.open_part();
+        let Ok([old, new]) = self.parts.get_disjoint_mut([part as usize, first as usize]) else {
+            return first;
+        };
+        new.keys.extend(old.keys.drain(..keys));
+        new.calls
+            .extend(old.calls.extract_if(.., |(place, _)| (*place as usize) < keys));
+        let passed = u32::try_from(keys).unwrap_or(u32::MAX);
+        old.calls.iter_mut().for_each(|(place, _)| *place -= passed);
+        first
     }
 
     /// Returns the number of keys in one server's part of a multi-get.
@@ -359,9 +447,9 @@ impl Multiget {
     }
 
     /// Stores the reply for one key: its VALUE block, or an empty block for a miss.
-    pub(crate) fn answered_one(&mut self, key: u32, block: &[u8]) {
+    pub(crate) fn answered_one(&mut self, key: u32, block: &[u8], mut room: Room<'_>) {
         if !block.is_empty() {
-            self.hit(key, block);
+            self.hit(key, block, &mut room);
         }
         self.waiting -= 1;
     }
@@ -409,7 +497,7 @@ impl Multiget {
 
     /// Whether this or an earlier portion has found a value.
     pub(crate) fn has_hits(&self) -> bool {
-        self.hits > 0 || self.earlier.is_some_and(|earlier| earlier.has_hits)
+        self.hits > 0 || !self.dropped.is_empty() || self.earlier.is_some_and(|earlier| earlier.has_hits)
     }
 
     /// Whether the client's request has, or may have, more than `keys` keys.
@@ -438,11 +526,7 @@ impl Multiget {
     pub(crate) fn discard(&mut self) {
         self.data = Vec::new();
         self.blocks.fill((0, 0));
-    }
-
-    /// Total size of the values received so far, including the dropped ones.
-    pub(crate) fn received_bytes(&self) -> usize {
-        self.data.len() + self.dropped_bytes
+        self.dropped.clear();
     }
 
     /// Total size of the values kept so far, in bytes.
@@ -477,10 +561,27 @@ impl Multiget {
         })
     }
 
-    /// Returns the VALUE block of each key, in request order. An empty block is a miss.
-    pub(crate) fn blocks(&self) -> impl Iterator<Item = &[u8]> {
-        let blocks = self.blocks.iter();
-        blocks.map(|&(start, length)| &self.data[start..start + length])
+    /// Returns the index and the VALUE block of each key that the client can get now, in request order. An empty block
+    /// is a miss.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let blocks = (self.written..).zip(&self.blocks[self.written..self.ready()]);
+        blocks.map(|(number, &(start, length))| (number, &self.data[start..start + length]))
+    }
+
+    /// The size of the VALUE block of one key, or 0 for a miss.
+    pub(crate) fn block_len(&self, number: u32) -> usize {
+        self.blocks.get(number as usize).map_or(0, |(_, length)| *length)
+    }
+
+    /// Whether the reply to the only part is the client's whole reply.
+    pub(crate) fn is_passed_on(&self) -> bool {
+        self.is_one_line()
+            && self.hits == 0
+            && !self.open
+            && !self.continues
+            && self.tags.is_empty()
+            && self.waiting == self.blocks.len()
+            && self.error.is_none()
     }
 
     /// Appends the reply: the values in request order, with END after the last portion, or the error.
@@ -490,10 +591,10 @@ impl Multiget {
             Some(Failure::Line(line)) => out.extend_from_slice(line),
             None => {
                 out.reserve(self.data.len() + 5);
-                for block in self.blocks() {
+                for (_, block) in self.blocks() {
                     out.extend_from_slice(block);
                 }
-                if !self.continues {
+                if !self.continues && self.dropped.is_empty() {
                     out.extend_from_slice(protocol::encode::response::END);
                 }
             }
@@ -501,11 +602,25 @@ impl Multiget {
     }
 }
 
+/// The key in a `VALUE` block.
+pub(super) fn key_in(block: &[u8]) -> Option<&[u8]> {
+    block.strip_prefix(b"VALUE ")?.split(|byte| *byte == b' ').next()
+}
+
+/// Whether an item that gets this time to live may be gone before its client has read the earlier values.
+pub(crate) fn expires_soon(touch: Exptime) -> bool {
+    match touch.expiry(unix()) {
+        Expiry::Never => false,
+        Expiry::Immediately => true,
+        Expiry::At(end) => end.0 < unix().0 + SOON_SECONDS,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use client::ValueAt;
 
-    use super::Multiget;
+    use super::{Multiget, Room};
     use crate::wire::arena::Id;
     use crate::wire::request::Op;
 
@@ -538,7 +653,12 @@ mod tests {
                 });
             }
             body.push_str("END\r\n");
-            retrieval.answered(u32::try_from(*part).expect("short"), &values, body.as_bytes());
+            retrieval.answered(
+                u32::try_from(*part).expect("short"),
+                &values,
+                body.as_bytes(),
+                Room::ANY,
+            );
         }
         assert!(retrieval.is_complete());
         let mut out = Vec::new();
@@ -547,27 +667,32 @@ mod tests {
     }
 
     #[test]
-    fn a_portion_ends_before_the_first_value_that_it_has_dropped() {
-        for (arrivals, expected) in [
-            ([0, 1, 2, 3], "<0><1>"),
-            ([3, 1, 2, 0], "<0><1>"),
-            ([3, 2, 1, 0], "<0>"),
-        ] {
-            let mut retrieval = Multiget::new(Id::dangling(), 0, Op::Get);
-            retrieval.kept_max_bytes = "<0><1>".len();
-            for _ in arrivals {
-                retrieval.key();
-            }
-            for key in arrivals {
-                retrieval.answered_one(key, format!("<{key}>").as_bytes());
-            }
-            assert_eq!(retrieval.received_bytes(), "<0><1><2><3>".len());
-            assert_eq!(retrieval.cut(), expected.len() / 3);
-            assert_eq!(retrieval.misses(), 0);
-            let mut out = Vec::new();
-            retrieval.write(&mut out);
-            assert_eq!(out, expected.as_bytes(), "{arrivals:?}");
+    fn dropped_values_are_requested_again_and_leave_in_order() {
+        let block = |key: u32| format!("VALUE {key} 0 0\r\n\r\n");
+        let room = |len_bytes| Room {
+            len_bytes,
+            may_drop: &|key| key != b"4",
+        };
+        let mut retrieval = Multiget::new(Id::dangling(), 0, Op::Get);
+        (0..5).for_each(|_| _ = retrieval.key());
+        for (key, len_bytes) in [(2, 1), (0, 1), (3, 0), (4, 0), (1, 0)] {
+            retrieval.answered_one(key, block(key).as_bytes(), room(len_bytes));
         }
+        let (mut out, mut asked) = (Vec::new(), Vec::new());
+        while retrieval.dropped_keys() > 0 {
+            retrieval.end_round(true, |ready| ready.write(&mut out));
+            for value in retrieval.reopen(retrieval.dropped_bytes(1)) {
+                asked.push(value.number);
+                retrieval.answered_one(value.number, block(value.number).as_bytes(), room(1));
+            }
+            retrieval.close();
+        }
+        retrieval.write(&mut out);
+        assert_eq!((asked, retrieval.hits), (vec![1, 3], 5));
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            String::from_iter((0..5).map(block)) + "END\r\n"
+        );
     }
 
     #[test]

@@ -24,17 +24,11 @@ pub(crate) struct ReplyQueue {
     stashed: usize,
     /// Total size of the outstanding requests, in bytes.
     cost: usize,
-    /// The estimated bytes of the client's outstanding large replies, and of those delivered since the last
-    /// [`ReplyQueue::take_arrived`].
-    expected: usize,
-    arrived: usize,
 }
 
 #[derive(Debug)]
 struct ReplySlot {
     cost: u32,
-    /// The expected size in bytes if the reply is large, otherwise 0.
-    expected: u32,
     ready: Option<(usize, usize)>,
 }
 
@@ -65,11 +59,7 @@ impl ReplyQueue {
         self.cost += cost as usize;
         let at =
             u32::try_from(self.places.len()).expect("a client waits for fewer than four thousand million");
-        self.places.push_back(ReplySlot {
-            cost,
-            expected: 0,
-            ready: None,
-        });
+        self.places.push_back(ReplySlot { cost, ready: None });
         self.first.wrapping_add(at)
     }
 
@@ -86,25 +76,9 @@ impl ReplyQueue {
         place.is_some_and(|place| place.ready.is_none())
     }
 
-    /// Records that the client's newest request expects a large reply of `len_bytes`.
-    pub(crate) fn expect(&mut self, len_bytes: usize) {
-        if let Some(place) = self.places.back_mut() {
-            place.expected = u32::try_from(len_bytes).unwrap_or(u32::MAX);
-            self.expected += place.expected as usize;
-        }
-    }
-
-    /// Returns the expected bytes of the large replies that were delivered since the last call.
-    #[inline]
-    pub(crate) fn take_arrived(&mut self) -> usize {
-        let arrived = std::mem::take(&mut self.arrived);
-        self.expected -= arrived;
-        arrived
-    }
-
-    /// The expected bytes of the outstanding large replies.
-    pub(crate) fn expected(&self) -> usize {
-        self.expected
+    /// The sequence number of the oldest request without a reply.
+    pub(crate) const fn first(&self) -> u32 {
+        self.first
     }
 
     /// Stores the reply to the request with sequence number `number`, as the bytes that `write` appends.
@@ -150,7 +124,6 @@ impl ReplyQueue {
         if let Some(place) = self.places.pop_front() {
             self.first = self.first.wrapping_add(1);
             self.cost -= place.cost as usize;
-            self.arrived += place.expected as usize;
         }
     }
 

@@ -71,13 +71,7 @@ impl Tally {
             let bytes = match (got, place) {
                 (Got::Values(reply), None) => reply.len(),
                 (Got::Values(reply), Some(_)) => block_len(reply, &key),
-                (Got::Gathered(all), Some(place)) if !all.failed() => {
-                    // A key that was cut from its portion is requested again, and is not a miss.
-                    let Some(block) = all.blocks().nth(place as usize) else {
-                        continue;
-                    };
-                    block.len()
-                }
+                (Got::Gathered(all), Some(place)) if !all.failed() => all.block_len(place),
                 _ => 0,
             };
             let sampled = if bytes > 0 {

@@ -10,12 +10,12 @@ use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::binary::conversation::Conversation;
+use super::dropped::Dropped;
 use super::follower::Followed;
 use super::multiget_keys::Rest;
 use super::reads::OpenGets;
 use super::replies::ReplyQueue;
-use super::typical_size::TypicalSize;
-use super::uploads::Upload;
+use super::reservations::Reservation;
 use super::writes::Writes;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
@@ -23,10 +23,10 @@ use crate::wire::ids::ClientId;
 
 /// Maximum outstanding requests per client. At the limit, the client is paused.
 const PLACES_MAX: usize = 4096;
+/// Pipelined requests fill only this part of a client's share, because more follow as soon as it reads.
+const PIPELINED_PART: usize = 4;
 /// A client may always have this many outstanding requests, however large its replies are.
 const PLACES_MIN: usize = 2;
-/// Limit on a client's expected reply bytes, estimated as outstanding requests times typical reply size.
-const EXPECTED_MAX_BYTES: usize = 1024 * 1024;
 /// Unread reply bytes above which a client is paused.
 const UNREAD_MAX_BYTES: usize = 1024 * 1024;
 /// Limit on the total size of a client's outstanding requests, in bytes.
@@ -69,7 +69,9 @@ pub(crate) struct Client {
     /// The number of keys that the next request waits for, because a delete by prefix covers them.
     pub clearing: usize,
     pub has_awaited_clearing: bool,
-    pub upload: Upload,
+    /// The memory for the long request at the start of the input.
+    pub upload: Reservation,
+    pub dropped: Dropped,
     /// Since when the client has held memory without progress.
     pub holds_since: Option<Micros>,
     /// The bytes that the client has sent or read towards its next progress.
@@ -105,19 +107,11 @@ pub(crate) struct Client {
     /// Whether the client has ever pipelined requests. Such a connection may carry the requests of many
     /// users.
     pub multiplexes: bool,
-    /// The typical size of the replies to this client.
-    pub usual: TypicalSize,
-    /// The typical size of a value in the client's multigets.
-    pub value: TypicalSize,
-    /// Whether the client waits because too many large replies are in flight: see
-    /// [`Flight`](super::flight::Flight).
-    pub awaits_turn: bool,
-    /// Whether the client is paused because it sends faster than the servers accept: see
-    /// [`crowding`](crate::worker::crowding).
+    /// The size that the servers expect of the reply to the client's last request.
+    pub expected_bytes: usize,
+    /// Whether the client is paused because it sends faster than a server accepts.
     pub is_held_up: bool,
-    /// Whether the client's next request has been admitted under the limit on large replies.
-    pub has_turn: bool,
-    /// Bytes of values buffered for the client's large unfinished multigets.
+    /// Bytes of values buffered for the client's unfinished multigets.
     pub gathered: usize,
     /// The client's memory use as last added to the worker's total, in bytes.
     pub counted: usize,
@@ -140,7 +134,8 @@ impl Client {
             has_waited: false,
             clearing: 0,
             has_awaited_clearing: false,
-            upload: Upload::None,
+            upload: Reservation::None,
+            dropped: Dropped::default(),
             holds_since: None,
             transferred: 0,
             rest: None,
@@ -158,10 +153,7 @@ impl Client {
             from,
             is_router: false,
             multiplexes: false,
-            usual: TypicalSize::UNKNOWN,
-            value: TypicalSize::UNKNOWN,
-            awaits_turn: false,
-            has_turn: false,
+            expected_bytes: 0,
             is_held_up: false,
             gathered: 0,
             counted: 0,
@@ -196,48 +188,60 @@ impl Client {
         }
     }
 
-    /// The expected size of the client's next reply in bytes. `first` is the estimate for a client that has
-    /// had no reply yet.
-    pub(crate) fn next_reply(&self, first: TypicalSize) -> usize {
-        self.usual.or(first).len_bytes()
-    }
-
-    /// Returns how many of this client's requests may be waiting for replies at the same time.
-    fn places_max(&self) -> usize {
-        self.usual
-            .fitting(EXPECTED_MAX_BYTES)
-            .clamp(PLACES_MIN, PLACES_MAX)
-    }
-
-    /// Whether the client must pause, because it is over a limit, or its large multiget or streamed reply is
-    /// unfinished.
+    /// Whether the client awaits more than one part in `parts` of the replies that it may.
     #[inline]
-    pub(crate) fn is_ahead(&self) -> bool {
+    fn awaits_many(&self, share_bytes: usize, parts: usize) -> bool {
+        let places = self.queue.len() * parts;
+        places >= PLACES_MIN
+            && (places >= PLACES_MAX || places * self.expected_bytes >= share_bytes / PIPELINED_PART)
+    }
+
+    /// Whether the client must pause, because it is over a limit, or a reply of it is unfinished.
+    #[inline]
+    pub(crate) fn is_ahead(&self, share_bytes: usize) -> bool {
         self.rest.is_some()
             || self.relay.is_some()
             || self.is_held_up
-            // Compare with the constant minimum before computing the client's limit on outstanding requests,
-            // because most clients have only one.
-            || self.queue.len() >= PLACES_MIN && self.queue.len() >= self.places_max()
+            || !self.dropped.gaps.is_empty()
+            || self.awaits_many(share_bytes, 1)
             || self.unread() > UNREAD_MAX_BYTES
             || self.queue.cost() > COST_MAX_BYTES
     }
 
     /// Whether a paused client may resume. It must be at half the limits or below, so that it does not pause
     /// again immediately.
-    pub(crate) fn may_go_on(&self) -> bool {
-        if self.is_held_up || self.waits_for.is_some() || self.awaits_turn || self.relay.is_some() {
+    pub(crate) fn may_go_on(&self, share_bytes: usize) -> bool {
+        if self.is_held_up
+            || self.waits_for.is_some()
+            || self.relay.is_some()
+            || !self.dropped.gaps.is_empty()
+        {
             return false;
         }
-        if self.upload == Upload::Waiting || self.clearing > 0 {
+        if self.upload == Reservation::Waiting || self.clearing > 0 {
             return false;
         }
-        let places = self.places_max() / 2;
         // One portion of a large multiget can fail the whole multiget. Request the next portion only after
         // the previous one has its reply.
-        self.queue.len() <= if self.rest.is_some() { 0 } else { places }
-            && self.unread() <= UNREAD_MAX_BYTES / 2
-            && self.queue.cost() <= COST_MAX_BYTES / 2
+        let has_place = match self.rest {
+            Some(_) => self.queue.is_empty(),
+            None => self.queue.len() < PLACES_MIN || !self.awaits_many(share_bytes, 2),
+        };
+        has_place && self.unread() <= UNREAD_MAX_BYTES / 2 && self.queue.cost() <= COST_MAX_BYTES / 2
+    }
+
+    /// Whether the client has read most of what it can read.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.out.len() - self.sent <= UNREAD_MAX_BYTES / 8
+    }
+
+    /// Notes a write, which the client's outstanding reads must not show. `has_slot` says whether it has reserved one.
+    #[inline]
+    pub(crate) fn note_write(&mut self, key: &[u8], has_slot: bool) {
+        if self.queue.len() > usize::from(has_slot) {
+            let last = self.queue.newest().wrapping_sub(has_slot.into());
+            self.dropped.note_write(last, key, &self.queue);
+        }
     }
 
     /// Whether the client has no outstanding or unsent replies.
@@ -279,7 +283,7 @@ impl Client {
     /// Frees the output buffer of a large portion that the client has nearly read. A slow client would otherwise
     /// hold it until its multiget ends.
     pub(crate) fn shrink_output(&mut self) {
-        if self.out.capacity() > 2 * UNREAD_MAX_BYTES {
+        if self.out.capacity() > 2 * (self.out.len() - self.sent).max(BUFFER_KEPT_BYTES) {
             self.out = self.out[self.sent..].to_vec();
             self.sent = 0;
         }

@@ -62,6 +62,15 @@ pub(super) struct FailoverErrors {
 impl FailoverErrors {
     /// Whether this reply triggers a failover to the next child.
     pub(super) fn next_after(&self, reply: ReplyRef<'_>, group: OpGroup) -> bool {
+        if matches!(
+            reply,
+            ReplyRef::Failed {
+                error: UpstreamError::Shed,
+                ..
+            }
+        ) {
+            return false;
+        }
         let listed = match group {
             OpGroup::Gets => &self.gets,
             OpGroup::Updates => &self.updates,

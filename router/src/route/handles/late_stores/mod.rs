@@ -520,10 +520,6 @@ impl Route for LateStoresRoute {
         goes_on
     }
 
-    fn holds_back(&self) -> bool {
-        true
-    }
-
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         Some(match self.keys {
             Keys::WithRule => "markers against late stores, for keys with a rule".into(),

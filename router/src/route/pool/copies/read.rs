@@ -29,6 +29,8 @@ const KEEP_ALIVE: f64 = 0.03;
 const PATIENCE_MS: u8 = 10;
 /// While all owners are late, the patience doubles. It falls back after this time.
 const PATIENCE_LASTS: Duration = Duration::from_secs(2);
+/// A get asks at most this many servers after the first.
+const OTHERS_MAX: usize = 1023;
 /// A server counts as nearby if its round trip is at most 1.5 times the shortest plus this many microseconds. The
 /// margin covers estimation errors, so that the servers of one site share the reads.
 const NEARBY_MICROS: u32 = 2000;
@@ -59,7 +61,7 @@ struct Search {
     first: u16,
     /// The same for the server that was asked last.
     last: u16,
-    /// How many of the other owners have been asked or skipped. It takes 12 bits.
+    /// How many of the other owners have been asked or skipped. It takes 10 bits.
     passed: u16,
     /// A bit for each of the other owners that has its turn before the rest, because it is near. It is set once,
     /// so that new estimates of distances cannot change the order in the middle of a read.
@@ -67,6 +69,9 @@ struct Search {
     has_first_missed: bool,
     has_missed: bool,
     was_late: bool,
+    /// Whether a late server has got the request, so that asking it again would double its work.
+    was_overtaken: bool,
+    has_first_failed: bool,
     /// Whether this is the second round, which waits for late servers.
     is_patient: bool,
 }
@@ -89,16 +94,18 @@ impl Search {
 
     const fn read(memo: u64) -> Self {
         let [a, b, c, d, e, f, g, h] = memo.to_le_bytes();
-        let flags = h >> 4;
+        let flags = h >> 2;
         Self {
             first: u16::from_le_bytes([a, b]),
             last: u16::from_le_bytes([c, d]),
-            passed: u16::from_le_bytes([g, h & 0x0F]),
+            passed: u16::from_le_bytes([g, h & 0x03]),
             nearby: u16::from_le_bytes([e, f]),
             has_first_missed: flags & 1 != 0,
             has_missed: flags & 2 != 0,
             was_late: flags & 4 != 0,
             is_patient: flags & 8 != 0,
+            was_overtaken: flags & 16 != 0,
+            has_first_failed: flags & 32 != 0,
         }
     }
 
@@ -107,9 +114,11 @@ impl Search {
         let flags = u64::from(self.has_first_missed)
             | u64::from(self.has_missed) << 1
             | u64::from(self.was_late) << 2
-            | u64::from(self.is_patient) << 3;
+            | u64::from(self.is_patient) << 3
+            | u64::from(self.was_overtaken) << 4
+            | u64::from(self.has_first_failed) << 5;
         let places = u64::from(self.first) | u64::from(self.last) << 16 | u64::from(self.nearby) << 32;
-        places | u64::from(self.passed) << 48 | flags << 60
+        places | u64::from(self.passed) << 48 | flags << 58
     }
 }
 
@@ -175,6 +184,8 @@ pub(super) struct Reads {
     pool: PoolId,
     /// The patience in milliseconds, and when it last grew.
     patience: Cell<(u8, Micros)>,
+    /// When a get last went on to a second server while the first one still had it.
+    overtaken_at: Cell<Micros>,
     /// The state of [`Reads::draw`].
     random: Cell<u64>,
 }
@@ -185,6 +196,7 @@ impl Reads {
             reading,
             pool,
             patience: Cell::new((PATIENCE_MS, Micros(0))),
+            overtaken_at: Cell::default(),
             random: Cell::new(host::random::u64()),
         }
     }
@@ -250,11 +262,30 @@ impl Reads {
         let mut search = Search::read(cx.memo);
         match reply {
             ReplyRef::Failed {
-                error: UpstreamError::Late,
+                error: UpstreamError::Skipped,
                 ..
             } => search.was_late = true,
-            _ if reply.failed() => cx.count_failover(),
+            ReplyRef::Failed {
+                error: UpstreamError::Overtaken,
+                ..
+            } => {
+                (search.was_late, search.was_overtaken) = (true, true);
+                self.overtaken_at.set(cx.worker.now.get());
+            }
+            ReplyRef::Failed {
+                error: UpstreamError::Shed,
+                ..
+            } => return Step::Accept,
+            _ if reply.failed() => {
+                search.has_first_failed |= search.last == search.first;
+                cx.count_failover();
+            }
             _ if !reply.is_miss() || cx.request.expect == ReplyFormat::MetaDebug => {
+                let now = cx.worker.now.get();
+                let patience = Duration::from_millis(self.patience_ms(now).into());
+                if search.was_overtaken && self.overtaken_at.get().after(patience) <= now {
+                    self.grow_patience(now);
+                }
                 let first = owners.members.get(usize::from(search.first));
                 if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
                     cx.detach(repairs.of(first));
@@ -295,13 +326,15 @@ impl Reads {
         if self.reading.from == ReadFrom::Nearest && search.passed == 0 && !search.is_patient {
             search.nearby = nearby_bits(&others(owners, search, cx.request), key);
         }
-        let waiting = others(owners, search, cx.request).into_iter();
-        for member in waiting.skip(usize::from(search.passed)) {
+        let waiting = others(owners, search, cx.request).into_iter().take(OTHERS_MAX);
+        let mut waiting = waiting.skip(usize::from(search.passed));
+        while let Some(member) = waiting.next() {
             search.passed += 1;
             if member.may_read(key) {
                 cx.memo = search.asking(member);
                 let (pool, patience_ms) = (PoolId::NONE, self.patience_ms(cx.worker.now.get()));
-                return match search.is_patient || Start::of(cx.request) == Start::Leader {
+                let is_last = search.was_overtaken && !waiting.any(|other| other.may_read(key));
+                return match search.is_patient || is_last || Start::of(cx.request) == Start::Leader {
                     true => Step::Try(&member.handle),
                     false => Step::Attempt(&member.handle, Attempt { pool, patience_ms }),
                 };
@@ -314,7 +347,9 @@ impl Reads {
             (search.is_patient, search.passed, search.has_missed) = (true, 0, search.has_first_missed);
             let holders = owners.in_order(key, cx.request.hashed).holders.into_iter();
             let mut first = holders.filter(|member| member.place == usize::from(search.first));
-            return match first.find(|first| !search.has_first_missed && first.may_read(key)) {
+            return match first
+                .find(|first| !search.has_first_missed && !search.has_first_failed && first.may_read(key))
+            {
                 Some(first) => {
                     cx.memo = search.asking(first);
                     Step::Try(&first.handle)
@@ -406,7 +441,7 @@ fn can_be_copied(reply: ReplyRef<'_>) -> bool {
 
 /// Whether the server has failed, and is not only late.
 const fn has_no_answer(reply: ReplyRef<'_>) -> bool {
-    matches!(reply, ReplyRef::Failed { error, .. } if !matches!(error, UpstreamError::Late))
+    matches!(reply, ReplyRef::Failed { error, .. } if !matches!(error, UpstreamError::Skipped | UpstreamError::Overtaken))
 }
 
 /// Takes an owner of the key back that is set aside, and returns it if it can be read.

@@ -217,7 +217,11 @@ impl<'m> Reads<'m> {
                 Some(reply) => Some(reply.await),
                 None => None,
             };
-            match reply.as_ref().map_or(Ok(Held::Unknown), Held::of) {
+            let read = match request.extends_item() && !request.has_condition() {
+                true => Held::lasting,
+                false => Held::of,
+            };
+            match reply.as_ref().map_or(Ok(Held::Unknown), read) {
                 _ if missed.has(member) || !member.may_read(&request.key) => {}
                 Ok(held) => {
                     member.lease_lacks_since.set(None);

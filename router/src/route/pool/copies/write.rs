@@ -266,7 +266,7 @@ impl<'m> Write<'m, '_> {
                 let gets = request.op.failure_at(&leader.server);
                 (gets == FailureReply::NotStored, Reply::Failed { error, gets })
             }
-            reply => (self.survey.held.is_absent() && !request.op.is_get(), reply),
+            reply @ Reply::Encoded { .. } => (self.survey.held.is_absent() && !request.op.is_get(), reply),
         };
         if is_invalidation(request) || says_missing && !is_certain {
             self.clear().await;

@@ -62,6 +62,8 @@ impl Recording {
         let limits = UpstreamConfig {
             timeouts_until_tko: 3,
             max_inflight: 10,
+            window_max_bytes: 1 << 20,
+            waiting_max_bytes: 1 << 20,
             tls: servers::tls::Tls::default(),
         };
         let ledger = invalidation::Ledger::for_tests();

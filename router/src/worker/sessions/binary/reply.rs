@@ -34,7 +34,10 @@ pub(crate) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<
 /// Appends the replies to quiet gets that were routed as one multiget.
 pub(crate) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
     let failure = retrieval.failure();
-    for (tag, block) in retrieval.tags.iter().zip(retrieval.blocks()) {
+    for (number, block) in retrieval.blocks() {
+        let Some(tag) = retrieval.tags.get(number) else {
+            break;
+        };
         if !block.is_empty() {
             item(out, *tag, b"", block);
         } else if let Some(failure) = failure {

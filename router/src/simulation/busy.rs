@@ -1,0 +1,175 @@
+//! Slow servers, pauses and large values cost clients time, and no hits.
+
+use std::time::Duration;
+
+use host::Rule;
+use host::simulation::Link;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use super::capacity::{Limit, PAGE};
+use super::faults::Faults;
+use super::plan::{Cluster, Process};
+use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
+use super::talk::Talk;
+use super::world::World;
+
+async fn store_pages(world: &World, count: usize, len_bytes: usize) -> Talk {
+    let mut talk = Talk::with(world, 0).await;
+    let stores =
+        (0..count).map(|page| format!("set {PAGE}{page} 0 0 {len_bytes}~{}~", "x".repeat(len_bytes)));
+    assert_eq!(
+        talk.ask(&String::from_iter(stores), count).await.0,
+        vec!["STORED"; count]
+    );
+    talk
+}
+
+/// Limits each server's link to 100 kB a second.
+fn throttle(world: &World) {
+    for server in &world.servers {
+        server.capacity.limit.set(Limit::Link(Duration::from_micros(10)));
+    }
+}
+
+#[test]
+fn a_server_that_answers_after_most_of_the_timeout_loses_no_hit() {
+    for (delay_ms, pause_ms) in [(500, 2000), (800, 2000), (300, 1), (600, 1)] {
+        in_cluster(cluster(1, 1), async move |world| {
+            store_pages(&world, 30, 1).await;
+            (0..3).for_each(|server| set_links(&world, server, Link::Slow(Duration::from_millis(delay_ms))));
+            let mut clients = JoinSet::new();
+            for number in 0..if pause_ms > 1 { 6 } else { 1500 } {
+                sleep(Duration::from_millis(pause_ms)).await;
+                let world = world.clone();
+                clients.spawn_local(async move {
+                    Talk::with(&world, 0)
+                        .await
+                        .ask(&format!("get {PAGE}{}~", number % 30), 1)
+                        .await
+                        .0
+                });
+            }
+            let misses = clients
+                .join_all()
+                .await
+                .iter()
+                .filter(|reply| reply.len() == 1)
+                .count();
+            assert_eq!(
+                misses, 0,
+                "replies after {delay_ms} ms, a get every {pause_ms} ms"
+            );
+        });
+    }
+}
+
+#[test]
+fn gets_that_arrive_while_the_router_is_paused_hit() {
+    let misses = |rule, cluster: Cluster, pause| {
+        in_cluster_without(rule, cluster, async move |world| {
+            let mut talk = store_pages(&world, 10, 1).await;
+            let faults = Faults::new(&world);
+            spawn_local(async move { faults.pause(Process::Router(0), pause).await });
+            sleep(pause / 2).await;
+            let gets = String::from_iter((0..10).map(|page| format!("get {PAGE}{page}~")));
+            (30 - talk.ask(&gets, 10).await.0.len()) / 2
+        })
+    };
+    for (cluster, pause) in [
+        (cluster(1, 2), SECOND),
+        (cluster(2, 1), 2 * SECOND),
+        (cluster(2, 2), 3 * SECOND),
+    ] {
+        assert_eq!(misses(None, cluster, pause), 0, "{cluster:?}");
+    }
+    assert!(misses(Some(Rule::PausesAreExcused), cluster(1, 2), SECOND) > 0);
+}
+
+#[test]
+fn a_reply_that_takes_several_timeouts_to_arrive_is_delivered() {
+    for copies in [1, 2] {
+        in_cluster(cluster(1, copies), async |world| {
+            let mut talk = store_pages(&world, 100, 10_000).await;
+            throttle(&world);
+            let keys = String::from_iter((0..100).map(|page| format!(" {PAGE}{page}")));
+            for _ in 0..2 {
+                let (reply, took) = talk.ask(&format!("get{keys}~"), 1).await;
+                assert!(
+                    reply.len() == 201 && took > 2 * SECOND,
+                    "{} lines in {took:?}",
+                    reply.len()
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn a_long_reply_from_a_slow_link_is_carried_once() {
+    in_cluster(cluster(1, 1), async |world| {
+        let mut talk = store_pages(&world, 1, 500_000).await;
+        let (capacities, fast) = (
+            || world.servers.iter().map(|server| &server.capacity),
+            Duration::from_nanos(100),
+        );
+        capacities().for_each(|capacity| capacity.limit.set(Limit::Link(fast)));
+        let keys = format!(" {PAGE}0").repeat(30);
+        assert_eq!(talk.ask(&format!("get{keys}~"), 1).await.0.len(), 61);
+        assert_eq!(capacities().map(|capacity| capacity.pages.get()).sum::<u64>(), 30);
+    });
+}
+
+#[test]
+fn a_client_that_asks_for_too_much_leaves_the_others_their_hits() {
+    in_cluster(cluster(1, 1), async |world| {
+        let mut talk = store_pages(&world, 30, 2000).await;
+        throttle(&world);
+        let mut greedy = Talk::with(&world, 0).await;
+        spawn_local(async move {
+            for count in [100, 2000].into_iter().cycle() {
+                let gets = (0..count).map(|page| format!("get {PAGE}{}~", page % 30));
+                greedy.ask(&String::from_iter(gets), count).await;
+            }
+        });
+        sleep(3 * SECOND).await;
+        for page in 0..30 {
+            let (reply, took) = talk.ask(&format!("get {PAGE}{page}~"), 1).await;
+            assert!(
+                reply.len() == 3 && took < SECOND / 3,
+                "{} lines in {took:?}",
+                reply.len()
+            );
+        }
+    });
+}
+
+#[test]
+fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send() {
+    in_cluster(cluster(1, 1), async |world| {
+        store_pages(&world, 90, 2000).await;
+        throttle(&world);
+        let mut clients = JoinSet::new();
+        for number in 0..2400 {
+            sleep(Duration::from_millis(3)).await;
+            let world = world.clone();
+            clients.spawn_local(async move {
+                let (mut talk, get) = (Talk::with(&world, 0).await, format!("get {PAGE}{}~", number % 90));
+                let reply = tokio::time::timeout(SECOND / 3, talk.ask(&get, 1)).await;
+                reply.is_ok_and(|(reply, _)| reply.len() == 3)
+            });
+        }
+        let hits = clients
+            .join_all()
+            .await
+            .into_iter()
+            .filter(|is_hit| *is_hit)
+            .count();
+        let sent: u64 = world
+            .servers
+            .iter()
+            .map(|server| server.capacity.pages.get())
+            .sum();
+        assert!(hits > 800 && hits as u64 > sent * 3 / 4, "{hits} hits of {sent}");
+    });
+}

@@ -1,0 +1,64 @@
+//! Handles the times in which the router itself has not run, for example while its virtual machine was moved. They cost
+//! its clients time, and no hits.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use invalidation::internal::lease_end;
+use servers::clock::Micros;
+
+use super::core::{Core, PAUSE_MIN_MICROS};
+use crate::route::engine::Handle;
+use crate::route::state::recovery::Recovery;
+
+/// How long requests wait for leases at most.
+const RECOVERY_MAX: Duration = Duration::from_secs(1);
+
+impl Core {
+    /// Lets no request time out at once if the timer that was `due` is late. Its reply may have arrived meanwhile.
+    pub(super) fn excuse_servers(&mut self, due: Micros) {
+        let late_micros = self.now.0.saturating_sub(due.0);
+        if late_micros > PAUSE_MIN_MICROS && !host::without(host::Rule::PausesAreExcused) {
+            self.for_servers(|upstream, now| upstream.excuse(Duration::from_micros(late_micros), now));
+        }
+    }
+
+    /// Whether requests must wait for leases that have ended since the worker last ran, at the time `before`.
+    #[cold]
+    pub(super) fn awaits_leases(&mut self, before: Micros) -> bool {
+        if let Some(recovery) = &self.recovery {
+            if recovery.is_over(self.now) {
+                self.recovery = None;
+                self.follow_gate();
+            }
+            return self.recovery.is_some();
+        }
+        let pause = self.began_micros + before.0 + 1..=self.began_micros + self.now.0;
+        let accounts = self.servers.iter().map(|(_, upstream)| &upstream.account);
+        let servers = Vec::from_iter(
+            accounts
+                .filter(|account| pause.contains(&lease_end(account)))
+                .cloned(),
+        );
+        let has_closed = self.is_open && !self.shared.gate.is_open_at(*pause.end());
+        let is_blind = self.lease_until > before
+            && self.lease_until <= self.now
+            && self.shared.invalidations.check_lease().is_zero();
+        if !self.is_open
+            || servers.is_empty() && !has_closed && !is_blind
+            || host::without(host::Rule::PausesAreExcused)
+        {
+            return false;
+        }
+        self.recovery = Some(Rc::new(Recovery {
+            routes: Rc::clone(&self.closed) as Handle,
+            gate: Arc::clone(&self.shared.gate),
+            ledger: Arc::clone(&self.shared.invalidations),
+            servers,
+            deadline: self.now.after(RECOVERY_MAX),
+        }));
+        self.follow_gate();
+        true
+    }
+}

@@ -1,0 +1,89 @@
+//! Counts the memory of one worker's unread replies, and decides how much of it a client may use. This module does no
+//! I/O.
+//!
+//! | part of the worker's memory for clients | use |
+//! |---|---|
+//! | the first half | replies as they come. A client's share shrinks as this half fills |
+//! | the third quarter | values that were [dropped](super::dropped) and are requested again |
+//! | the last quarter | long requests |
+
+use super::reservations::Room;
+
+/// The least and the most that a client requests at once, by the expected size of the values.
+const SHARE_BYTES: (usize, usize) = (256 << 10, 5 << 20);
+/// A client's share is this part of the free memory.
+const SHARE_PART: usize = 8;
+/// A client may always hold this much.
+pub(super) const ALWAYS_KEPT_BYTES: usize = 16 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    limit_bytes: usize,
+    held_bytes: usize,
+    share_bytes: usize,
+}
+
+impl Allowance {
+    pub(crate) fn new(limit_bytes: usize) -> Self {
+        let mut allowance = Self {
+            limit_bytes,
+            held_bytes: 0,
+            share_bytes: 0,
+        };
+        allowance.count(0, 0);
+        allowance
+    }
+
+    /// Records that a client's replies took `before` bytes, and take `after` now.
+    pub(crate) fn count(&mut self, before: usize, after: usize) {
+        self.held_bytes = self.held_bytes + after - before;
+        self.share_bytes = (self.free_bytes() / SHARE_PART).clamp(SHARE_BYTES.0, SHARE_BYTES.1);
+    }
+
+    const fn free_bytes(&self) -> usize {
+        (self.limit_bytes / 2).saturating_sub(self.held_bytes)
+    }
+
+    #[inline]
+    pub(crate) const fn share_bytes(&self) -> usize {
+        self.share_bytes
+    }
+
+    /// How many more bytes a client may get that holds `held_bytes`. The last value may exceed that. Sizes vary, so a
+    /// client may hold more than its share.
+    pub(super) fn room_of(&self, held_bytes: usize) -> usize {
+        let own = (2 * SHARE_BYTES.1)
+            .min(self.limit_bytes / 4)
+            .saturating_sub(held_bytes);
+        own.min(self.free_bytes())
+    }
+
+    pub(crate) fn room_for_dropped(&self) -> Room {
+        (self.limit_bytes / 4 * 3).checked_sub(self.held_bytes)
+    }
+
+    /// The room for long requests, while `waiting_bytes` of earlier ones wait for their servers.
+    pub(crate) fn room_for_requests(&self, waiting_bytes: usize) -> Room {
+        (self.limit_bytes / 4).checked_sub(waiting_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Allowance;
+
+    #[test]
+    fn clients_get_less_as_unread_replies_fill_half_of_the_memory() {
+        const MIB: usize = 1 << 20;
+        let mut allowance = Allowance::new(64 * MIB);
+        assert_eq!(
+            (allowance.share_bytes(), allowance.room_of(MIB)),
+            (4 * MIB, 9 * MIB)
+        );
+        allowance.count(0, 32 * MIB);
+        assert_eq!((allowance.share_bytes(), allowance.room_of(0)), (MIB / 4, 0));
+        assert_eq!(allowance.room_for_dropped(), Some(16 * MIB));
+        allowance.count(0, 17 * MIB);
+        assert_eq!(allowance.room_for_dropped(), None);
+    }
+}
