@@ -120,6 +120,26 @@ groups:
           summary: "{{ $value | humanize }} requests per second of {{ $labels.cluster }} get no answer from a server."
           description: "This is more than 1 % of the requests. Clients see misses for gets and errors for writes."
           runbook_url: ops/runbook/RequestsFail.md
+      - alert: ServerOverloaded
+        expr: |
+          sum by (cluster, server) (rate(router_upstream_errors_total{error="late"}[1m]))
+            / sum by (cluster, server) (rate(router_upstream_requests_total[1m])) > 0.01
+            and sum by (cluster, server) (rate(router_upstream_queued_total[1m])) > 0
+            and sum by (cluster, server) (rate(router_upstream_replies_total[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Server {{ $labels.server }} or its link is overloaded."
+          description: "{{ $value | humanizePercentage }} of its requests wait in the router in vain."
+          runbook_url: ops/runbook/ServerOverloaded.md
+      - alert: ClientsRefused
+        expr: sum by (cluster, instance) (rate(router_client_connections_rejected_total[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Router {{ $labels.instance }} refuses new clients."
+          description: "It has reached its limit of client connections."
+          runbook_url: ops/runbook/ClientsRefused.md
       - alert: ServerSlow
         expr: server:router_upstream_reply_seconds:p99_rate1m > 0.05
         for: 5m

@@ -345,6 +345,51 @@ tests:
               description: "A cache normally answers within a millisecond. Look for swapping, other busy programs or very large values."
               runbook_url: "ops/runbook/ServerSlow.md"
 
+  # Server n1 answers half of its requests. Server n2 answers none, so it is not overloaded.
+  - interval: 15s
+    input_series:
+      - series: 'router_upstream_requests_total{cluster="main", instance="r:1", server="n1"}'
+        values: '0+100x20'
+      - series: 'router_upstream_queued_total{cluster="main", instance="r:1", server="n1"}'
+        values: '0+100x20'
+      - series: 'router_upstream_errors_total{cluster="main", instance="r:1", server="n1", error="late"}'
+        values: '0+50x20'
+      - series: 'router_upstream_replies_total{cluster="main", instance="r:1", server="n1", reply="hit"}'
+        values: '0+50x20'
+      - series: 'router_upstream_requests_total{cluster="main", instance="r:1", server="n2"}'
+        values: '0+100x20'
+      - series: 'router_upstream_queued_total{cluster="main", instance="r:1", server="n2"}'
+        values: '0+100x20'
+      - series: 'router_upstream_errors_total{cluster="main", instance="r:1", server="n2", error="late"}'
+        values: '0+100x20'
+      - series: 'router_upstream_replies_total{cluster="main", instance="r:1", server="n2", reply="hit"}'
+        values: '7x20'
+      - series: 'router_client_connections_rejected_total{cluster="main", instance="r:1"}'
+        values: '0+1x20'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: ServerOverloaded
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: ServerOverloaded
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: main, server: n1 }
+            exp_annotations:
+              summary: "Server n1 or its link is overloaded."
+              description: "50% of its requests wait in the router in vain."
+              runbook_url: "ops/runbook/ServerOverloaded.md"
+      - eval_time: 1m
+        alertname: ClientsRefused
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: ClientsRefused
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: main, instance: "r:1" }
+            exp_annotations:
+              summary: "Router r:1 refuses new clients."
+              description: "It has reached its limit of client connections."
+              runbook_url: "ops/runbook/ClientsRefused.md"
+
   # A configuration that was not taken.
   - interval: 15s
     input_series:
