@@ -229,10 +229,11 @@ def router_by(config, name="router", core=0, args=()):
     return Server(name, argv, port, core)
 
 
-def nutcracker(path, backends, core=0, wrap=()):
+def nutcracker(path: str, backends: Sequence[Backend], core: int = 0, wrap: Sequence[str] = (), timeout_ms: int = 0) -> Server:
     port = free_port()
     config = tempfile.NamedTemporaryFile("w", suffix=".yml", delete=False)
     config.write(f"pool:\n  listen: 127.0.0.1:{port}\n  hash: fnv1a_64\n  distribution: ketama\n  preconnect: true\n")
+    config.write(f"  timeout: {timeout_ms}\n" if timeout_ms else "")
     config.write("  auto_eject_hosts: false\n  servers:\n")
     config.writelines(f"   - 127.0.0.1:{backend.port}:1 n{index}\n" for index, backend in enumerate(backends))
     config.close()

@@ -1,20 +1,28 @@
-"""A link on loopback that delays the replies of a server, as a network or a slow server does."""
+"""A link on loopback that delays or throttles the replies of a server, as a network or a slow server does."""
 
 import queue
 import socket
 import threading
 import time
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 CHUNK_BYTES = 1 << 20
+# Connections take turns on a throttled link in pieces of this size.
+PACKET_BYTES = 16 << 10
+# A throttled link makes up for this much time that its threads have overslept.
+CATCH_UP_SECONDS = 0.05
 
 
 class SlowLink:
-    """A port that leads to `server_port`. Each byte of a reply arrives `delay_seconds` late. It closes with `stack`."""
+    """A port that leads to `server_port`. Each byte of a reply arrives `delay_seconds` late. It closes with `stack`.
+
+    If `bytes_per_second` is set, the replies of all connections share that rate.
+    """
 
     def __init__(self, stack: ExitStack, server_port: int, delay_seconds: float = 0.0) -> None:
         self.delay_seconds = delay_seconds
+        self.bytes_per_second = 0.0
+        self._free_at, self._lock = 0.0, threading.Lock()
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         self.port: int = listener.getsockname()[1]
         threading.Thread(target=self._accept, args=(listener, server_port), daemon=True).start()
@@ -23,23 +31,34 @@ class SlowLink:
         with suppress(OSError):
             while True:
                 near, far = listener.accept()[0], socket.create_connection(("127.0.0.1", server_port))
-                for source, target, delay in [(near, far, lambda: 0.0), (far, near, lambda: self.delay_seconds)]:
+                for source, target, is_reply in [(near, far, False), (far, near, True)]:
                     target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    threading.Thread(target=_forward, args=(source, target, delay), daemon=True).start()
+                    threading.Thread(target=self._forward, args=(source, target, is_reply), daemon=True).start()
 
+    def _carry(self, size: int) -> None:
+        """Waits until the link has carried `size` more bytes."""
+        with self._lock:
+            self._free_at = max(self._free_at, time.monotonic() - CATCH_UP_SECONDS) + size / self.bytes_per_second
+            done_at = self._free_at
+        time.sleep(max(0.0, done_at - time.monotonic()))
 
-def _forward(source: socket.socket, target: socket.socket, delay_seconds: Callable[[], float]) -> None:
-    delayed: queue.Queue[tuple[float, bytes]] = queue.Queue()
+    def _forward(self, source: socket.socket, target: socket.socket, is_reply: bool) -> None:
+        delayed: queue.Queue[tuple[float, bytes]] = queue.Queue()
 
-    def deliver() -> None:
+        def deliver() -> None:
+            with suppress(OSError):
+                for due, chunk in iter(delayed.get, (0.0, b"")):
+                    time.sleep(max(0.0, due - time.monotonic()))
+                    step = PACKET_BYTES if is_reply and self.bytes_per_second else len(chunk)
+                    for start in range(0, len(chunk), step):
+                        packet = chunk[start : start + step]
+                        if is_reply and self.bytes_per_second:
+                            self._carry(len(packet))
+                        target.sendall(packet)
+                target.shutdown(socket.SHUT_RDWR)
+
+        threading.Thread(target=deliver, daemon=True).start()
         with suppress(OSError):
-            for due, chunk in iter(delayed.get, (0.0, b"")):
-                time.sleep(max(0.0, due - time.monotonic()))
-                target.sendall(chunk)
-            target.shutdown(socket.SHUT_RDWR)
-
-    threading.Thread(target=deliver, daemon=True).start()
-    with suppress(OSError):
-        while chunk := source.recv(CHUNK_BYTES):
-            delayed.put((time.monotonic() + delay_seconds(), chunk))
-    delayed.put((0.0, b""))
+            while chunk := source.recv(CHUNK_BYTES):
+                delayed.put((time.monotonic() + (self.delay_seconds if is_reply else 0.0), chunk))
+        delayed.put((0.0, b""))
