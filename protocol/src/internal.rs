@@ -9,7 +9,7 @@ fn is_blank(byte: u8) -> bool {
 /// then an unsigned decimal that ends at whitespace, a NUL or the end of the value.
 pub fn stored_number(value: &[u8]) -> Option<u64> {
     let start = value.iter().position(|byte| !is_blank(*byte))?;
-    let rest = &value[start..];
+    let rest = value.get(start..)?;
     let rest = rest.strip_prefix(b"+").unwrap_or(rest);
     let digits = rest
         .iter()
@@ -22,7 +22,7 @@ pub fn stored_number(value: &[u8]) -> Option<u64> {
     {
         return None;
     }
-    rest[..digits].iter().try_fold(0_u64, |number, digit| {
+    rest.iter().take(digits).try_fold(0_u64, |number, digit| {
         number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
     })
 }
