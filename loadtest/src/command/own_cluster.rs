@@ -46,8 +46,8 @@ pub(super) async fn examined(scenario: &Scenario, access: &Access) -> Result<Sce
     Ok(scenario)
 }
 
-/// `written` is either address of the router. A router does not report the other one, but on this machine the kernel
-/// lists the sockets of its process.
+/// `written` is either address of the router. The admin address reports the one for clients. Otherwise, the kernel
+/// of this machine lists the sockets of the router's process.
 async fn find_addresses(
     spec: &mut ClusterSpec,
     written: &str,
@@ -71,7 +71,11 @@ async fn find_addresses(
     if error.kind() == io::ErrorKind::ConnectionRefused || !is_admin(written, token).await {
         return Err(silent(error));
     }
-    for other in others() {
+    for other in listeners(written, address, token)
+        .await
+        .into_iter()
+        .chain(others())
+    {
         // The name of the host stays, because a certificate is checked against it.
         let host = written.rsplit_once(':').filter(|_| other.ip() == address.ip());
         let name = host.map_or_else(
@@ -90,6 +94,20 @@ async fn find_addresses(
         "{written} is the admin address of a router, and its address for clients was not found. Give both: \
          --router HOST:PORT --set cluster.admin={written}"
     ))
+}
+
+/// The addresses for clients that the admin address reports, as seen from here. An earlier release reports none.
+async fn listeners(written: &str, admin: SocketAddr, token: Option<&Token>) -> Vec<SocketAddr> {
+    let answer = http::request("GET", written, "/listeners", "", token).await;
+    answer.map_or_else(|_unknown_path| Vec::new(), |text| on_host_of(admin, &text))
+}
+
+/// The user has allowed requests to the host of `admin` only, so each port is tried there.
+fn on_host_of(admin: SocketAddr, listeners: &str) -> Vec<SocketAddr> {
+    let listeners: serde_json::Value = serde_json::from_str(listeners).unwrap_or_default();
+    let port = |name: &str| Some(listeners[name].as_str()?.parse::<SocketAddr>().ok()?.port());
+    let ports = ["clients", "tls"].into_iter().filter_map(port);
+    ports.map(|port| SocketAddr::new(admin.ip(), port)).collect()
 }
 
 /// Checks that an address answers in memcached's protocol.

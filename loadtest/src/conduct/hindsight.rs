@@ -23,9 +23,15 @@ const MOST_PERCENT: usize = 90;
 
 /// Completes the events and the reasons of a finished run. Returns what the reader must know about them.
 pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
-    let Some(sightings) = run.world.sightings().map(|sightings| sightings.clone()) else {
+    let Some(mut sightings) = run.world.sightings().map(|sightings| sightings.clone()) else {
         return Vec::new();
     };
+    // A router that has answered every request was only slow, or this machine was.
+    if run.world.core().recorder.totals().failed() == 0 {
+        let is_of_router =
+            |notice: &Notice| notice.summary().is_outage_of_router() || notice.label == "the router is back";
+        sightings.notices.retain(|notice| !is_of_router(notice));
+    }
     let events = merged(std::mem::take(&mut run.fired), &sightings.notices);
     let notices: Vec<Notice> = events.iter().filter_map(|(notice, _)| notice.clone()).collect();
     let (losses, are_all) = run.world.with(|core, _| core.take_losses());
@@ -87,7 +93,7 @@ pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
         ),
         (
             is_unknown && !sightings.is_complete,
-            "The run could not read the routers' events, so it sees no restart or flush of a single server. For these events, the router needs --admin and this release of Hearth. If the router is on another machine, add `--set cluster.admin=HOST:PORT`.",
+            "The run could not read the routers' events, so it sees no restart or flush of a single server. For these events, the router needs --admin and this release of Hearth. If the router is on another machine, give its admin address to --router.",
         ),
     ];
     remarks
@@ -166,6 +172,10 @@ fn place(
                 own
             }
             (None, None) => continue,
+            // There is no time before it with which to compare.
+            (None, Some(notice)) if notice.kind == Some(Kind::Absence) => {
+                Fired::of_others(notice.summary(), None)
+            }
             (None, Some(notice)) => {
                 let at = findings.onsets[number].max(0.0);
                 let first = losses

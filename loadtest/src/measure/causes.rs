@@ -23,6 +23,8 @@ pub(crate) struct Loss {
     pub(crate) since: f64,
     /// Whether the get failed, instead of missing.
     pub(crate) has_failed: bool,
+    /// Whether the key has been in the cache. Otherwise the client's attempt to store it has failed.
+    pub(crate) was_stored: bool,
 }
 
 /// How an event can cost hits.
@@ -30,6 +32,8 @@ pub(crate) struct Loss {
 pub(crate) enum Kind {
     /// A server or the router does not answer. It may come back with its items, or without them.
     Outage,
+    /// An outage that began before the run. Its server has none of the keys that the run has stored.
+    Absence,
     Restart,
     Flush,
     DeleteByPrefix,
@@ -42,7 +46,7 @@ pub(crate) enum Kind {
 impl Kind {
     const fn reason(self) -> Option<Reason> {
         match self {
-            Self::Outage | Self::Restart | Self::Flush => Some(Reason::NodeCold),
+            Self::Outage | Self::Absence | Self::Restart | Self::Flush => Some(Reason::NodeCold),
             Self::DeleteByPrefix => Some(Reason::Invalidated),
             Self::Change => Some(Reason::Remapped),
             Self::Command => None,
@@ -137,12 +141,13 @@ impl Times {
 /// Finds the cause of each loss. `losses` are in the order of their gets, and `notices` in that of their times.
 pub(crate) fn explain(losses: &[Loss], notices: &[Notice], clues: &[Clue]) -> Findings {
     let evictions = Times::of(clues, Reason::Evicted);
-    let may_be_evicted = |loss: &Loss| !loss.has_failed && evictions.touch(loss.since, loss.ended);
+    let may_be_evicted =
+        |loss: &Loss| !loss.has_failed && loss.was_stored && evictions.touch(loss.since, loss.ended);
     let onsets = onsets(losses, notices, may_be_evicted);
     let first = notices
         .iter()
         .zip(&onsets)
-        .filter(|(notice, _)| notice.kind.is_some());
+        .filter(|(notice, _)| notice.kind.is_some_and(|kind| kind != Kind::Absence));
     let first = first.map(|(_, onset)| *onset).fold(f64::INFINITY, f64::min);
     let usual = usual_share(losses, first, may_be_evicted);
     // Misses are evictions first, at their usual rate.
@@ -223,7 +228,10 @@ impl Events<'_> {
     fn since(&self, loss: &Loss) -> impl DoubleEndedIterator<Item = usize> {
         let is_between = |number: &usize| {
             let notice = &self.notices[*number];
-            notice.kind.is_some() && self.onsets[*number] <= loss.ended && loss.since < notice.until
+            let can_hit = notice
+                .kind
+                .is_some_and(|kind| kind != Kind::Absence || !loss.was_stored);
+            can_hit && self.onsets[*number] <= loss.ended && loss.since < notice.until
         };
         (0..self.onsets.len()).filter(is_between)
     }
@@ -232,7 +240,8 @@ impl Events<'_> {
     fn during(&self, loss: &Loss) -> Option<usize> {
         self.since(loss).rfind(|number| {
             let notice = &self.notices[*number];
-            loss.sent <= notice.until && (loss.has_failed || notice.kind == Some(Kind::Outage))
+            loss.sent <= notice.until
+                && (loss.has_failed || matches!(notice.kind, Some(Kind::Outage | Kind::Absence)))
         })
     }
 }
@@ -288,6 +297,7 @@ mod tests {
                 ended: f64::from(get) / 1e3,
                 since,
                 has_failed: false,
+                was_stored: true,
             }
         })
     }

@@ -359,6 +359,10 @@ impl EventSummary {
         is_change(&self.action)
     }
 
+    pub(crate) fn is_outage_of_router(&self) -> bool {
+        self.label == "outage the router"
+    }
+
     /// Whether the event only announces a rolling restart. Each server's stop follows as an event of its own.
     pub(crate) fn is_announcement(&self) -> bool {
         self.label == "stop node"
@@ -372,7 +376,7 @@ impl EventSummary {
 
 /// Whether the action with this name acts on the servers or their items.
 pub(crate) fn is_change(action: &str) -> bool {
-    !matches!(action, "load" | "backend" | "mark")
+    !matches!(action, "load" | "backend" | "mark" | "down")
 }
 
 /// An event's effect on hits until the next event, compared with the same requests in a run without changes.

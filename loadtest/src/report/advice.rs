@@ -53,6 +53,10 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         .chain(unlike)
         .map(str::to_owned)
         .collect();
+    advice.extend(
+        costs::down_from_start(outcome)
+            .map(|down| format!("Find out why {down}. Repeat the run when all servers of the pool answer.")),
+    );
     advice.extend(costs::unknown_misses(outcome).map(|misses| {
         format!("Find out why {} reads missed keys that were stored. The run has seen no event and no eviction that explains them.", count(misses))
     }));
@@ -108,7 +112,7 @@ fn failures(outcome: &Outcome) -> Vec<String> {
         .measured
         .events
         .iter()
-        .filter(|event| event.action != "mark");
+        .filter(|event| event.action != "mark" && event.action != "down");
     let first = events.next();
     let rows = outcome.series.iter();
     // A run notices an outage only after the first requests have failed.
@@ -127,7 +131,7 @@ fn failures(outcome: &Outcome) -> Vec<String> {
             failed(after)
         ));
     }
-    if all > after {
+    if all > after && costs::down_from_start(outcome).is_none() {
         let when = if first.is_some() { " before any change" } else { "" };
         advice.push(format!("Find out why {}{when}.", failed(all - after)));
     }
@@ -252,22 +256,24 @@ fn by_events(outcome: &Outcome) -> Vec<String> {
     let totals = &outcome.measured.run.totals;
     let is_many =
         |misses: u64| misses as f64 > (NEGLIGIBLE * outcome.measured.misses_during_changes()).max(FEW);
-    let mut outages = outcome
-        .measured
-        .events
-        .iter()
-        .filter(|event| event.action == "outage");
-    let outage = outages.next().map(|event| {
-        let copies = match is_many(totals.misses_by_reason.node_cold) {
+    let first_outage = |of_router: bool| {
+        let mut events = outcome.measured.events.iter();
+        events.find(|event| event.action == "outage" && event.is_outage_of_router() == of_router)
+    };
+    let outages = [true, false].into_iter().filter_map(first_outage).map(|event| {
+        let help = match is_many(totals.misses_by_reason.node_cold) {
+            _ if event.is_outage_of_router() => {
+                " Run a second router, and let clients switch to it. Copies of the items do not help here."
+            }
             true => " With two copies of each item (`router --copies 2`), another server can answer.",
             false => "",
         };
-        format!("Find out why {}.{copies}", happened(event))
+        format!("Find out why {}.{help}", happened(event))
     });
     // After evictions, a warm change looks like a cold one.
     let was_cold = is_many(totals.misses_by_reason.remapped) && totals.misses_by_reason.evicted == 0;
     let cold = was_cold.then(|| "Keys moved without their values. Let Hearth's router copy the items, as `hearth add` and `hearth remove` do.".to_owned());
-    outage.into_iter().chain(cold).collect()
+    outages.chain(cold).collect()
 }
 
 /// Returns advice based on why reads missed, such as eviction or expiry, for a run that cannot be simulated.

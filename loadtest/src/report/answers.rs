@@ -126,6 +126,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     } else if outcome.hits_too_often {
         news += "This replay hits more often than the recorded traffic would. ";
     }
+    news.extend(costs::down_from_start(outcome).map(|down| format!("{down}. ")));
     if failed > FAILED {
         news += &format!("{} of the requests failed. ", percent(Some(failed)));
     }
@@ -310,6 +311,9 @@ fn database(outcome: &Outcome, seen: Seen) -> String {
 fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
     let Some(event) = costliest(outcome) else {
         let reads = count(outcome.measured.run.totals.backend_reads);
+        if let Some(down) = costs::down_from_start(outcome) {
+            return format!("That is not known, because {down}. The database got {reads} requests in all.");
+        }
         let why = match costs::is_unmeasured(outcome) {
             true => "That is not known, because too few reads came before or after the change.",
             false if outcome.unpredictable.is_none() && costs::unknown_misses(outcome).is_none() => {

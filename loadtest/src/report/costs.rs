@@ -1,7 +1,7 @@
 //! What the changes of a run cost. The sentences, the tables and the advice of a report share these figures, so
 //! that they agree.
 
-use crate::measure::event::happened_together;
+use crate::measure::event::{happened, happened_together};
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, Row, ThresholdEnd, ThresholdResult};
 use crate::number::{count, seconds, three_digits};
 
@@ -58,6 +58,22 @@ pub(super) fn unknown_misses(outcome: &Outcome) -> Option<u64> {
     let is_priced = outcome.unpredictable.is_none() && !changes(outcome).is_empty();
     let least = (UNKNOWN.0 * totals.gets as f64).max(UNKNOWN.1);
     Some(totals.unknown_misses()).filter(|unknown| *unknown as f64 >= least && !is_priced)
+}
+
+/// The servers that did not answer when the run began, as in `b and c were down from the start`.
+pub(super) fn down_from_start(outcome: &Outcome) -> Option<String> {
+    let events = outcome.measured.events.iter();
+    let names: String = events
+        .filter(|event| event.action == "down")
+        .filter_map(|event| event.label.strip_prefix("down"))
+        .collect();
+    (!names.is_empty()).then(|| {
+        happened(&EventSummary {
+            action: "down".to_owned(),
+            label: format!("down{names}"),
+            ..EventSummary::default()
+        })
+    })
 }
 
 /// Whether the run had changes, but too few reads to measure any of them.

@@ -85,6 +85,7 @@ struct Data<'a> {
 fn is_doubtful(outcome: &Outcome) -> bool {
     Verdict::of(outcome) != Verdict::Passed
         || costs::unexpected_stale_reads(outcome) > 0
+        || costs::down_from_start(outcome).is_some()
         || Caveat::UnlikeRecording.of(outcome).is_some()
 }
 

@@ -63,6 +63,8 @@ pub(crate) struct Admin {
     pub draining: Arc<AtomicBool>,
     /// Drains and stops this router, so that a new router can take over.
     pub leave: Arc<dyn Fn() + Send + Sync>,
+    /// The TCP addresses at which clients connect, without TLS and with it.
+    pub listeners: [Option<SocketAddr>; 2],
 }
 
 impl Admin {
@@ -115,6 +117,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/route", get(route))
         .route("/servers", get(servers))
         .route("/names", get(names))
+        .route("/listeners", get(listeners))
         .route("/members", get(async |State(admin): State<Admin>| answer(StatusCode::OK, &members(&admin.shared))))
         .route("/servers/drain", post(async |admin, body: Posted| order(admin, &body, AdminState::Drain)))
         .route("/servers/undrain", post(async |admin, body: Posted| order(admin, &body, AdminState::Undrain)))
@@ -147,7 +150,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 36] = [
+const PATHS: [&str; 37] = [
     "/",
     "/history",
     "/traffic",
@@ -170,6 +173,7 @@ const PATHS: [&str; 36] = [
     "/route",
     "/servers",
     "/names",
+    "/listeners",
     "/members",
     "/servers/drain",
     "/servers/undrain",
@@ -231,6 +235,11 @@ type Answer = Result<Response, Refusal>;
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn bad(why: impl ToString) -> Refusal {
     Refusal(StatusCode::BAD_REQUEST, why.to_string())
+}
+
+async fn listeners(State(admin): State<Admin>) -> Response {
+    let [clients, tls] = admin.listeners;
+    answer(StatusCode::OK, &json!({"clients": clients, "tls": tls}))
 }
 
 async fn topology(State(admin): State<Admin>) -> Response {

@@ -22,6 +22,8 @@ pub(crate) struct Background {
     pub admin: Option<std::net::TcpListener>,
     /// Access control for the admin port.
     pub access: Access,
+    /// The TCP addresses at which clients connect, without TLS and with it.
+    pub listeners: [Option<std::net::SocketAddr>; 2],
     pub shared: Arc<Shared>,
     pub workers: Arc<Common>,
     pub driver: Driver,
@@ -71,6 +73,7 @@ impl Background {
                 control: control.clone(),
                 draining: Arc::clone(&self.stop.draining),
                 leave: Arc::new(move || stop.leave()),
+                listeners: self.listeners,
             };
             let routes = admin::router(admin).merge(self.store_routes);
             let served = service::admin::serve(listener, routes, self.access);

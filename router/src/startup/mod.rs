@@ -97,6 +97,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         store_routes,
         admin,
         access,
+        listeners: [sockets.addr, sockets.tls_addr],
         shared,
         workers: common,
         stop: stop.clone(),

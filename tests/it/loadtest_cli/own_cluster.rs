@@ -60,6 +60,19 @@ impl Cluster {
         ["/get_hits", "/get_misses"].map(|name| number(&status, name))
     }
 
+    /// Waits until the router has asked the servers why the first reads missed.
+    fn wait_for_reasons(&self) {
+        eventually(PATIENCE, "the router has reasons", || {
+            let answer = scrape::get(self.router.admin(), "/cluster/misses").1;
+            let misses: Value = serde_json::from_str(&answer).expect("JSON");
+            if misses["sentence"].is_string() {
+                Ok(())
+            } else {
+                Err(answer)
+            }
+        });
+    }
+
     fn wait_for_gets(&self) {
         let gets = || self.counts().iter().sum::<u64>();
         let wanted = gets() + ALL_KEYS_GETS;
@@ -81,9 +94,12 @@ struct Run {
 impl Run {
     fn start(cluster: &Cluster, router: SocketAddr) -> Self {
         let folder = TempDir::new().expect("a scratch folder");
+        // At a fixed rate, requests would pile up on a slow machine. With more in flight, the router would count
+        // misses of keys that the client is already storing.
         let scenario = r#"name = "mine"
             workload = { keys = 400, popularity = "uniform" }
-            load = { rate = 5000, connections = 4, timeout = "30s", max_in_flight = 1_000_000 }
+            load = { mode = "closed", connections = 4, pipeline = 1, timeout = "30s" }
+            backend = { latency = "fixed:0ms", timeout = "30s" }
             phase = [{ name = "all", kind = "measure", duration = "10m" }]"#;
         fs::write(folder.path().join("mine.toml"), scenario).expect("the scenario is written");
         let log = fs::File::create(folder.path().join("log")).expect("a log");
@@ -119,11 +135,8 @@ impl Run {
         });
     }
 
-    /// Ends the run once it has seen the event. Expects that its report names the event, and that the lost hits are
-    /// the misses which the router has counted. Returns the report and the lost hits.
-    fn expect(mut self, cluster: &Cluster, event: &str) -> (String, f64) {
-        self.wait_for(event);
-        cluster.wait_for_gets();
+    /// Ends the run. Returns its outcome and its report.
+    fn end(&mut self) -> (Value, String) {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("the signal is sent");
         self.child.wait().expect("it ends");
         let folder = run_folder(&self.folder.path().join("runs"));
@@ -132,7 +145,15 @@ impl Run {
         outcome["interrupted"] = false.into();
         fs::write(folder.join("run.json"), outcome.to_string()).expect("written");
         let (_, report, _) = run_to_end(Program::Loadtest, &["report", &folder.display().to_string()]);
-        let report = report.split_whitespace().collect::<Vec<_>>().join(" ");
+        (outcome, report.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    /// Ends the run once it has seen the event. Expects that its report names the event, and that the lost hits are
+    /// the misses which the router has counted. Returns the report and the lost hits.
+    fn expect(mut self, cluster: &Cluster, event: &str) -> (String, f64) {
+        self.wait_for(event);
+        cluster.wait_for_gets();
+        let (outcome, report) = self.end();
         let events = outcome["measured"]["events"].as_array().expect("events").iter();
         let lost: f64 = events
             .filter_map(|event| event["after"]["extra_reads"].as_f64())
@@ -163,6 +184,11 @@ impl Drop for Run {
 fn a_warm_addition_is_named_and_costs_nothing_with_the_admin_address_too() {
     let cluster = Cluster::start("30s");
     let run = Run::start(&cluster, cluster.router.admin());
+    let listeners = scrape::get(cluster.router.admin(), "/listeners").1;
+    assert!(
+        listeners.contains(&cluster.router.addr().to_string()),
+        "{listeners}"
+    );
     cluster.post(
         "/servers/add",
         &json!({"servers": [format!("n3={}", cluster.servers[3].addr())]}),
@@ -194,6 +220,50 @@ fn a_flush_is_named_with_its_price() {
     );
     let (report, lost) = run.expect(&cluster, "all servers were emptied");
     assert!(lost > 350.0, "{report}");
+}
+
+/// Only the router's events show these. One run has all three, as each takes some seconds.
+#[test]
+fn a_flush_of_one_server_a_quick_restart_and_a_delete_by_prefix_are_named_with_their_price() {
+    let mut cluster = Cluster::start("30s");
+    let run = Run::start(&cluster, cluster.router.admin());
+    // The router finds a flush by comparing two answers of a server.
+    cluster.wait_for_reasons();
+    assert_eq!(Client::connect(cluster.servers[0].addr()).ask("flush_all"), "OK");
+    run.wait_for("n0 was emptied");
+    cluster.servers[1].kill();
+    cluster.servers[1] = Process::restart_node(cluster.servers[1].addr());
+    run.wait_for("n1 restarted empty");
+    cluster.wait_for_gets();
+    cluster.post("/keys/delete", &json!({"prefix": "loadtest:"}));
+    let (report, lost) = run.expect(&cluster, "the keys loadtest:* were deleted");
+    assert!(lost > 550.0, "{report}");
+}
+
+#[test]
+fn a_server_that_is_down_from_the_start_is_named() {
+    let mut cluster = Cluster::start("30s");
+    cluster.servers[1].kill();
+    let mut client = Client::behind_router(cluster.router.addr());
+    eventually(PATIENCE, "the router has marked n1", || {
+        for key in 0..20 {
+            client.ask(&format!("get k{key}"));
+        }
+        let servers = scrape::get(cluster.router.admin(), "/topology").1;
+        if servers.contains("tko") {
+            Ok(())
+        } else {
+            Err(servers)
+        }
+    });
+    let mut run = Run::start(&cluster, cluster.router.addr());
+    run.wait_for("n1 was down from the start");
+    let (_, report) = run.end();
+    assert!(report.starts_with("n1 was down from the start."), "{report}");
+    assert!(
+        !report.contains("longer") && !report.contains("unknown"),
+        "{report}"
+    );
 }
 
 #[test]

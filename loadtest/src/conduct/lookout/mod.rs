@@ -7,6 +7,7 @@
 //! | the servers that a scenario names | their restarts, flushes and evictions |
 
 mod diary;
+mod reports;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -81,7 +82,9 @@ impl Lookout {
             })
             .await;
             if let Some(name) = server.as_ref().filter(|_| notes_silence) {
-                self.diary.borrow_mut().health(name, stats.is_err(), self.now());
+                self.diary
+                    .borrow_mut()
+                    .server_health(name, stats.is_err(), self.now());
             }
             if let Ok(stats) = stats {
                 self.diary

@@ -83,6 +83,7 @@ impl Lookaside {
                 ended: seconds(now),
                 since: since.into(),
                 has_failed,
+                was_stored: sight == Sight::Present,
             });
         }
         is_loss

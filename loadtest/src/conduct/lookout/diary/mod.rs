@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use admin_api::misses::{EventKind, Misses};
+use admin_api::misses::Misses;
 
+use super::reports::{Known, Report};
 use crate::measure::causes::{Clue, Kind, Notice, Sightings};
 use crate::measure::miss_reason::Reason;
 
@@ -27,6 +28,10 @@ const UNAVAILABLE: [&str; 5] = [
     "deadline_exceeded",
     "drained",
 ];
+/// The results that show that a server has worked.
+const SERVED: [&str; 4] = ["found", "notfound", "stored", "deleted"];
+/// A restart or a flush that is reported within this many seconds after a server's return belongs to its outage.
+const RETURN_SECONDS: f64 = 10.0;
 
 type Stats = HashMap<String, String>;
 
@@ -54,7 +59,14 @@ pub(in crate::conduct) struct Diary {
     /// The addresses of the router's servers by name.
     members: Option<BTreeMap<String, String>>,
     errors: HashMap<String, u64>,
+    /// The servers that have not worked since the run began, with the results that they had by then.
+    unproven: HashMap<String, u64>,
     outages: HashMap<String, Outage>,
+    /// When each server last came back.
+    returns: HashMap<String, f64>,
+    /// The events that several sources can report, each with the index of its notice.
+    reports: Vec<(Report, usize)>,
+    known: Known,
     counters: HashMap<String, Counters>,
     /// The routers' last answer, and its time.
     misses: Option<(f64, Misses)>,
@@ -70,17 +82,12 @@ impl Diary {
         lead: f64,
     ) -> Option<usize> {
         let notices = &mut self.sightings.notices;
-        // The routers report some events that the run has seen by itself.
-        let is_same = |other: &Notice| {
-            other.kind == kind && (other.lead - lead).abs() > 0.0 && (other.at - at).abs() < LEAD[2]
-        };
-        let is_known = matches!(kind, Some(Kind::Flush | Kind::Restart)) && notices.iter().any(is_same);
         let until = match kind {
-            Some(Kind::Outage) => f64::INFINITY,
+            Some(Kind::Outage | Kind::Absence) => f64::INFINITY,
             Some(Kind::Change) => at + CHANGE_SECONDS,
             _ => at,
         };
-        (notices.len() < NOTICES_MAX && !is_known).then(|| {
+        (notices.len() < NOTICES_MAX).then(|| {
             notices.push(Notice {
                 kind,
                 action,
@@ -91,6 +98,32 @@ impl Diary {
             });
             notices.len() - 1
         })
+    }
+
+    /// Notes an event, unless another source has reported it.
+    fn report(&mut self, report: Report, now: f64, lead: f64) {
+        let earlier = self.reports.iter_mut();
+        let earlier = earlier.filter_map(|known| Some((known.0.distance(&report)?, known)));
+        if let Some((_, (known, notice))) = earlier.min_by(|a, b| a.0.total_cmp(&b.0)) {
+            known.confirm(report);
+            let notice = &mut self.sightings.notices[*notice];
+            (notice.action, notice.label) = known.words();
+            return;
+        }
+        let (action, label) = report.words();
+        let Some(notice) = self.note(Some(report.kind), action, label, now, lead) else {
+            return;
+        };
+        let returns = report
+            .servers
+            .iter()
+            .flatten()
+            .filter_map(|name| self.returns.get(name));
+        if let Some(back) = returns.copied().find(|back| now - back < RETURN_SECONDS) {
+            let notice = &mut self.sightings.notices[notice];
+            (notice.at, notice.lead) = (back, 0.0);
+        }
+        self.reports.push((report, notice));
     }
 
     fn clue(&mut self, reason: Reason, from: f64, until: f64) {
@@ -106,16 +139,21 @@ impl Diary {
             (Some(outage), false) if now - outage.last_trouble >= CALM_SECONDS => {
                 let back = outage.last_trouble;
                 self.end_outage(name, now);
+                self.unproven.remove(name);
+                self.returns.insert(name.to_owned(), back);
                 self.note(None, "mark", format!("{name} is back"), back, 0.0);
             }
             (None, true) => {
-                let notice = self.note(
-                    Some(Kind::Outage),
-                    "outage",
-                    format!("outage {name}"),
-                    now,
-                    LEAD[1],
-                );
+                let notice = match self.unproven.contains_key(name) && now < LEAD[2] {
+                    true => self.note(Some(Kind::Absence), "down", format!("down {name}"), 0.0, 0.0),
+                    false => self.note(
+                        Some(Kind::Outage),
+                        "outage",
+                        format!("outage {name}"),
+                        now,
+                        LEAD[1],
+                    ),
+                };
                 self.outages.insert(
                     name.to_owned(),
                     Outage {
@@ -126,6 +164,14 @@ impl Diary {
             }
             (_, false) => {}
         }
+    }
+
+    /// Notes whether a server that the run asks directly has answered.
+    pub(super) fn server_health(&mut self, name: &str, has_trouble: bool, now: f64) {
+        if has_trouble && !self.counters.contains_key(name) {
+            self.unproven.insert(name.to_owned(), 0);
+        }
+        self.health(name, has_trouble, now);
     }
 
     fn end_outage(&mut self, name: &str, now: f64) {
@@ -158,7 +204,10 @@ impl Diary {
         ];
         for (action, names) in changes.into_iter().filter(|(_, names)| !names.is_empty()) {
             let label = format!("{} {}", action.replace('_', " "), names.join(" "));
-            self.note(Some(Kind::Change), action, label, now, LEAD[0]);
+            match self.routers_change_near(now) {
+                Some(notice) => (notice.action, notice.label) = (action, label),
+                None => drop(self.note(Some(Kind::Change), action, label, now, LEAD[0])),
+            }
             names
                 .iter()
                 .for_each(|name| self.end_outage(name, now + CALM_SECONDS));
@@ -167,13 +216,22 @@ impl Diary {
 
     /// Takes a router's answer to `stats servers`. A line ends like `up; found:3 timeout:1`.
     pub(super) fn servers(&mut self, servers: &Stats, now: f64) {
+        let is_first = self.errors.is_empty();
         for (name, line) in BTreeMap::from_iter(servers) {
             let (state, results) = line.split_once(';').unwrap_or((line, ""));
-            let results = results.split(' ').filter_map(|result| result.split_once(':'));
-            let errors = results.filter(|(result, _)| UNAVAILABLE.contains(result));
-            let errors = errors
-                .filter_map(|(_, count)| count.parse::<u64>().ok())
-                .fold(0, u64::saturating_add);
+            let sum = |names: &[&str]| {
+                let results = results.split(' ').filter_map(|result| result.split_once(':'));
+                let counts = results.filter(|(result, _)| names.contains(result));
+                counts
+                    .filter_map(|(_, count)| count.parse::<u64>().ok())
+                    .fold(0, u64::saturating_add)
+            };
+            let (errors, served) = (sum(&UNAVAILABLE), sum(&SERVED));
+            if is_first {
+                self.unproven.insert(name.clone(), served);
+            } else if self.unproven.get(name).is_some_and(|before| *before != served) {
+                self.unproven.remove(name);
+            }
             let has_errors = self
                 .errors
                 .insert(name.clone(), errors)
@@ -213,51 +271,28 @@ impl Diary {
             self.clue(Reason::Evicted, before.at, now);
         }
         if counters.flushes > before.flushes {
-            self.note(
-                Some(Kind::Flush),
-                "flush",
-                format!("flush {name}").trim().to_owned(),
-                now,
-                lead,
-            );
+            self.report(Report::flush(server, now), now, lead);
         }
         // Servers count their uptime in whole seconds.
-        if server.is_some() && (counters.uptime as f64) < before.uptime as f64 + now - before.at - 2.5 {
-            self.note(
-                Some(Kind::Restart),
-                "seen",
-                format!("{name} restarted"),
-                now,
-                lead,
-            );
+        if let Some(server) = server
+            && (counters.uptime as f64) < before.uptime as f64 + now - before.at - 2.5
+        {
+            self.report(Report::restart(server, now), now, lead);
         }
     }
 
     /// Takes the routers' answer to `GET /cluster/misses`.
     pub(super) fn misses(&mut self, misses: Misses, now: f64) {
         self.sightings.is_complete = true;
+        for report in self.known.news(&misses, now) {
+            // The run sees a change of the list by itself, and names its servers.
+            if report.kind != Kind::Change || !self.has_change_near(now) {
+                self.report(report, now, LEAD[2]);
+            }
+        }
         let Some((then, before)) = self.misses.replace((now, misses.clone())) else {
             return;
         };
-        for event in &misses.events {
-            let is_known = before
-                .events
-                .iter()
-                .any(|old| (old.at, &old.text) == (event.at, &event.text) && old.times >= event.times);
-            // The run sees outages and changes of the list sooner by itself.
-            let kind = match event.price.as_ref().map(|price| price.kind) {
-                Some(EventKind::Restart) => Kind::Restart,
-                Some(EventKind::Flush) => Kind::Flush,
-                Some(EventKind::DeleteByPrefix) => Kind::DeleteByPrefix,
-                Some(EventKind::ColdChange | EventKind::Ejection) if !self.has_change_near(now) => {
-                    Kind::Change
-                }
-                _ => continue,
-            };
-            if !is_known {
-                self.note(Some(kind), "seen", clause(&event.text), now, LEAD[2]);
-            }
-        }
         for (counted, reason) in [
             (miss_reason::Reason::Evicted, Reason::Evicted),
             (miss_reason::Reason::Remapped, Reason::Remapped),
@@ -275,16 +310,14 @@ impl Diary {
         let mut notices = self.sightings.notices.iter();
         notices.any(|notice| notice.kind == Some(Kind::Change) && now - notice.at < LEAD[2])
     }
-}
 
-/// Makes a router's text fit into a sentence. Names of servers keep their case.
-fn clause(text: &str) -> String {
-    let text = text.replace(char::is_control, " ");
-    match ["All ", "Keys ", "The ", "A "]
-        .iter()
-        .any(|word| text.starts_with(word))
-    {
-        true => crate::text::lower_first(&text),
-        false => text,
+    /// A change that the routers have reported just before the run saw the new list.
+    fn routers_change_near(&mut self, now: f64) -> Option<&mut Notice> {
+        let mut changes = self
+            .sightings
+            .notices
+            .iter_mut()
+            .filter(|notice| notice.kind == Some(Kind::Change));
+        changes.rfind(|notice| notice.action == "seen" && now - notice.at < LEAD[0])
     }
 }
