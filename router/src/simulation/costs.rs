@@ -131,7 +131,8 @@ fn a_copy_that_comes_and_goes_stops_delaying_writes() {
             });
             talk.write_for(5 * SECOND, '2').await;
             let slowest = talk.write_for(8 * SECOND, '3').await;
-            assert!(slowest < Duration::from_millis(10), "{away:?}: {slowest:?}");
+            // A write may wait for the coordinator and its disk, but not for the server.
+            assert!(slowest < Duration::from_millis(20), "{away:?}: {slowest:?}");
         });
     }
 }

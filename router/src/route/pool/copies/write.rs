@@ -275,14 +275,21 @@ impl<'m> Write<'m, '_> {
             .push(self.missed.answer_missing(reply, self.owners.ledger()));
     }
 
+    /// Whether the pool changes from or to one copy. Other routers may then write to its server without turns, and would
+    /// take a claim there for an item.
+    fn has_plain_writers(&self) -> bool {
+        self.owners.is_changing() && self.survey.team.holders.len() == 1
+    }
+
     /// Step 2. Returns the error of a write that cannot go on.
     async fn prepare(&mut self, whom: Whom) -> Option<Reply> {
         let Survey {
             team, seen, leader, ..
         } = &self.survey;
+        let spares_leader = whom == Whom::Followers || self.has_plain_writers();
         let is_open = |member: &&Member| {
             let is_claimed = self.claimed.iter().any(|claimed| claimed.member.is(member));
-            !(is_claimed || self.missed.has(member) || member.is(leader) && whom == Whom::Followers)
+            !(is_claimed || self.missed.has(member) || member.is(leader) && spares_leader)
         };
         // Markers and the writes of earlier releases take no turn. They are decided at the first owner.
         let guarded = seen
@@ -307,7 +314,7 @@ impl<'m> Write<'m, '_> {
         });
         self.claimed.extend(claimed);
         self.is_prepared = true;
-        if whom != Whom::Followers && !self.is_overtaken {
+        if !spares_leader && !self.is_overtaken {
             let own = self.claimed.iter().find(|claimed| claimed.member.is(leader));
             let claim = own.and_then(|own| own.claim);
             self.survey.held = claim.map_or(Held::Nothing, |claim| Held::Claim(claim.cas()));
@@ -323,27 +330,48 @@ impl<'m> Write<'m, '_> {
     }
 
     /// Removes the item everywhere. No claim ends before all stand, so no owner can get the item back from another.
-    async fn clear(&mut self) {
+    ///
+    /// Returns whether the leader had the item, if that can differ from what the survey has found.
+    async fn clear(&mut self) -> Option<bool> {
         if host::without(host::Rule::DeletesClaim) {
             drop(self.turn.release(&self.missed));
             for member in self.survey.team.everyone() {
                 claims::delete(member, self.request, &mut self.missed, self.cx).await;
             }
             self.survey.held = Held::Nothing;
-            return;
+            return None;
         }
         self.prepare(Whom::Everyone).await;
+        if !self.has_plain_writers() {
+            return None;
+        }
+        let (leader, was_claim) = (self.survey.leader, matches!(self.survey.held, Held::Claim(_)));
+        let had_item = match self.missed.has(leader) {
+            true => None,
+            false => claims::delete(leader, self.request, &mut self.missed, self.cx).await,
+        };
+        self.missed.announce(self.request, self.cx).await;
+        (self.survey.held, self.survey.value) = (Held::Nothing, None);
+        (self.result, self.is_replaced) = (NewValue::Known(None), true);
+        had_item.map(|had_item| had_item && !was_claim)
     }
 
     async fn delete(&mut self, request: &OwnedRequest) {
         let (held, before) = (self.survey.held, self.claimed.len());
-        self.clear().await;
+        let at_leader = self.clear().await;
         let unclaimable = self.claimed[before..]
             .iter()
             .filter(|claimed| claimed.claim.is_none());
         let had_item =
             held.is_item() || held == Held::Unknown && { unclaimable }.any(|claimed| claimed.had_item);
-        let reply = Reply::plain(if had_item { Kind::Deleted } else { Kind::NotFound }, request);
+        let reply = Reply::plain(
+            if at_leader.unwrap_or(had_item) {
+                Kind::Deleted
+            } else {
+                Kind::NotFound
+            },
+            request,
+        );
         self.replies
             .push(self.missed.answer_delete(reply, self.owners.ledger()));
     }
