@@ -121,19 +121,19 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 42] = [
     (Rule::WritesWaitForEarlierGets, (0, 9), |plan| {
         plan.cluster.weather == Weather::Calm && has(plan, lists)
     }),
-    (Rule::ItemsMoveBeforeWrites, (0, 0), |plan| {
+    (Rule::ItemsMoveBeforeWrites, (272, 0), |plan| {
         plan.cluster.weather == Weather::Calm && !plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::WritesTakeTurns, (0, 0), |plan| {
+    (Rule::WritesTakeTurns, (32, 0), |plan| {
         plan.cluster.weather == Weather::Calm && plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::MissedServersAreAnnouncedFirst, (0, 0), |plan| {
+    (Rule::MissedServersAreAnnouncedFirst, (78, 0), |plan| {
         plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
     }),
     (Rule::WindowsShrink, (29, 0), |plan| {
         plan.cluster.weather == Weather::Spike
     }),
-    (Rule::SecondTriesHaveABudget, (29, 0), |plan| {
+    (Rule::SecondTriesHaveABudget, (125, 0), |plan| {
         plan.cluster.weather == Weather::Spike && plan.cluster.has_copies()
     }),
 ];

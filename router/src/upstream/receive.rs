@@ -180,8 +180,8 @@ impl ServerConnection {
                 }
             } else if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.replies.count(*kind);
-                self.second_tries.answered(entry.tag.keys);
                 if entry.tag.op.is_get() {
+                    self.second_tries.answered(entry.tag.keys);
                     self.window.learn(body.len(), entry.tag.keys.into());
                     if entry.tag.keys > 1 && matches!(kind, Kind::Hit | Kind::Miss) {
                         self.counters

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use servers::clock::Micros;
 
-/// This many replies earn one second try.
+/// This many replies to gets earn one second try.
 const PRICE: u64 = 10;
 /// Replies count for about this long.
 const MEMORY: Duration = Duration::from_secs(10);
