@@ -308,12 +308,12 @@ impl ServerConnection {
 
     /// Registers the request that was just written to the send buffer from offset `start`. Returns false if it has to
     /// [wait](ServerConnection::queue).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn commit(&mut self, asked: PendingRequest, start: usize, now: Micros) -> bool {
         self.counters.requests.add(1);
         let len_bytes = self.out.len() - start;
         if len_bytes >= LARGE_BYTES && !asked.op.is_get() {
-            (self.counters.large_keys).count_request(&self.out[start..], len_bytes, clock::micros());
+            self.count_large(start);
         }
         let cost = self.window.cost(len_bytes, asked.keys_read());
         let has_room = !self.has_waiting() && (self.window.has_room(cost) || self.flight.is_empty());
@@ -323,8 +323,14 @@ impl ServerConnection {
         has_room
     }
 
+    #[cold]
+    fn count_large(&self, start: usize) {
+        let request = &self.out[start..];
+        (self.counters.large_keys).count_request(request, request.len(), clock::micros());
+    }
+
     /// Counts the last request of the send buffer as in flight, and connects if necessary.
-    #[inline]
+    #[inline(always)]
     pub(super) fn launch(&mut self, mut asked: PendingRequest, cost: usize, now: Micros) {
         asked.load = self.window.send(cost);
         if asked.watcher != Watcher::NONE || asked.attempt != Attempt::NONE {

@@ -28,6 +28,7 @@ enum TimeoutOutcome {
 }
 
 impl ServerConnection {
+    #[inline]
     fn next_late(&self) -> Option<Micros> {
         let (sent, timeout) = (self.flight.oldest()?, self.destination.server_timeout);
         Some(match self.progress_at > sent {

@@ -59,7 +59,7 @@ impl Core {
 
     /// Routes a client's request for one key, or one key of its multiget. `seq` is the place of the reply.
     /// `may_wait` comes from [`OpenGets::begin_request`](crate::worker::sessions::reads::OpenGets::begin_request).
-    #[inline]
+    #[inline(always)]
     pub(super) fn route_in_order(
         &mut self,
         (id, seq, may_wait): (ClientId, Option<u32>, bool),
