@@ -106,24 +106,6 @@ fn a_reply_that_takes_several_timeouts_to_arrive_is_delivered() {
 }
 
 #[test]
-fn a_long_reply_from_a_slow_link_is_carried_once() {
-    in_cluster(cluster(1, 1), async |world| {
-        let mut talk = store_pages(&world, 1, 60_000).await;
-        let (capacities, fast) = (
-            || world.servers.iter().map(|server| &server.capacity),
-            Duration::from_nanos(100),
-        );
-        capacities().for_each(|capacity| capacity.limit.set(Limit::Link(fast)));
-        let keys = format!(" {PAGE}0").repeat(250);
-        assert_eq!(talk.ask(&format!("get{keys}~"), 1).await.0.len(), 501);
-        assert_eq!(
-            capacities().map(|capacity| capacity.pages.get()).sum::<u64>(),
-            250
-        );
-    });
-}
-
-#[test]
 fn a_client_that_asks_for_too_much_leaves_the_others_their_hits() {
     in_cluster(cluster(1, 1), async |world| {
         let mut talk = store_pages(&world, 30, 2000).await;

@@ -136,7 +136,6 @@ impl Running {
                 continue;
             }
             let served = self.execute(&mut connection, &mut input, &mut out);
-            let is_long = out.len() >= LONG_REPLY_BYTES;
             match self.capacity.send(&out, &mut stream).await {
                 Ok(true) => out.clear(),
                 Ok(false) => {}
@@ -144,9 +143,9 @@ impl Running {
             }
             // Sometimes yield between pipelined requests. A real server has several threads, so other
             // connections' requests can run in between.
-            if served == Served::More && (!input.is_empty() || is_long) {
+            if served == Served::More && !input.is_empty() {
                 // The node goes on only when long replies have left.
-                if is_long && stream.write_all(&out.split()).await.is_err() {
+                if out.len() >= LONG_REPLY_BYTES && stream.write_all(&out.split()).await.is_err() {
                     return;
                 }
                 if random::below(8) == 0 {

@@ -14,7 +14,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 42] = [
     (Rule::ContentsAreChecked, (169, 0), |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
-    (Rule::ServeOnlyByTheRecord, (50, 0), |plan| {
+    (Rule::ServeOnlyByTheRecord, (50, 3), |plan| {
         has(plan, lists) && overlap(plan, parts_from_coordinator, restarts_router)
     }),
     (Rule::RoutesSwitchTogether, (30, 0), |plan| {
@@ -23,7 +23,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 42] = [
     (Rule::DeletesWaitUntilKnown, (14, 1), |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    (Rule::NoticesOnTheServers, (2970, 5), |plan| {
+    (Rule::NoticesOnTheServers, (2970, 1), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
     (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
@@ -55,7 +55,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 42] = [
     (Rule::GuardSparesDeadServers, (115, 0), |plan| {
         plan.events.len() <= 3 && has(plan, |what| *what == What::NewAddresses)
     }),
-    (Rule::StaleItemsAreNotCopied, (4, 0), |plan| has(plan, lists)),
+    (Rule::StaleItemsAreNotCopied, (4, 2), |plan| has(plan, lists)),
     (Rule::ReloadRemembersWrites, (38, 0), |plan| {
         plan.cluster.extra == Extra::NearCache
             && has(plan, |what| matches!(what, What::Late(_, Request::Set)))
@@ -94,7 +94,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 42] = [
         plan.cluster.weather == Weather::Rolling
     }),
     (Rule::DeletesClaim, (116, 63), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100_421, 18), |plan| {
+    (Rule::ChangesClearOtherOwners, (100421, 0), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 1), |plan| {

@@ -696,6 +696,23 @@ mod tests {
     }
 
     #[test]
+    fn the_first_hits_leave_early_and_none_overtakes_an_open_key() {
+        let block = |key: u32| format!("VALUE {key} 0 0\r\n\r\n");
+        let (mut retrieval, mut out) = (Multiget::new(Id::dangling(), 0, Op::Get), Vec::new());
+        (0..5).for_each(|_| _ = retrieval.key());
+        retrieval.close();
+        let mut left = Vec::new();
+        for key in [1, 0, 3, 2, 4] {
+            retrieval.answered_one(key, block(key).as_bytes(), Room::ANY);
+            retrieval.take_first_hits(&mut out);
+            left.push(out.len() / block(0).len());
+        }
+        retrieval.write(&mut out);
+        assert_eq!((left, retrieval.len_bytes()), (vec![0, 2, 2, 4, 5], 0));
+        assert_eq!(out, (String::from_iter((0..5).map(block)) + "END\r\n").as_bytes());
+    }
+
+    #[test]
     fn values_leave_in_the_order_asked_whichever_server_answers_first() {
         for (parts, order, expected) in [
             (
