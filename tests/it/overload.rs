@@ -115,7 +115,9 @@ fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel()
         for _ in 0..80 {
             scope.spawn(|| {
                 let mut client = Client::connect(address);
-                while !is_over.load(Ordering::Relaxed) && client.try_get("page").is_ok() {}
+                while !is_over.load(Ordering::Relaxed) {
+                    client.get("page");
+                }
             });
         }
         let checked = scope.spawn(|| {

@@ -10,7 +10,6 @@ use std::{
 };
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::{
