@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use loadtest::measure::metrics::METRICS;
+use loadtest::report::compare::{Comparison, Group};
 
 /// A scenario in which a server stops and is replaced. It runs once with two nodes and once with four.
 const SCENARIO: &str = r#"
@@ -54,11 +55,14 @@ onload = () => {
   const page = frames[0].document, all = (selector, from = page) => [...from.querySelectorAll(selector)];
   const at_first = page.body.innerText, chart = page.querySelector(".chart");
   const first_screen = [...all(".large b"), chart].filter((one) => one.getBoundingClientRect().bottom <= 660).length;
+  const lines = (one) => { const text = page.createRange(); text.selectNodeContents(one); return text.getClientRects().length; };
+  const broken = all(".large h2, .large span").filter((one) => lines(one) > 1).map((one) => one.innerText);
   all("details").forEach((one) => { one.open = true; });
   all("button.link").forEach((one) => one.click());
   document.body.dataset.found = JSON.stringify({
     at_first,
     first_screen,
+    broken,
     text: page.body.innerText,
     too_wide: all("html, .scroll").filter((one) => one.scrollWidth > one.clientWidth + 1).map((one) => one.innerText.slice(0, 60)),
     marks: all("text.mark", chart).map((one) => one.textContent),
@@ -75,6 +79,8 @@ struct Seen {
     text: String,
     /// How many of the large figures and the first chart are on the first screen of a phone.
     first_screen: usize,
+    /// The names and the phrases beside the large figures that take more than one line.
+    broken: Vec<String>,
     too_wide: Vec<String>,
     /// The event labels on the first chart.
     marks: Vec<String>,
@@ -130,6 +136,22 @@ fn has_a_dip_behind_its_mark(rows: &[Vec<String>], lines: usize) {
     }
 }
 
+/// Shows one run under the three names that `resize --hash modulo` has.
+fn three_cards_keep_their_words_whole(run: &str, page: &Path) {
+    let groups = ["cold, modulo", "cold, rendezvous", "warm"].map(|name| Group {
+        name: name.to_owned(),
+        runs: vec![serde_json::from_str(run).unwrap()],
+    });
+    std::fs::write(
+        page,
+        loadtest::report::page::comparison(&groups, &Comparison::of(&groups)),
+    )
+    .unwrap();
+    if let Some(seen) = rendered(page) {
+        assert!(seen.broken.is_empty() && seen.first_screen == 4, "{seen:?}");
+    }
+}
+
 /// Removes backticks and collapses whitespace, so that terminal and page text can be compared.
 fn flowing(text: &str) -> String {
     text.replace('`', "")
@@ -165,6 +187,8 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
         .filter(|page| page.exists())
         .collect();
     assert_eq!(pages.len(), 2, "{printed}");
+    let run = std::fs::read_to_string(pages[0].with_file_name("run.json")).unwrap();
+    three_cards_keep_their_words_whole(&run, &runs.join("three.html"));
     pages.push(runs.join("comparison.html"));
     for page in &pages {
         let Some(seen) = rendered(page) else {
@@ -179,6 +203,7 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
             "the reasons are open: {}",
             seen.at_first
         );
+        assert!(seen.broken.is_empty(), "{:?}", seen.broken);
         assert_eq!(seen.marks, ["node2 stopped", "node2 was replaced"]);
         assert!(
             seen.too_wide.is_empty(),
@@ -200,10 +225,7 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
         );
 
         let text = &seen.text;
-        assert!(
-            text.contains("Hits divided by hits and misses"),
-            "no explanations: {text}"
-        );
+        assert!(text.contains("Hits divided by reads"), "no explanations: {text}");
         let raw = METRICS.iter().map(|metric| metric.name);
         let raw = raw.filter(|name| name.contains(['_', '.']) || name.contains(|c: char| c.is_ascii_digit()));
         let wrong: Vec<&str> = raw

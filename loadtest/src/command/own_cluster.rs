@@ -133,3 +133,21 @@ async fn is_admin(address: &str, token: Option<&Token>) -> bool {
         serde_json::from_str::<Topology>(&text).is_ok_and(|topology| !topology.pools.is_empty())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_ports_for_clients_are_taken_on_the_host_of_the_admin_address() {
+        let found = |text| super::on_host_of("192.0.2.9:9311".parse().unwrap(), text);
+        let expected = ["192.0.2.9:11311", "192.0.2.9:11312"].map(|address| address.parse().unwrap());
+        assert_eq!(
+            found(r#"{"clients": "0.0.0.0:11311", "tls": "[::]:11312"}"#),
+            expected
+        );
+        assert_eq!(
+            found(r#"{"clients": null, "tls": "192.0.2.1:11312"}"#),
+            expected[1..]
+        );
+        assert_eq!(found("<html>"), []);
+    }
+}

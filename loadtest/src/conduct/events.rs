@@ -15,6 +15,7 @@ use crate::cluster::proxy::Passage;
 use crate::drive::shell::nanos;
 use crate::fleet::Fleet;
 use crate::measure::outcome::EventSummary;
+use crate::number::seconds;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
 use crate::workload::popularity::Shift;
 
@@ -180,6 +181,10 @@ impl<W: World> Run<'_, W> {
             }
             Action::Network { node, delay, lasts } => {
                 let number = self.resolve(node, fired)?;
+                if let Some(delay) = delay {
+                    let (name, delay) = (&next.nodes[number].name, seconds(delay.0.as_secs_f64()));
+                    fired.summary.label = format!("the network of {name} was delayed by {delay}");
+                }
                 let passage = delay.map_or(Passage::Held, |delay| Passage::Delayed(delay.0));
                 self.world.set_passage(number, passage)?;
                 next.nodes[number].reachable = delay.is_some();

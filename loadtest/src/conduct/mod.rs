@@ -37,6 +37,7 @@ use crate::access::Access;
 use crate::clock;
 use crate::cluster::{Behaviour, Cluster, ClusterError};
 use crate::drive::shell::ConnectError;
+use crate::measure::caveat::Caveat;
 use crate::measure::effect::Stretch;
 use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
 use crate::measure::recorder::Curves;
@@ -262,22 +263,23 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
 }
 
 /// Says what may change the hits of a real run and is not simulated.
-fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Option<String> {
-    let mut parts: Vec<String> = behaviour
-        .left_out
-        .iter()
-        .map(|option| format!("`{option}`"))
-        .collect();
-    let mut actions = scenario.events.iter().map(|event| &event.action);
-    if actions.any(|action| matches!(action, Action::Network { .. })) {
-        parts.push("the timeouts of a cut or slow network".to_owned());
+fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<String> {
+    if scenario.cluster.mode == Mode::Attach {
+        return Vec::new();
     }
-    (!parts.is_empty() && scenario.cluster.mode != Mode::Attach).then(|| {
-        format!(
-            "The simulation leaves out {}. Real servers can have other hits.",
-            parts.join(", ")
-        )
-    })
+    let options = Vec::from_iter(behaviour.left_out.iter().map(|option| format!("`{option}`"))).join(", ");
+    let options = (!options.is_empty())
+        .then(|| format!("The simulation leaves out {options}. Real servers can have other hits."));
+    let delays = scenario.events.iter().filter_map(|event| match event.action {
+        Action::Network { delay, .. } => Some(delay.is_some()),
+        _ => None,
+    });
+    let network = delays.max().map(|has_delay| match has_delay {
+        true => Caveat::NoDelay
+            .with(" of the network, and the timeouts that it causes. Its figures can be far too good."),
+        false => Caveat::NoTimeouts.with(" of a cut network. Its figures can be far too good."),
+    });
+    options.into_iter().chain(network).collect()
 }
 
 /// An outcome with only the run's metadata: scenario, cluster, workload and machine.

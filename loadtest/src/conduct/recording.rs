@@ -25,6 +25,8 @@ const FILLED_MIN: f64 = 0.3;
 /// The limits of the made-up items: their number, their bytes, and their number for each request. A recording that
 /// is short beside more items does not fill even the servers' queue for new items, so it loses nothing to evictions.
 const UNREAD_MAX: (f64, f64, f64) = (2e6, (1 << 30) as f64, 20.0);
+/// Items that must stay are read again whenever the servers have evicted this share of their items.
+const KEEP_EVERY: f64 = 0.5;
 /// A replay differs from its recording if the hit rates differ by half of the misses, within these bounds, and by
 /// this many gets.
 const DIFFERENCE: (f64, f64) = (0.005, 0.025);
@@ -50,6 +52,8 @@ pub(super) struct Start {
     hits: Vec<bool>,
     /// The number of items that no request names.
     unread: f64,
+    /// The requests in which the servers evicted as many items as they held. Infinite if they evicted none.
+    turnover: f64,
     item_bytes: f64,
     is_memcached: bool,
 }
@@ -122,6 +126,7 @@ impl Start {
                 key,
                 ttl,
                 is_read: true,
+                kept_until: keys[key as usize].first.into(),
             }
         });
         let held: Vec<Held> = held.collect();
@@ -146,6 +151,10 @@ impl Start {
             unfilled: unfilled.collect(),
             hits: gets.map(|(_, seen)| seen.found == Found::Hit).collect(),
             unread: (items - named as f64).max(0.0),
+            turnover: about.as_ref().map_or(f64::INFINITY, |about| {
+                trace.rows.len() as f64 * about.sum(|server| server.items).max(1.0)
+                    / about.sum(|server| server.evictions)
+            }),
             item_bytes: item_bytes(&trace.keys),
             is_memcached: about.as_ref().is_some_and(About::is_memcached),
         })
@@ -155,16 +164,20 @@ impl Start {
     pub(super) fn amplified(self, times: u32) -> Self {
         let copies = |key: u32| key * times..(key + 1) * times;
         let repeated = |flags: &[bool]| flags.iter().flat_map(|flag| (0..times).map(|_| *flag)).collect();
-        let held = self
-            .held
-            .iter()
-            .flat_map(|held| copies(held.key).map(|key| Held { key, ..*held }));
+        let held = self.held.iter().flat_map(|held| {
+            copies(held.key).map(|key| Held {
+                key,
+                kept_until: held.kept_until * u64::from(times),
+                ..*held
+            })
+        });
         Self {
             held: held.collect(),
             new: self.new.iter().copied().flat_map(copies).collect(),
             unfilled: repeated(&self.unfilled),
             hits: repeated(&self.hits),
             unread: self.unread * f64::from(times),
+            turnover: self.turnover * f64::from(times),
             ..self
         }
     }
@@ -197,11 +210,16 @@ impl Start {
             key,
             ttl: 0,
             is_read: false,
+            kept_until: 0,
         });
         Recording {
             script: Arc::new(Script {
                 held: unread.chain(self.held).collect(),
                 unfilled: self.unfilled,
+                keep_every: match self.turnover.is_finite() {
+                    true => (KEEP_EVERY * self.turnover) as u64,
+                    false => 0,
+                },
             }),
             hits: self.hits,
             is_memcached: self.is_memcached,
@@ -251,5 +269,69 @@ impl Recording {
                 percent(Some(recorded))
             ))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::conduct::{prepare, simulated};
+    use crate::forecast::{Cache, Capacity};
+    use crate::record::HEADER;
+    use crate::scenario::{Overrides, from_text};
+    use crate::workload::popularity::Popularity;
+    use crate::workload::seed::stream;
+
+    /// The replay has replaced all items once by the middle of the recording, but the server had kept popular ones.
+    #[test]
+    fn the_replay_of_a_full_server_with_a_long_tail_hits_as_often_as_its_recording() {
+        let mut server = Cache::empty(Capacity::Bytes(f64::from(16 << 20)));
+        let (popularity, mut random) = (Popularity::zipf(20_000, 0.8, 1).unwrap(), stream(1, "test", 0));
+        let name = |key: u64| format!("{key:016x}");
+        let read = |_| {
+            let key = name(popularity.draw(&mut random));
+            let is_hit = server.get(key.as_bytes(), 0.0);
+            if !is_hit {
+                server.set(key.as_bytes(), 6_000, None, 0.0);
+            }
+            (key, is_hit)
+        };
+        let gets = Vec::from_iter((0..26_000).map(read)).split_off(12_000);
+        let hits = |gets: &[(String, bool)]| gets.iter().filter(|(_, is_hit)| *is_hit).count();
+        let items = (0..20_000)
+            .filter(|key| server.get(name(*key).as_bytes(), 0.0))
+            .count();
+        let mut recording = format!(
+            "{HEADER}# recording keep=1 hash=rendezvous\n# server name=a program=cache-node recorded=true memory=16777216 \
+             used={} flash=0 items={items} gets=14000 hits={} evictions={} hidden_deletes=0 lost=0\n",
+            items * 6_024,
+            hits(&gets),
+            gets.len() - hits(&gets)
+        );
+        for (key, is_hit) in &gets {
+            recording += &format!(
+                "0.000,{key},6000,get,{},1\n",
+                if *is_hit { ",hit" } else { "0,filled" }
+            );
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, recording).unwrap();
+        let text = format!(
+            r#"name = "full"
+            cluster = {{ nodes = 1, node = {{ memory = "16MiB" }} }}
+            workload.popularity = {{ dist = "trace", file = {:?} }}
+            load = {{ mode = "closed" }}
+            phase = [
+                {{ name = "first", kind = "warmup", requests = 5000 }},
+                {{ name = "middle", kind = "measure", requests = 5000 }},
+            ]"#,
+            file.path()
+        );
+        let scenario = from_text("full.toml", &text, &Overrides::default()).unwrap();
+        let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+        let (replayed, recorded) = (outcome.measured.phases[1].totals.hits, hits(&gets[5_000..10_000]));
+        assert!(
+            replayed.abs_diff(recorded as u64) <= 75,
+            "{replayed} hits, recorded {recorded}"
+        );
     }
 }

@@ -712,7 +712,8 @@ impl World for Simulated {
 #[cfg(test)]
 mod tests {
     use crate::conduct::{prepare, simulated};
-    use crate::scenario::{Overrides, from_text, load};
+    use crate::measure::outcome::ThresholdEnd;
+    use crate::scenario::{Overrides, from_text, load, threshold};
 
     /// Simulates `builtin:metastable` with this database capacity. Returns the hit rates before the flush and
     /// from 45 s after it.
@@ -858,6 +859,42 @@ mod tests {
                 reasons.node_cold + reasons.evicted
             });
             assert!(cold > 500 && warm == 0, "{name}: {cold} and {warm}");
+        }
+    }
+
+    #[test]
+    fn a_simulation_does_not_call_a_cut_or_slow_network_harmless() {
+        for (delay, event, end) in [
+            (
+                r#", delay = "400ms""#,
+                "the network of node4 was delayed by 400 ms",
+                ThresholdEnd::Void,
+            ),
+            ("", "node4 lost its network", ThresholdEnd::Held),
+        ] {
+            let text = format!(
+                r#"name = "network"
+                cluster = {{ copies = 2, router = {{}} }}
+                workload = {{ keys = 100 }}
+                load = {{ rate = 1000 }}
+                phase = [{{ name = "all", kind = "measure", duration = "6s" }}]
+                event = [{{ at = "all+3s", do = "network", lasts = "1s"{delay} }}]
+                threshold = [{{ expr = "hit_rate.min >= 0.5" }}]"#
+            );
+            let scenario = from_text("network.toml", &text, &Overrides::default()).unwrap();
+            let mut outcome = crate::conduct::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
+            outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
+            let card = Vec::from_iter(crate::report::end_card(&outcome).split_whitespace()).join(" ");
+            let (headline, answers) = card.split_once("What happened").unwrap();
+            assert!(
+                headline.contains("leaves out") && headline.contains(event),
+                "{card}"
+            );
+            assert!(
+                answers.contains("without --dry-run") && !answers.contains("Keep this"),
+                "{card}"
+            );
+            assert_eq!(outcome.thresholds[0].end, end);
         }
     }
 

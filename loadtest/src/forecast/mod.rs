@@ -75,6 +75,12 @@ const EARLIEST_EVICTION: f64 = 1.0 / 16.0;
 const WINDOWS: [f64; 7] = [1.0, 2.0, 5.0, 10.0, 20.0, 40.0, 70.0];
 /// Minimum length, in gets, of the first hit rate window that is reported after a change.
 const UNIT_GETS_MIN: f64 = 10_000.0;
+/// The dip after a change is over when the lost items would have expired. So the first window lasts at most this
+/// share of the usual time to live, if it still has this many gets.
+const SHORT_UNIT: (f64, f64) = (0.25, 1_000.0);
+/// If items expire within a round, the change comes after this share of one, as in `resize`. At a round's start, keys
+/// take over the items of other keys, whose ages do not fit.
+const CHANGE_IN_ROUND: f64 = 0.75;
 
 /// The measured state of a running fleet.
 #[derive(Debug, Clone)]
@@ -440,8 +446,15 @@ impl<'a> Model<'a> {
     pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
         let fleet = self.fleet;
         let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);
-        let (begin, gets) = (self.age(1.0, sample), self.gets_per_round());
-        let unit = (fleet.items / 12.0).max(UNIT_GETS_MIN);
+        let (mut begin, gets) = (self.age(1.0, sample), self.gets_per_round());
+        let mut unit = (fleet.items / 12.0).max(UNIT_GETS_MIN);
+        if let Some(ttl) = fleet.traffic.usual_ttl() {
+            let short = SHORT_UNIT.0 * ttl * fleet.traffic.gets_per_second();
+            unit = unit.min((short / SHORT_UNIT.1).round().max(1.0) * SHORT_UNIT.1);
+            if ttl < fleet.traffic.seconds {
+                begin = begin.floor() + CHANGE_IN_ROUND;
+            }
+        }
         let ends = WINDOWS.map(|units| units * unit).into_iter();
         let ends: Vec<f64> = ends
             .filter(|end| *end <= (self.warm_up(1.0, sample) * gets).max(2.0 * unit))

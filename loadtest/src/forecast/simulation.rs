@@ -110,7 +110,7 @@ impl<'a> Simulation<'a> {
                 clippy::cast_sign_loss,
                 reason = "seconds, saturating"
             )]
-            let ttl = expires.map(|expires| ((f64::from(expires) - self.now) as u32).max(1));
+            let ttl = expires.map(|expires| (expires as u32).saturating_sub(self.now as u32).max(1));
             self.caches[self.owners[place_of(identity)]].set(&identity.to_le_bytes(), size, ttl, self.now);
         }
         Ok(())

@@ -31,7 +31,7 @@ pub struct Share {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Key {
     /// The indexes of this key's first and last request in the recording.
-    pub(super) first: u32,
+    pub(crate) first: u32,
     pub(super) last: u32,
     pub(super) requests: u32,
     /// Whether the key's first recorded request was a hit. `None` if the recording does not say.
@@ -146,6 +146,14 @@ impl Traffic {
     #[must_use]
     pub fn gets_per_second(&self) -> f64 {
         self.rate * (1.0 - self.sets - self.deletes)
+    }
+
+    /// The time to live in seconds that at least half of the requests do not exceed, if their items expire.
+    pub(super) fn usual_ttl(&self) -> Option<f64> {
+        let ttl = |request: &Request| self.keys[request.key as usize].ttl.unwrap_or(u32::MAX);
+        let mut ttls: Vec<u32> = self.requests.iter().map(ttl).collect();
+        let (_, median, _) = ttls.select_nth_unstable(self.requests.len() / 2);
+        (*median < u32::MAX).then(|| f64::from(*median))
     }
 
     /// Whether clients store items of memcached's smallest chunk size.

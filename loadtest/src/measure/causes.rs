@@ -374,6 +374,21 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_was_down_from_the_start_hides_no_later_event() {
+        let notices = [
+            notice(Kind::Absence, 0.0, f64::INFINITY),
+            notice(Kind::Flush, 10.0, 10.0),
+        ];
+        let refused = misses(12, 9.0).map(|loss| Loss {
+            was_stored: false,
+            ..loss
+        });
+        let losses: Vec<Loss> = misses(11, 9.0).chain(refused).collect();
+        let causes = explain(&losses, &notices, &[]).causes;
+        assert_eq!([causes[0].notice, causes[50].notice], [Some(1), Some(0)]);
+    }
+
+    #[test]
     fn an_event_that_is_noticed_late_begins_with_its_first_miss() {
         let losses: Vec<Loss> = misses(2, 1.0).chain(misses(8, 7.0)).collect();
         let findings = explain(&losses, &[notice(Kind::Flush, 10.0, 10.0)], &[]);

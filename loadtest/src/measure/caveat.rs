@@ -9,6 +9,10 @@ pub(crate) enum Caveat {
     CutShort,
     /// Before any change, a replay had another hit rate than its recording.
     UnlikeRecording,
+    /// The simulation takes a server without a network for one that refuses requests at once.
+    NoTimeouts,
+    /// The simulation ignores a slow network.
+    NoDelay,
 }
 
 impl Caveat {
@@ -16,6 +20,8 @@ impl Caveat {
         match self {
             Self::CutShort => "The run ended before all items had expired",
             Self::UnlikeRecording => "The replay differs from your recording",
+            Self::NoTimeouts => "The simulation leaves out the timeouts",
+            Self::NoDelay => "The simulation leaves out the delay",
         }
     }
 

@@ -68,7 +68,7 @@ pub fn happened(event: &EventSummary) -> String {
         "replace_node" => with("was replaced"),
         "flush" if servers.is_empty() => "all servers were emptied".to_owned(),
         "flush" => with("was emptied"),
-        "network" => with("lost its network"),
+        "network" if !servers.is_empty() => with("lost its network"),
         "outage" if event.is_outage_of_router() => "the router stopped answering".to_owned(),
         "outage" => with("stopped answering"),
         "down" => with("was down from the start"),

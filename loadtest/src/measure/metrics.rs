@@ -206,7 +206,7 @@ use Better::{Higher, Lower};
 use Unit::{Count, Factor, Flag, Seconds, Share};
 
 pub static METRICS: &[Metric] = &[
-    metric("hit_rate", "Hit rate", Share, "Hits divided by hits and misses. Failed requests count as neither", |v| {
+    metric("hit_rate", "Hit rate", Share, "Hits divided by reads. A read that fails or times out is no hit", |v| {
         v.span.totals.hit_rate()
     })
     .better(Higher),

@@ -136,7 +136,7 @@ impl Figures {
             .unwrap_or(self.measured_totals().misses as f64)
     }
 
-    /// The gets, hits, misses and database reads of the measured phases, or of the whole run if it has only a
+    /// The gets, hits, misses, failures and database reads of the measured phases, or of the whole run if it has only a
     /// warm-up.
     #[must_use]
     pub fn measured_totals(&self) -> Totals {
@@ -147,6 +147,8 @@ impl Figures {
                 sum.gets += totals.gets;
                 sum.hits += totals.hits;
                 sum.misses += totals.misses;
+                sum.errors += totals.errors;
+                sum.timeouts += totals.timeouts;
                 sum.backend_reads += totals.backend_reads;
                 sum.misses_by_reason.add(&totals.misses_by_reason);
                 sum
@@ -244,10 +246,16 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Returns hits divided by hits plus misses, ignoring failed gets. Returns `None` if there were neither.
+    /// Returns hits divided by hits, misses and failed gets. Returns `None` if no get has ended.
     #[must_use]
     pub fn hit_rate(&self) -> Option<f64> {
-        ratio(self.hits, self.hits + self.misses)
+        ratio(self.hits, self.hits + self.misses + self.failed_gets())
+    }
+
+    /// The gets that got an error or timed out. The other gets without a result are still in flight.
+    fn failed_gets(&self) -> u64 {
+        let without_result = self.gets.saturating_sub(self.hits + self.misses);
+        without_result.min(self.errors + self.timeouts)
     }
 
     /// The misses for which there is no evidence of a reason.
@@ -258,11 +266,8 @@ impl Totals {
 
     /// The database reads of clients whose get failed or timed out.
     pub(crate) fn reads_after_failures(&self) -> u64 {
-        let failed_gets = self
-            .gets
-            .saturating_sub(self.hits + self.misses)
-            .min(self.failed());
-        failed_gets.min(self.backend_reads.saturating_sub(self.misses))
+        self.failed_gets()
+            .min(self.backend_reads.saturating_sub(self.misses))
     }
 
     /// Errors, timeouts and dropped requests combined.
@@ -466,6 +471,12 @@ pub struct Row {
 }
 
 impl Row {
+    /// The gets of a window. In a row of one second, `failed` counts other requests too.
+    pub(crate) fn gets_of_window(&self) -> u64 {
+        self.hits + self.misses + self.failed
+    }
+
+    /// The hit rate of the gets that were answered.
     #[must_use]
     pub fn hit_rate(&self) -> Option<f64> {
         ratio(self.hits, self.hits + self.misses)

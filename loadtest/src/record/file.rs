@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::about::About;
 use super::{HEADER, Seen};
-use crate::workload::trace::{Line, Trace, TraceError};
+use crate::workload::trace::{Line, Op, Trace, TraceError};
 
 /// The most bytes of a recording's comments that are read. They describe its servers.
 const COMMENT_BYTES_MAX: usize = 16 << 20;
@@ -16,6 +16,17 @@ pub(crate) struct Recorded {
     pub(crate) about: Option<About>,
     /// One entry for each row. Empty for a trace from another program or an older release.
     pub(crate) seen: Vec<Seen>,
+}
+
+/// Whether a sample has no more keys than it can have by chance. The servers had at most one key for each get.
+fn fits_its_share(trace: &Trace, about: &About) -> bool {
+    let mut is_read = vec![false; trace.keys.len() as usize];
+    trace
+        .rows
+        .iter()
+        .for_each(|row| is_read[row.key as usize] |= row.op == Op::Get);
+    let expected = about.keep * about.sum(|server| server.gets + server.hidden_deletes);
+    about.keep >= 1.0 || is_read.iter().filter(|is_read| **is_read).count() as f64 <= 10.0 * expected + 100.0
 }
 
 impl Recorded {
@@ -43,6 +54,12 @@ impl Recorded {
             why,
         };
         let about = About::read(&comments).map_err(|line| wrong(format!("line {line} is damaged")))?;
+        if let Some(about) = about.as_ref().filter(|about| !fits_its_share(&trace, about)) {
+            return Err(wrong(format!(
+                "line 2 says keep={}, but the file has far more than that share of the servers' keys",
+                about.keep
+            )));
+        }
         if seen.len() != trace.rows.len() {
             // In the traces of other programs, a column `status` may mean something else.
             if matches!(columns, Some((_, Some(_)))) && (about.is_some() || !seen.is_empty()) {
@@ -51,5 +68,34 @@ impl Recorded {
             seen.clear();
         }
         Ok(Self { trace, about, seen })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{About, HEADER, Recorded};
+    use crate::record::about::Server;
+
+    #[test]
+    fn a_share_of_the_keys_that_the_rows_contradict_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let rows: String = (0..1_000)
+            .map(|key| format!("0.000,key{key},50,get,,hit,0\n"))
+            .collect();
+        for (keep, is_possible) in [(1.0, true), (0.1, true), (0.000_000_1, false)] {
+            let server = Server {
+                is_recorded: true,
+                memory: 1e6,
+                gets: 10_000.0,
+                ..Server::default()
+            };
+            let about = About {
+                servers: vec![server],
+                hash: None,
+                keep,
+            };
+            std::fs::write(&file, about.added_to(&format!("{HEADER}{rows}"))).unwrap();
+            assert_eq!(Recorded::open(file.path(), None).is_ok(), is_possible, "{keep}");
+        }
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         Verdict::Failed => Some("Look at the failed expectations below."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
         Verdict::Void => Some("Repeat the run on a machine that is less busy, or with less load."),
-        Verdict::Passed => None,
+        Verdict::Passed => costs::without_timeouts(outcome).map(|_| "Run it without --dry-run, to see which requests time out."),
     };
     let longer =
         costs::is_unmeasured(outcome).then_some("Make the phases before and after the change longer.");
@@ -45,7 +45,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         .then_some("Record a longer trace, or make the run shorter. The reason is below.");
     let unlike = Caveat::UnlikeRecording
         .of(outcome)
-        .map(|_| "Give the run the same kind and number of servers as you recorded, with the same memory.");
+        .map(|_| "Give the run the same kind and number of servers as you recorded, with the same memory. If it has them, record for longer.");
     let mut advice: Vec<String> = first
         .into_iter()
         .chain(longer)

@@ -3,11 +3,13 @@
 use serde::Serialize;
 
 use super::advice::advice;
-use super::costs::{self, RUN_ENDED, TIMES_MAX, changes, costliest, lasting, long, times_words, what};
+use super::costs::{
+    self, FAILED, RUN_ENDED, TIMES_MAX, changes, costliest, failed_share, lasting, long, times_words, what,
+};
 use super::table::wrapped;
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
-use crate::measure::outcome::{Outcome, Recovery, ThresholdEnd, ratio};
+use crate::measure::outcome::{Outcome, Recovery, ThresholdEnd};
 use crate::number::{count, percent, seconds, whole};
 
 /// One of a report's opening questions, with its answer in a few sentences.
@@ -52,9 +54,6 @@ pub(super) const QUESTIONS: [&str; 3] = [
     "How many extra requests did the database get, and for how long?",
     "What should I do?",
 ];
-
-/// The report's headline mentions failed requests only if more than this fraction of requests failed.
-const FAILED: f64 = 0.01;
 
 /// How much of a run an outcome covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +125,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     } else if outcome.hits_too_often {
         news += "This replay hits more often than the recorded traffic would. ";
     }
+    news.extend(costs::without_timeouts(outcome).map(|caveat| format!("{caveat} ")));
     news.extend(costs::down_from_start(outcome).map(|down| format!("{down}. ")));
     if failed > FAILED {
         news += &format!("{} of the requests failed. ", percent(Some(failed)));
@@ -159,11 +159,6 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         ),
         None => format!("{news}{cost}"),
     }
-}
-
-fn failed_share(outcome: &Outcome) -> f64 {
-    let totals = &outcome.measured.run.totals;
-    ratio(totals.failed(), totals.offered).unwrap_or(0.0)
 }
 
 fn failed_thresholds(outcome: &Outcome) -> String {
@@ -219,7 +214,7 @@ fn capacity(outcome: &Outcome) -> String {
 fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
     let course = course_of_hit_rate(outcome, seen);
     match failed_share(outcome) > FAILED {
-        true => format!("{course} Failed reads count neither as hits nor as misses."),
+        true => format!("{course} A read that failed counts as no hit."),
         false => course,
     }
 }
@@ -530,6 +525,21 @@ mod tests {
             texts[1].contains("not known") && texts[2].contains("longer"),
             "{texts:?}"
         );
+    }
+
+    #[test]
+    fn an_outage_of_the_router_asks_for_a_second_router_and_one_of_a_server_for_copies() {
+        for (label, remedy, other) in [
+            ("outage the router", "second router", "--copies"),
+            ("outage b", "--copies", "second router"),
+        ] {
+            let mut outcome = joined(0.0, 4_000.0, Recovery::Never);
+            let event = &mut outcome.measured.events[0];
+            (event.action, event.label) = ("outage".to_owned(), label.to_owned());
+            outcome.measured.run.totals.misses_by_reason.node_cold = 500;
+            let advice = &texts(&outcome)[2];
+            assert!(advice.contains(remedy) && !advice.contains(other), "{advice}");
+        }
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! What the changes of a run cost. The sentences, the tables and the advice of a report share these figures, so
 //! that they agree.
 
+use crate::measure::caveat::Caveat;
 use crate::measure::event::{happened, happened_together};
-use crate::measure::outcome::{EventSummary, Outcome, Recovery, Row, ThresholdEnd, ThresholdResult};
+use crate::measure::outcome::{EventSummary, Outcome, Recovery, Row, ThresholdEnd, ThresholdResult, ratio};
 use crate::number::{count, seconds, three_digits};
 
 /// Misses or database reads count as risen only at this multiple of their usual number.
@@ -12,6 +13,9 @@ const FALL: f64 = 1.2;
 pub(super) const TIMES_MAX: f64 = 20.0;
 /// A report names the misses without a reason from this share of the gets on, and from this number.
 const UNKNOWN: (f64, f64) = (0.002, 20.0);
+
+/// The headline mentions failed requests only if more than this fraction of requests failed.
+pub(super) const FAILED: f64 = 0.01;
 
 /// What [`observed`] returns if no other change follows.
 pub(super) const RUN_ENDED: &str = "the run ended";
@@ -29,27 +33,52 @@ pub(super) fn what(outcome: &Outcome, change: &EventSummary) -> String {
     happened_together(&outcome.measured.events, change)
 }
 
-/// The reads that returned an outdated value. 0 if the scenario expects them: it has a threshold that allows them.
-pub(super) fn unexpected_stale_reads(outcome: &Outcome) -> u64 {
+/// Whether the scenario expects what these metrics count: it has a threshold that allows some, and none has failed.
+fn is_expected(outcome: &Outcome, metrics: &[&str]) -> bool {
+    let is_about_them = |text: &&str| metrics.iter().any(|metric| text.contains(metric));
     let about_them = || {
         outcome
             .thresholds
             .iter()
-            .filter(|one| one.expr.contains("stale_reads"))
+            .filter(|one| is_about_them(&one.expr.as_str()))
     };
     // A threshold that forbids them in one phase does not allow them in the others.
     let forbids = |one: &ThresholdResult| {
         let expr = one.expr.replace(' ', "");
-        let mut parts = expr.split("and").filter(|part| part.contains("stale_reads"));
+        let mut parts = expr.split("and").filter(is_about_them);
         parts.all(|part| ["==0", "<=0", "<1"].iter().any(|end| part.ends_with(end)))
     };
-    let are_expected =
-        about_them().any(|one| !forbids(one)) && about_them().all(|one| one.end == ThresholdEnd::Held);
-    if are_expected {
-        0
-    } else {
-        outcome.measured.run.totals.stale_reads
+    about_them().any(|one| !forbids(one)) && about_them().all(|one| one.end == ThresholdEnd::Held)
+}
+
+/// The reads that returned an outdated value. 0 if the scenario expects them.
+pub(super) fn unexpected_stale_reads(outcome: &Outcome) -> u64 {
+    match is_expected(outcome, &["stale_reads"]) {
+        true => 0,
+        false => outcome.measured.run.totals.stale_reads,
     }
+}
+
+pub(super) fn failed_share(outcome: &Outcome) -> f64 {
+    let totals = &outcome.measured.run.totals;
+    ratio(totals.failed(), totals.offered).unwrap_or(0.0)
+}
+
+/// Whether many requests failed, or any in an outage, although the scenario does not expect that.
+pub(super) fn has_unexpected_failures(outcome: &Outcome) -> bool {
+    let has_outage = outcome
+        .measured
+        .events
+        .iter()
+        .any(|event| event.action == "outage");
+    failed_share(outcome) > if has_outage { 0.0 } else { FAILED }
+        && !is_expected(outcome, &["errors", "error_rate", "timeouts", "requests.failed"])
+}
+
+/// The caveat of a simulation whose events would make requests time out.
+pub(super) fn without_timeouts(outcome: &Outcome) -> Option<&str> {
+    let caveat = Caveat::NoDelay.of(outcome).or(Caveat::NoTimeouts.of(outcome));
+    caveat.filter(|_| outcome.simulated)
 }
 
 /// The misses without a reason, if they are many and no simulation has priced them.

@@ -43,7 +43,7 @@ fn first_change(outcome: &Outcome) -> i64 {
 
 /// The hit rate of each window, by the gets since the first event.
 fn line(outcome: &Outcome) -> Vec<(i64, f64)> {
-    line_of(outcome, |row| row.misses)
+    line_of(outcome, |row| row.misses + row.failed)
 }
 
 fn line_of(outcome: &Outcome, misses: fn(&Row) -> u64) -> Vec<(i64, f64)> {

@@ -16,11 +16,15 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let estimate =
         why.map(|why| format!("Lost hits are an estimate, because the run cannot be simulated: {why}."));
     let notes = late.into_iter().chain(estimate);
-    // The headline has this one.
+    // The headline has these.
+    let told = [
+        Caveat::UnlikeRecording.of(outcome),
+        super::costs::without_timeouts(outcome),
+    ];
     let caveats = outcome
         .caveats
         .iter()
-        .filter(|caveat| Some(caveat.as_str()) != Caveat::UnlikeRecording.of(outcome));
+        .filter(|caveat| !told.contains(&Some(caveat.as_str())));
     notes.chain(caveats.cloned()).collect()
 }
 

@@ -1,13 +1,15 @@
 /* Draws the report of a run, a comparison of runs, or a run that goes on. */
 const byId = (id) => document.getElementById(id);
 const put = (parent, ...children) => { parent.append(...children); return parent; };
-const rateOf = (row) => (row.hits + row.misses ? row.hits / (row.hits + row.misses) : null);
+const readsOf = (row) => row.hits + row.misses + (row.failed_reads ?? 0);
+const rateOf = (row) => (readsOf(row) ? row.hits / readsOf(row) : null);
 const REASONS = {
   compulsory: "Never stored before", invalidated: "Deleted by a client", expired: "Expired",
   node_cold: "Server empty or away", remapped: "Key moved to another server", evicted: "Evicted for lack of memory",
-  unknown: "Reason unknown",
+  unknown: "Reason unknown", failed: "Failed or timed out",
 };
-const missesOf = (row, reason) => row.misses_by_reason[reason] ?? Object.values(row.misses_by_reason).reduce((left, known) => left - known, row.misses);
+const unknownOf = (row) => Object.values(row.misses_by_reason).reduce((left, known) => left - known, row.misses);
+const missesOf = (row, reason) => (reason === "failed" ? row.failed_reads ?? 0 : row.misses_by_reason[reason] ?? unknownOf(row));
 
 /* A number stays beside its unit. */
 const tied = (text) => text.replace(/(\d) (?=(s|ms|times|reads|points)\b|%)/g, "$1\u00a0");
@@ -65,14 +67,16 @@ function texts(box, rows) {
 
 /* The rows of a run that a chart shows, and their places on its axis. A replay is as fast as the machine, so its axis counts reads.
    A row stands at its end: a fall then begins at the mark that explains it. The text takes its hit rates from whole windows, so a
-   chart of hit rates shows the same windows, if there are enough. Other charts show seconds. */
+   chart of hit rates shows the same windows, if there are enough. Only windows tell failed reads from other failed requests.
+   Other charts show seconds. */
 const WINDOWS_MIN = 10;
 function timeline({ outcome, marks }, isReplay, ofHits = true) {
   const reads = (row) => row.hits + row.misses + row.failed, most = outcome.windows.reduce((most, row) => Math.max(most, reads(row)), 0);
   /* A short row has a handful of requests, and its hit rate is chance. The last window before an event stays, or the fall would begin too early. */
   const isLast = (row) => outcome.measured.events.some((event) => event.at_get === row.first_get + reads(row));
-  const windows = outcome.windows.filter((row) => reads(row) === most || (isLast(row) && reads(row) > most / 10));
-  const rows = isReplay || (ofHits && windows.length >= WINDOWS_MIN) ? windows : outcome.series.filter((row) => row.seconds > .5);
+  const windows = outcome.windows.filter((row) => reads(row) === most || (isLast(row) && reads(row) > most / 10)).map((row) => ({ ...row, failed_reads: row.failed }));
+  const least = windows.some((row) => row.failed > most / 100) ? 2 : WINDOWS_MIN;
+  const rows = isReplay || (ofHits && windows.length >= least) ? windows : outcome.series.filter((row) => row.seconds > .5);
   const times = rows.map((row) => (isReplay ? row.first_get + reads(row) : row.t + row.seconds));
   const events = outcome.measured.events.map((event, i) => ({ at: isReplay ? event.at_get : event.at_seconds, text: marks[i] })).filter((mark) => mark.text);
   const warm = outcome.measured.phases.find((phase) => phase.kind !== "warmup")?.name, first = Math.max(0, rows.findIndex((row) => row.phase === warm));
@@ -83,9 +87,9 @@ function timeline({ outcome, marks }, isReplay, ofHits = true) {
 
 function whyMissed(title, { rows, axis }) {
   const reasons = Object.entries(REASONS).filter(([reason]) => rows.some((row) => missesOf(row, reason)));
-  const share = (reason) => (row) => (rateOf(row) === null ? null : missesOf(row, reason) / (row.hits + row.misses));
+  const share = (reason) => (row) => (rateOf(row) === null ? null : missesOf(row, reason) / readsOf(row));
   /* A reason has the same colour in all charts. */
-  const series = reasons.map(([reason, name]) => ({ name, values: rows.map(share(reason)), tone: Object.keys(REASONS).indexOf(reason) + 1 }));
+  const series = reasons.map(([reason, name]) => ({ name, values: rows.map(share(reason)), tone: reason === "failed" ? "bad" : Object.keys(REASONS).indexOf(reason) + 1 }));
   if (rows.length > 1 && series.length) lines(series.length > 1 ? title : `${title}: ${series[0].name.toLowerCase()}`, { ...axis, unit: "percent", series }, "open");
 }
 
@@ -166,7 +170,7 @@ function draw(data) {
   byId("headline").replaceChildren(...words("span", data.headline).childNodes);
   byId("headline").className = data.headline.length > 80 ? "long" : "";
   byId("large").replaceChildren(...data.large.map(({ name, figure, unit, detail }, i) => put(make("section", null, name ? `card c${toneOf(i)}` : "card"),
-    make("h2", name), put(make("div"), make("b", tied(figure)), " ", make("span", unit)), make("div", tied(detail), "dim"))));
+    make("h2", name), put(make("div"), make("b", tied(figure)), " ", make("span", unit)), put(make("div", null, "dim detail"), ...tied(detail).split(/(?<=,|^Hit rate) /).flatMap((part) => [make("span", part), " "])))));
   byId("headline")[data.is_doubtful ? "after" : "before"](byId("large"));
   byId("answers").replaceChildren(...data.answers.map((one) =>
     put(make("section", null, "card"), make("h2", one.question), ...one.parts.map(([run, text]) => { const made = words("p", text); if (run) made.prepend(make("b", `${run}: `)); return made; }))));

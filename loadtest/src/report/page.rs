@@ -82,30 +82,29 @@ struct Data<'a> {
     runs: Vec<Series<'a>>,
 }
 
+/// The label and the colour of a run's state. A run can meet its thresholds, and still have news that they do not cover.
+fn state(outcome: &Outcome) -> (&'static str, &'static str) {
+    match Verdict::of(outcome) {
+        Verdict::Passed if costs::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
+        Verdict::Passed if costs::down_from_start(outcome).is_some() => ("A server was down", "bad"),
+        Verdict::Passed if costs::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
+        verdict @ Verdict::Passed => (verdict.state(), "good"),
+        verdict @ (Verdict::Void | Verdict::Interrupted) => (verdict.state(), "warn"),
+        verdict => (verdict.state(), "bad"),
+    }
+}
+
 fn is_doubtful(outcome: &Outcome) -> bool {
-    Verdict::of(outcome) != Verdict::Passed
-        || costs::unexpected_stale_reads(outcome) > 0
-        || costs::down_from_start(outcome).is_some()
-        || Caveat::UnlikeRecording.of(outcome).is_some()
+    state(outcome).1 != "good" || Caveat::UnlikeRecording.of(outcome).is_some()
 }
 
 fn of_run(outcome: &Outcome) -> Data<'_> {
-    let verdict = Verdict::of(outcome);
-    let is_stale = verdict == Verdict::Passed && costs::unexpected_stale_reads(outcome) > 0;
+    let (state, mood) = state(outcome);
     Data {
         title: outcome.scenario.clone(),
         headline: headline(outcome),
-        state: if is_stale {
-            "Outdated values"
-        } else {
-            verdict.state()
-        },
-        mood: match verdict {
-            _ if is_stale => "bad",
-            Verdict::Passed => "good",
-            Verdict::Void | Verdict::Interrupted => "warn",
-            _ => "bad",
-        },
+        state,
+        mood,
         large: large::of_run(outcome),
         is_doubtful: is_doubtful(outcome),
         answers: answers(outcome),
@@ -261,7 +260,7 @@ mod former {
 #[cfg(test)]
 mod tests {
     use super::{Series, report};
-    use crate::measure::outcome::{EventSummary, Outcome};
+    use crate::measure::outcome::{EventSummary, Outcome, ThresholdEnd, ThresholdResult};
 
     #[test]
     fn a_restart_of_each_server_has_one_mark_per_server() {
@@ -273,6 +272,31 @@ mod tests {
         }));
         let marks = Series::new(String::new(), &outcome).marks;
         assert_eq!(marks, [None, Some("node1 stopped".to_owned())]);
+    }
+
+    #[test]
+    fn a_run_with_failed_requests_has_not_passed_unless_a_threshold_allows_them() {
+        for (errors, action, expr, expected) in [
+            (70, "mark", "mismatches == 0", "Requests failed"),
+            (5, "outage", "mismatches == 0", "Requests failed"),
+            (5, "mark", "mismatches == 0", "Passed"),
+            (70, "outage", "before.errors == 0", "Requests failed"),
+            (70, "outage", "error_rate < 10%", "Passed"),
+        ] {
+            let mut outcome = Outcome::default();
+            let totals = &mut outcome.measured.run.totals;
+            (totals.offered, totals.done, totals.errors) = (1_000, 1_000 - errors, errors);
+            outcome.measured.events = vec![EventSummary {
+                action: action.to_owned(),
+                ..EventSummary::default()
+            }];
+            outcome.thresholds = vec![ThresholdResult {
+                expr: expr.to_owned(),
+                end: ThresholdEnd::Held,
+                ..ThresholdResult::default()
+            }];
+            assert_eq!(super::state(&outcome).0, expected, "{errors}, {action}, {expr}");
+        }
     }
 
     #[test]

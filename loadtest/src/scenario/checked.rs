@@ -19,6 +19,8 @@ use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
 use crate::former;
 
+/// The share of generated keys or values that may be too large. They are the tail of a distribution, and are cut.
+const OVERSIZED_MAX: f64 = 0.1;
 /// Maximum number of distinct keys in a workload.
 const KEYS_MAX: u64 = 10_000_000;
 /// The smallest allowed `time_scale` factor.
@@ -326,6 +328,26 @@ fn check_load(
             "the shares do not sum to 1",
             "expected get + set + delete = 1",
         );
+    }
+    for (setting, sizes, most, expected) in [
+        (
+            "key_size",
+            &workload.key_size,
+            250.0,
+            "expected at most 250 bytes, the limit of the protocol",
+        ),
+        (
+            "value_size",
+            &workload.value_size,
+            f64::from(1 << 20),
+            "expected at most 1 MiB, the usual limit of an item",
+        ),
+    ] {
+        let share = sizes.0.share_above(most);
+        if share > OVERSIZED_MAX && !matches!(workload.popularity, Popularity::Trace { .. }) {
+            let message = format!("{:.0} % of these sizes are too large", share * 100.0);
+            return places.refuse(&["workload", setting], &message, expected);
+        }
     }
     if let Popularity::Histogram { buckets } = &workload.popularity {
         let keys = buckets

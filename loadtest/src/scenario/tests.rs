@@ -99,6 +99,28 @@ fn a_built_in_is_extended_with_a_trace_or_by_a_cluster_that_runs() {
 }
 
 #[test]
+fn sizes_that_no_server_stores_are_refused_and_a_long_tail_is_not() {
+    for (set, is_refused) in [
+        ("workload.value_size=5000000000", true),
+        ("workload.value_size=2000000", true),
+        ("workload.value_size=uniform:1,2000000", true),
+        ("workload.key_size=251", true),
+        ("workload.value_size=1048576", false),
+        ("workload.value_size=lognormal:100000,1", false),
+        ("workload.key_size=250", false),
+    ] {
+        let told = load("builtin:smoke", &with(&[set]))
+            .err()
+            .map(|mistake| mistake.message);
+        assert_eq!(
+            told.as_ref().map(|told| told.contains("too large")),
+            is_refused.then_some(true),
+            "{set}: {told:?}"
+        );
+    }
+}
+
+#[test]
 fn flags_change_what_the_file_says() {
     let mut overrides = with(&[
         "cluster.nodes=7",

@@ -4,7 +4,7 @@
 use rand::RngExt;
 use rand_distr::{Distribution as _, Exp1, StandardNormal};
 
-use super::seed::Random;
+use super::seed::{Random, stream};
 
 /// A probability distribution. The caller defines the unit.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,6 +90,14 @@ impl Distribution {
         };
         read.filter(|_| amounts.iter().all(|amount| *amount >= 0.0 && amount.is_finite()))
             .ok_or_else(|| NAMES.to_owned())
+    }
+
+    /// Estimates the share of the samples that exceed `most`.
+    pub(crate) fn share_above(&self, most: f64) -> f64 {
+        const SAMPLES: u32 = 1_000;
+        let mut random = stream(0, "share above", 0);
+        let above = (0..SAMPLES).filter(|_| draw(self, &mut random) > most);
+        above.count() as f64 / f64::from(SAMPLES)
     }
 }
 

@@ -294,6 +294,7 @@ fn full_servers_start_full_and_too_little_memory_is_named_first() {
             .starts_with("The replay differs from your recording"),
         "{text}"
     );
+    assert!(text.contains("--memory") && !text.contains("--from"), "{text}");
 }
 
 /// The hit rate depends on the client's pace here. So the twin loses its server while the other cluster is still

@@ -1,12 +1,14 @@
 //! Checks the answers for a made-up fleet.
 
+use std::collections::HashMap;
+
 use cluster::HashKind;
 
 use super::change::{self, Planned};
 use super::evidence::Evidence;
 use super::{sizing, words};
 use crate::command::observe::Contents;
-use crate::forecast::Fleet;
+use crate::forecast::{Change, Fleet, Model};
 use crate::record::about::{About, Server};
 use crate::record::file::Recorded;
 use crate::record::{Found, Seen};
@@ -203,4 +205,55 @@ fn a_recording_reads_the_same_when_it_is_compressed_or_saved_again() {
         assert_eq!((trace.rows.len(), about), (2, Some(evidence().about)), "{form}");
         assert_eq!(found, [Found::Hit, Found::Filled], "{form}");
     }
+}
+
+#[test]
+fn the_dip_of_items_that_expire_within_seconds_is_forecast() {
+    // Clients send 500 gets a second, and items live for 8 s. Returns the key and the result of each get.
+    let run = |expiries: &mut HashMap<u64, u64>, gets: std::ops::Range<u64>| {
+        let read = |get: u64| {
+            let key = mix(get) % (1 << (mix(!get) % 14));
+            let is_hit = expiries.get(&key).is_some_and(|expiry| *expiry > get);
+            if !is_hit {
+                expiries.insert(key, get + 4_000 - mix(get) % 400);
+            }
+            (key, is_hit)
+        };
+        Vec::from_iter(gets.map(read))
+    };
+    let hits = |gets: &[(u64, bool)]| gets.iter().filter(|(_, is_hit)| *is_hit).count() as f64;
+    let mut expiries = HashMap::new();
+    run(&mut expiries, 0..40_000);
+    let recorded = run(&mut expiries, 40_000..60_000);
+    let (mut text, mut evidence) = (trace::HEADER.to_owned(), evidence());
+    evidence.seen.clear();
+    for (row, &(key, is_hit)) in (0..).zip(&recorded) {
+        trace::write_row(
+            &mut text,
+            2 * row,
+            &format!("{key:016x}"),
+            100,
+            Op::Get,
+            (!is_hit).then_some(8),
+        );
+        let found = if is_hit { Found::Hit } else { Found::Filled };
+        evidence.seen.push(Seen { found, group: 1 });
+    }
+    evidence.trace = Trace::of("recording", text.as_bytes()).unwrap();
+    let items = expiries.values().filter(|expiry| **expiry > 60_000).count() as f64;
+    for server in &mut evidence.about.servers {
+        (server.items, server.used) = (items / 2.0, items * 100.0);
+        (server.gets, server.hits) = (10_000.0, hits(&recorded) / 2.0);
+    }
+    let mut halved = expiries.clone();
+    halved.retain(|key, _| mix(*key).is_multiple_of(2));
+    let [unchanged, changed] = [expiries, halved].map(|mut items| hits(&run(&mut items, 60_000..61_000)));
+    let fleet = evidence.fleet().unwrap();
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let first = model.windows(&Change::Restart(0)).unwrap()[0];
+    let (lost, really) = ((fleet.hit_rate - first.hit_rate) * 1_000.0, unchanged - changed);
+    assert!(
+        first.until == 1_000.0 && (lost - really).abs() < really / 3.0,
+        "{lost} in {first:?}, really {really}"
+    );
 }

@@ -90,9 +90,8 @@ fn resize(args: &ResizeArgs) -> Result<Exit, Exit> {
         sentences[1] = of_hashes(&cold);
         sentences.insert(3, format!("The next figures are for {}.", cold[0].0));
     }
-    let difference = Caveat::UnlikeRecording.of(warm_run.1).map(|difference| {
-        format!("{difference} Give --from, --memory and --program the values of your servers.")
-    });
+    let difference = Caveat::UnlikeRecording.of(warm_run.1);
+    let difference = difference.map(|difference| format!("{difference} {}", plan.remedy()));
     let difference = difference.or_else(|| plan.difference(warm.hit_rate_before));
     let before = warm_run
         .1

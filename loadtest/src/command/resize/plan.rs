@@ -36,7 +36,7 @@ const LOST_MAX: f64 = 0.01;
 const TIGHT: f64 = 0.9;
 /// With this share of the keys, a recording counts as complete.
 const WHOLE: f64 = 0.99;
-/// The answer begins with a warning if the hit rate differs this much from that of the recorded servers.
+/// The answer begins with a warning if the hit rate differs this much from that of the recorded servers, beyond chance.
 const DIFFERENCE: f64 = 0.03;
 
 /// One way to change the servers.
@@ -226,6 +226,44 @@ impl<'a> Plan<'a> {
         )
     }
 
+    /// What helps if the replay has another hit rate than its recording. Names only the options that differ from it.
+    pub(super) fn remedy(&self) -> String {
+        let Some(about) = &self.about else {
+            return "Give --from, --memory and --program the values of your servers.".to_owned();
+        };
+        let servers = about.servers.len();
+        let memory =
+            about.sum(|server| server.memory + server.flash) / servers as f64 * about.share_of_keys();
+        let is_other_memory = (self.memory_bytes as f64 - memory).abs() >= MEBIBYTE as f64;
+        let steps = [
+            (
+                self.args.from != servers as u64,
+                format!("Use --from {servers}, as in the recording."),
+            ),
+            (
+                self.args.memory.is_some() && is_other_memory,
+                "Leave out --memory to get the recorded memory.".to_owned(),
+            ),
+            (
+                self.program.is_none() && about.is_memcached(),
+                "Give --program the path of memcached.".to_owned(),
+            ),
+            (
+                self.program.is_some() && !about.is_memcached(),
+                "Leave out --program to get cache-node.".to_owned(),
+            ),
+        ];
+        let steps = Vec::from_iter(
+            steps
+                .into_iter()
+                .filter_map(|(differs, step)| differs.then_some(step)),
+        );
+        match steps.is_empty() {
+            true => "The servers are like yours, but the recording does not show all that they held. The figures can be as far off. Record for longer.".to_owned(),
+            false => steps.join(" "),
+        }
+    }
+
     /// Says so if the hit rate before the change is not that of the whole recorded cluster.
     pub(super) fn difference(&self, before: Option<f64>) -> Option<String> {
         let about = self.about.as_ref()?;
@@ -237,7 +275,9 @@ impl<'a> Plan<'a> {
             true => "The recording has only a part of the keys.",
             false => "The hit rate changed during the recording.",
         };
-        ((before - recorded).abs() > DIFFERENCE).then(|| {
+        // The hit rate before the change is that of a twelfth of the requests.
+        let chance = 2.0 * (recorded * (1.0 - recorded) / (self.requests / 12) as f64).sqrt();
+        ((before - recorded).abs() > DIFFERENCE + chance).then(|| {
             Caveat::UnlikeRecording.with(&format!(
                 ": it hits {} of the reads before the change, and your servers hit {} of all reads. {why}",
                 percent(Some(before)),

@@ -3,7 +3,7 @@
 
 use super::send::Store;
 use super::ttl::earliest_expiry;
-use super::{BACKOFF, BackendRead, EXAMPLES_MAX, Kind, Lookaside, Sight, Ticket, Waiting, Why};
+use super::{BACKOFF, BackendRead, EXAMPLES_MAX, Kind, Lookaside, Return, Sight, Ticket, Waiting, Why};
 use crate::drive::backing_store::Answer;
 use crate::drive::shell::{At, Core as _, Lines};
 use crate::measure::miss_reason::{LastStore, Reason, classify};
@@ -24,11 +24,11 @@ impl Lookaside {
         if self.map.fills_itself {
             self.states[ticket.key as usize].home = self.map.home(ticket.key);
         }
-        if let Some(last) = self.returns.last_mut()
-            && last.took.is_none()
-            && last.node == usize::from(self.map.owners[ticket.key as usize])
-        {
-            last.took = Some(now.saturating_sub(last.started));
+        for (age, one) in self.returns.iter_mut().rev().enumerate() {
+            if !one.has_hit && one.node == usize::from(self.map.owners[ticket.key as usize]) {
+                one.has_hit = true;
+                one.took = (age == 0).then(|| now.saturating_sub(one.started));
+            }
         }
         self.recorder.get(ticket.get, GetEnd::Hit, now);
         self.recorder.served(ticket.intended, ticket.sent, now);
@@ -62,7 +62,9 @@ impl Lookaside {
         if self.map.is_unreachable(ticket.key) && matches!(reason, Reason::Evicted | Reason::Expired) {
             reason = Reason::NodeCold;
         }
-        if state.write_failed && reason == Reason::Evicted {
+        let is_returning =
+            |one: &Return| !one.has_hit && one.node == usize::from(self.map.owners[ticket.key as usize]);
+        if reason == Reason::Evicted && (state.write_failed || self.returns.iter().any(is_returning)) {
             reason = Reason::NodeCold;
         }
         reason

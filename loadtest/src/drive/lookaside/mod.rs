@@ -282,6 +282,8 @@ pub struct Lookaside {
     trace_time: Option<TraceTime>,
     script: Arc<Script>,
     preload: Option<Preload>,
+    /// The place in `script.held` of the next item that is read to keep it.
+    next_kept: Option<usize>,
     /// `None` unless the cluster can change without the run knowing.
     presence: Option<Presence>,
     multiget: usize,
@@ -327,6 +329,8 @@ struct Return {
     node: usize,
     started: Nanos,
     took: Option<Nanos>,
+    /// Until the first hit, routers may still take the node for dead.
+    has_hit: bool,
 }
 
 impl Lookaside {
@@ -346,6 +350,7 @@ impl Lookaside {
             trace_time: None,
             script: Arc::default(),
             preload: None,
+            next_kept: None,
             presence: None,
             multiget: setup.multiget,
             lens_fixed: setup.lens_fixed,

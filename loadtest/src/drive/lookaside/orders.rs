@@ -162,6 +162,7 @@ impl Lookaside {
             node,
             started,
             took: None,
+            has_hit: false,
         });
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Held {
     pub(crate) ttl: u32,
     /// Whether the item is read once after it is stored. Servers evict other items sooner.
     pub(crate) is_read: bool,
+    /// The number of the first request for the key, if the recorded servers evicted other items until then. Else 0.
+    pub(crate) kept_until: u64,
 }
 
 /// What a recording tells beyond its requests.
@@ -44,6 +46,8 @@ pub(crate) struct Script {
     pub(crate) held: Vec<Held>,
     /// For each request, whether a miss stays unfilled. The list repeats with the trace.
     pub(crate) unfilled: Vec<bool>,
+    /// The requests between two reads of the items that must stay until their first request. 0 means no such reads.
+    pub(crate) keep_every: u64,
 }
 
 /// The clock of a trace, and the items that wait for it.
@@ -111,7 +115,9 @@ impl Lookaside {
     pub(super) fn pump_preload(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
         while let Some(preload) = self.preload.as_mut().filter(|_| self.open < PRELOAD_WINDOW) {
             let held = self.script.held.get(preload.next).copied();
-            let Some(Held { key, ttl, is_read }) = held.filter(|_| preload.failures < PRELOAD_FAILURES_MAX)
+            let Some(Held {
+                key, ttl, is_read, ..
+            }) = held.filter(|_| preload.failures < PRELOAD_FAILURES_MAX)
             else {
                 self.preload.take_if(|_| self.open == 0);
                 return;
@@ -131,6 +137,29 @@ impl Lookaside {
             if is_read {
                 lines.get(self.line(key), &self.named, Ticket::unseen(key, now), now);
             }
+        }
+    }
+
+    /// Reads an item that is still to be requested, so that the server keeps it. The recorded servers kept it for
+    /// reads from before the recording, which the replay does not have.
+    pub(super) fn keep_held(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
+        let Script { held, keep_every, .. } = &*self.script;
+        if *keep_every == 0 {
+            return;
+        }
+        // The items that are requested last come first, after those that no request names.
+        if self.issued.is_multiple_of(*keep_every) {
+            self.next_kept = Some(held.partition_point(|held| !held.is_read));
+        }
+        let next = self
+            .next_kept
+            .take()
+            .and_then(|next| Some((next, *held.get(next)?)));
+        if let Some((next, Held { key, .. })) = next.filter(|(_, held)| held.kept_until > self.issued) {
+            self.next_kept = Some(next + 1);
+            self.open += 1;
+            self.name(key, 0);
+            lines.get(self.line(key), &self.named, Ticket::unseen(key, now), now);
         }
     }
 

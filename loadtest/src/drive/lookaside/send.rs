@@ -31,6 +31,7 @@ impl Lookaside {
         self.recorder.offered();
         self.note(&request);
         self.delete_expired(now, lines);
+        self.keep_held(now, lines);
         match request.op {
             Op::Get if self.multiget > 1 => self.issue_multiget(request, intended, now, lines),
             Op::Get => {

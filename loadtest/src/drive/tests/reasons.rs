@@ -61,6 +61,23 @@ fn a_key_that_is_deleted_because_a_write_failed_does_not_count_as_evicted() {
 }
 
 #[test]
+fn a_miss_before_the_router_uses_a_restarted_server_does_not_count_as_evicted() {
+    let space = keys(2);
+    let pace = || Pace::Closed { window: 1 };
+    let (mut bench, mut fakes) = begin(client(replay(&[get(0, &space); 4]), space, pace()), pace(), 1);
+    let mut now = run_dry(&mut bench, &mut fakes, 0);
+    bench.core.expect_return(0, now);
+    // The second get misses, the third shows that the server is in use, and the fourth misses again.
+    for mark in [3, u64::MAX] {
+        fakes[0].items.clear();
+        bench.core.set_mark(mark);
+        now = run_dry(&mut bench, &mut fakes, now);
+    }
+    let reasons = bench.core.recorder.totals().misses_by_reason;
+    assert_eq!((reasons.node_cold, reasons.evicted), (1, 1));
+}
+
+#[test]
 fn every_miss_after_a_change_has_its_reason() {
     let space = keys(100);
     let rows: Vec<Row> = (0..3)

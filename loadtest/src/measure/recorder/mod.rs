@@ -96,7 +96,7 @@ pub struct Recorder {
     /// Number of 1,000-get steps in one measurement window.
     window_steps: usize,
     predicted: Option<Arc<Curves>>,
-    /// Hits and misses since the last call of `take_recent`.
+    /// The hits and the other gets since the last call of `take_recent`.
     recent: (u64, u64),
     /// The latest time that the caller has passed in, and the length of the database's queue at the last tick.
     now: Nanos,
@@ -203,7 +203,10 @@ impl Recorder {
     pub fn get(&mut self, get: u64, end: GetEnd, now: Nanos) {
         let step = self.step_of(get, now);
         match end {
-            GetEnd::Error => step.failed += 1,
+            GetEnd::Error => {
+                step.failed += 1;
+                self.recent.1 += 1;
+            }
             GetEnd::Hit => {
                 step.hits += 1;
                 self.row.row.hits += 1;
@@ -442,7 +445,7 @@ impl Recorder {
         };
         let last = epoch.steps.iter().rev().take(steps);
         let (hits, all) = last.fold((0, 0), |(hits, all), step| {
-            (hits + step.hits, all + step.hits + step.misses)
+            (hits + step.hits, all + step.hits + step.misses + step.failed)
         });
         ratio(hits, all)
     }
@@ -528,8 +531,7 @@ impl Recorder {
             .steps
             .get(..usize::try_from(gets / STEP).ok()?)?;
         let Point { hits, misses, .. } = point(steps);
-        let failed = steps.iter().map(|step| step.failed).sum::<u64>();
-        (hits + misses + failed >= gets)
+        (hits + misses >= gets)
             .then(|| ratio(hits, hits + misses))
             .flatten()
     }
@@ -538,7 +540,8 @@ impl Recorder {
     #[must_use]
     pub fn curves(&self) -> Curves {
         let rates = |epoch: &Epoch| {
-            let rate = |step: &Step| ratio(step.hits, step.hits + step.misses).unwrap_or_default();
+            let rate =
+                |step: &Step| ratio(step.hits, step.hits + step.misses + step.failed).unwrap_or_default();
             epoch.steps.iter().map(rate).collect()
         };
         Curves(self.epochs.iter().map(rates).collect())
@@ -557,14 +560,14 @@ impl Recorder {
         let mut span = open.span.clone();
         let to = open.first_get + span.totals.gets;
         let inside =
-            |row: &&Row| row.first_get >= open.first_get && row.first_get + row.hits + row.misses <= to;
-        let whole = |row: &&Row| row.hits + row.misses >= STEP;
+            |row: &&Row| row.first_get >= open.first_get && row.first_get + row.gets_of_window() <= to;
+        let whole = |row: &&Row| row.gets_of_window() >= STEP;
         let windows = self.windows();
         let rates: Vec<f64> = windows
             .iter()
             .filter(inside)
             .filter(whole)
-            .filter_map(Row::hit_rate)
+            .filter_map(|row| ratio(row.hits, row.gets_of_window()))
             .collect();
         span.hit_rate_min = rates.iter().copied().reduce(f64::min);
         span.hit_rate_max = rates.iter().copied().reduce(f64::max);
@@ -596,7 +599,8 @@ impl Recorder {
             let mut t = epoch.at;
             for (steps, window) in epoch.steps.chunks(self.window_steps).zip(0_u64..) {
                 let since = window * self.window_steps as u64 * STEP;
-                let Point { hits, misses, .. } = point(steps);
+                let sum = |of: fn(&Step) -> u64| steps.iter().map(of).sum::<u64>();
+                let (hits, misses) = (sum(|step| step.hits), sum(|step| step.misses));
                 let ended = ended_at(steps).max(t);
                 let mut misses_by_reason = MissCounts::default();
                 steps.iter().for_each(|step| misses_by_reason.add(&step.reasons));
@@ -616,7 +620,7 @@ impl Recorder {
                     done: hits + misses,
                     hits,
                     misses,
-                    failed: steps.iter().map(|step| step.failed).sum(),
+                    failed: sum(|step| step.failed),
                     misses_by_reason,
                     predicted,
                     ..Row::default()
@@ -655,10 +659,11 @@ impl MissCounts {
     }
 }
 
+/// A failed get counts like a miss, because its client gets no value either.
 fn point(steps: &[Step]) -> Point {
     steps.iter().fold(Point::default(), |sum, step| Point {
         hits: sum.hits + step.hits,
-        misses: sum.misses + step.misses,
+        misses: sum.misses + step.misses + step.failed,
         ..sum
     })
 }
@@ -697,6 +702,31 @@ mod tests {
             recorder.served(now - MS, now - MS, now);
             recorder.answered(now - MS, now + if end == GetEnd::Hit { 0 } else { 9 * MS });
         }
+    }
+
+    #[test]
+    fn a_get_that_fails_lowers_every_hit_rate() {
+        let mut recorder = Recorder::new(1000);
+        recorder.begin_phase(0, "all", "measure");
+        drive(&mut recorder, 2_000, 10);
+        let event = recorder.event(2_000 * MS);
+        for get in 2_000..3_000 {
+            recorder.count(|totals| totals.gets += 1);
+            let end = if get < 2_100 { GetEnd::Hit } else { GetEnd::Error };
+            if end == GetEnd::Error {
+                recorder.failed(true);
+            }
+            recorder.get(get, end, get * MS);
+        }
+        drive(&mut recorder, 2_000, 10);
+        let ((run, _), after) = (recorder.spans(), recorder.after(event, Some(0.9), 0.0));
+        assert_eq!(
+            [run.hit_rate_min, after.minimum, recorder.first(event, 1_000)],
+            [Some(0.1); 3]
+        );
+        assert_eq!((run.totals.hit_rate(), after.fell), (Some(0.74), true));
+        let window = &recorder.windows()[2];
+        assert_eq!([window.hits, window.misses, window.failed], [100, 0, 900]);
     }
 
     #[test]

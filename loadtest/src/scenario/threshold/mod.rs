@@ -19,6 +19,7 @@ use service::nearest;
 use super::{Phase, Threshold};
 use crate::document::diagnostic::one_of;
 use crate::former;
+use crate::measure::caveat::Caveat;
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
 use crate::program;
@@ -127,6 +128,7 @@ pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult
     });
     // Without a simulation, only failed requests show that the machine has changed the counts.
     let is_disturbed = outcome.generator.was_starved && outcome.measured.run.totals.failed() > 0;
+    let ignores_delay = outcome.simulated && Caveat::NoDelay.of(outcome).is_some();
     let judge = |threshold: &Threshold| {
         let (mut end, mut detail) = threshold.condition.judge(outcome);
         let holds_otherwise = |other| threshold.condition.judge(other).0 != ThresholdEnd::Failed;
@@ -136,6 +138,9 @@ pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult
         {
             end = ThresholdEnd::Void;
             detail = format!("the machine was too busy to judge this: {detail}");
+        }
+        if end == ThresholdEnd::Held && ignores_delay && !threshold.condition.is_about_values() {
+            (end, detail) = (ThresholdEnd::Void, "a simulation has no slow network".to_owned());
         }
         ThresholdResult {
             expr: threshold.expr.clone(),

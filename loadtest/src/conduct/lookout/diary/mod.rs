@@ -321,3 +321,6 @@ impl Diary {
         changes.rfind(|notice| notice.action == "seen" && now - notice.at < LEAD[0])
     }
 }
+
+#[cfg(test)]
+mod tests;
