@@ -75,11 +75,14 @@ impl Cluster {
 
     fn wait_for_gets(&self) {
         let gets = || self.counts().iter().sum::<u64>();
-        let wanted = gets() + ALL_KEYS_GETS;
-        eventually(PATIENCE, "all keys are read", || match gets() {
-            gets if gets >= wanted => Ok(()),
-            gets => Err(gets.to_string()),
-        });
+        // In steps, so that a slow machine only has to make progress.
+        let first = gets();
+        for wanted in (1..=10).map(|step| first + step * ALL_KEYS_GETS / 10) {
+            eventually(PATIENCE, "more keys are read", || match gets() {
+                gets if gets >= wanted => Ok(()),
+                gets => Err(gets.to_string()),
+            });
+        }
     }
 }
 
