@@ -1551,3 +1551,13 @@ fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
     ];
     keeps_the_promises_with([31_100_416, 0, 1, 2], cluster, &events);
 }
+
+#[test]
+fn a_pipelined_request_does_not_overtake_a_write_at_the_gutter() {
+    for seed in [41_000_424, 41_001_669] {
+        let plan = Plan::of(seed);
+        assert_eq!(plan.cluster.extra, Extra::Failover);
+        let verdict = Runner::default().run(&plan);
+        assert!(verdict.broken.is_empty(), "{plan}{verdict:?}");
+    }
+}

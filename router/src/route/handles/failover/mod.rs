@@ -343,6 +343,11 @@ impl Route for FailoverRoute {
             if !cx.request.op.is_get() && !cx.explains {
                 self.versions.write(cx.request.key);
                 cx.memo = self.versions.of(cx.request.key, &cx.worker.flushes);
+                // The first child may refuse the client's next request at once. That one must wait for this write,
+                // and not overtake it at a gutter.
+                if self.failures[0].get() > 0 || cx.worker.gutter_keys.find(cx.request.key, None).is_some() {
+                    return Step::Task;
+                }
             }
             return match self
                 .settings
@@ -389,6 +394,7 @@ impl Route for FailoverRoute {
         match pairing.and_then(|pairing| Some((pairing, LeaseUse::of(&RequestRef::from(&request))?))) {
             Some((pairing, used)) => Box::pin(self.paired(pairing, (used, tried.last), request, cx)),
             None if request.op.is_get() => Box::pin(async move { self.ask(tried.last, request, cx).await.1 }),
+            None if tried.last.is_none() => Box::pin(self.write(tried.memo, request, cx)),
             None => Box::pin(self.write_again(tried, request, cx)),
         }
     }

@@ -43,6 +43,29 @@ impl FailoverRoute {
         }
     }
 
+    /// Runs a whole write as a task. `memo` is the key's version.
+    pub(super) async fn write(
+        self: Rc<Self>,
+        memo: u64,
+        request: Rc<OwnedRequest>,
+        cx: TaskContext,
+    ) -> Reply {
+        let first = cx.ask(&self.children[0], &request).await;
+        self.remember(0, first.as_ref());
+        if !self
+            .settings
+            .errors
+            .next_after(first.as_ref(), request.op.group())
+        {
+            self.versions.write(&request.key);
+            if cx.gutter_keys().find(&request.key, None).is_none() {
+                return first;
+            }
+        }
+        let last = Some(first);
+        self.write_again(Tried { last, memo }, request, cx).await
+    }
+
     /// Goes on with a write after the first child has replied, with the key's version from before that in the memo.
     ///
     /// After a timeout, that child may have executed the write, and clients may have seen and replaced its result. The
