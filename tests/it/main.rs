@@ -89,6 +89,7 @@ mod spool;
 mod staleness;
 mod stalled_connections;
 mod surface;
+mod system_names;
 mod systemd_and_compose;
 mod targets;
 mod topology;

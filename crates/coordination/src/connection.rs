@@ -59,6 +59,10 @@ impl Connection {
         })
     }
 
+    pub(crate) const fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
     /// Also returns the connection, if it can carry another request.
     pub(crate) async fn send(mut self, request: Request<'_>) -> io::Result<(Response, Option<Self>)> {
         let kind = match request.method {

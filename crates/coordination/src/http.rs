@@ -2,17 +2,18 @@
 //! connections open, and sends nothing for a while to servers that keep failing or ask for a pause.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use servers::clock;
+use servers::internal::host_name;
 use servers::stream::Stream;
 use servers::tls::{ServerFiles, ServerTls, Tls};
 pub use service::http::Answer;
 use service::http::Request;
-use tokio::net::TcpStream;
 use tokio::runtime::{self, Handle};
 use tokio::time::timeout;
 
@@ -112,7 +113,8 @@ impl Servers {
         for index in (0..self.addresses.len()).map(|turn| (first + turn) % self.addresses.len()) {
             let address = &self.addresses[index];
             let patience = question.patience;
-            let exchange = timeout(patience, self.exchange(index, question));
+            let mut peer = None;
+            let exchange = timeout(patience, self.exchange(index, question, &mut peer));
             match exchange
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -146,6 +148,10 @@ impl Servers {
                     failures.push(format!("{address}: {error}"));
                 }
             }
+            // The name may lead to other servers too.
+            if let Some(peer) = peer.filter(|peer| host_name::avoid(address, *peer)) {
+                self.idle.lock().retain(|(_, kept)| kept.peer() != peer);
+            }
             self.failures.fetch_add(1, Ordering::Relaxed);
         }
         let why = failures.join(", ");
@@ -161,7 +167,13 @@ impl Servers {
         }
     }
 
-    async fn exchange(&self, index: usize, question: Question<'_>) -> io::Result<Response> {
+    /// Sets `peer` to the server that gets the request.
+    async fn exchange(
+        &self,
+        index: usize,
+        question: Question<'_>,
+        peer: &mut Option<SocketAddr>,
+    ) -> io::Result<Response> {
         let request = Request {
             method: question.method,
             path: question.path,
@@ -177,6 +189,7 @@ impl Servers {
             .lock()
             .extract_if(.., |(of, _)| is_prompt && *of == owner)
             .next();
+        *peer = kept.as_ref().map(|(_, connection)| connection.peer());
         // The server may have closed a kept connection. A second try is safe, because all writes are conditional.
         if let Some((_, connection)) = kept
             && let Ok((response, free)) = connection.send(request).await
@@ -184,7 +197,7 @@ impl Servers {
             self.keep(owner, free);
             return Ok(response);
         }
-        let connection = self.connect(&self.addresses[index]).await?;
+        let connection = self.connect(&self.addresses[index], peer).await?;
         let (response, free) = connection.send(request).await?;
         self.keep(owner, free);
         Ok(response)
@@ -198,10 +211,10 @@ impl Servers {
         }
     }
 
-    async fn connect(&self, address: &str) -> io::Result<Connection> {
-        let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
+    async fn connect(&self, address: &str, reached: &mut Option<SocketAddr>) -> io::Result<Connection> {
+        let stream = timeout(REPLY_TIMEOUT, host_name::connect(address)).await??;
         stream.set_nodelay(true)?;
-        let peer = stream.peer_addr()?;
+        let peer = *reached.insert(stream.peer_addr()?);
         let stream: Box<dyn Stream> = match &self.secured {
             None => Box::new(stream),
             Some(Secured { tls, files }) => {

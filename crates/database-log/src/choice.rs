@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::net::lookup_host;
+use servers::internal::host_name;
 use tokio::time::{sleep, timeout};
 
 use super::log::LogStatus;
@@ -17,8 +17,8 @@ use super::url::{DatabaseUrl, Host, Target};
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// The longest time to resolve a name, or to ask a server who it is.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of addresses of one name that are tried.
-const ADDRESSES_MAX: usize = 16;
+/// How long a new choice waits for a lookup before it uses the last addresses of the name.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What a server says about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,11 +81,12 @@ struct Answers {
 }
 
 impl Answers {
-    /// Asks the server at `first` before the others.
+    /// Asks the server at `first` before the others. That is the one in use, so this is a check of where the names lead
+    /// now, and their last addresses do not count.
     async fn collect(url: &DatabaseUrl, asker: &dyn Identify, first: Option<&Host>) -> Self {
         let (mut answers, mut hosts) = (Self::default(), Vec::new());
         for host in &url.hosts {
-            match addresses(host).await {
+            match addresses(host, first.is_none().then_some(LOOKUP_PATIENCE)).await {
                 Ok(found) => hosts.extend(found),
                 Err(error) => answers.fail(error),
             }
@@ -136,16 +137,23 @@ impl Answers {
     }
 }
 
-async fn addresses(host: &Host) -> io::Result<Vec<Host>> {
+/// With `last_after`, a lookup that fails or takes so long gives the last addresses.
+async fn addresses(host: &Host, last_after: Option<Duration>) -> io::Result<Vec<Host>> {
     if host.is_socket() {
         return Ok(vec![host.clone()]);
     }
-    let found = timeout(ANSWER_TIMEOUT, lookup_host((host.name.as_str(), host.port))).await??;
+    let lookup = async {
+        match last_after {
+            Some(patience) => host_name::addresses(&host.name, host.port, patience).await,
+            None => host_name::current_addresses(&host.name, host.port).await,
+        }
+    };
+    let found = timeout(ANSWER_TIMEOUT, lookup).await??;
     let at = |address| Host {
         address: Some(address),
         ..host.clone()
     };
-    Ok(found.take(ADDRESSES_MAX).map(at).collect())
+    Ok(found.into_iter().map(at).collect())
 }
 
 pub(crate) async fn choose(url: &DatabaseUrl, asker: &dyn Identify) -> io::Result<Chosen> {

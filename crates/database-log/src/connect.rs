@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::url::{DatabaseUrl, Host};
+use servers::internal::host_name;
 use servers::plain::keep_alive;
 use servers::stream::Stream;
 use servers::tls::{ServerTls, Tls, Verification};
@@ -19,7 +20,7 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(30);
 pub(crate) async fn tcp(host: &Host) -> io::Result<TcpStream> {
     let stream = match host.address {
         Some(address) => TcpStream::connect(address).await?,
-        None => TcpStream::connect((host.name.as_str(), host.port)).await?,
+        None => host_name::connect(&format!("{}:{}", host.name, host.port)).await?,
     };
     stream.set_nodelay(true)?;
     keep_alive(&stream)?;

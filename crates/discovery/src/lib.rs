@@ -51,7 +51,7 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-use dns::{StubResolver, SystemFiles};
+use dns::{Dns, SystemFiles};
 pub use error::LookupError;
 use key::Keys;
 use kubernetes::Kubernetes;
@@ -69,6 +69,10 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const FAILURES_WITHOUT_PAUSE: u32 = 120;
 /// How often `/etc/hosts` and `/etc/resolv.conf` are checked for changes.
 const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
+/// The most lookups that wait for the system at a time. Each takes a thread.
+const SYSTEM_LOOKUPS_MAX: usize = 64;
+/// How long a name that is not in use stays known after a caller has asked for it, as in a dry run.
+const UNWANTED_LASTS: Duration = Duration::from_secs(30);
 
 /// The error of a lookup whose source lists nothing.
 const EMPTY: &str = "an empty answer";
@@ -82,6 +86,8 @@ pub struct LookupState {
     /// The lookup in flight may be outdated, so repeat it as soon as it returns.
     ask_again: bool,
     failures: u32,
+    /// When a caller last asked for a query that is not in use. `None` for a query in use.
+    unwanted_since: Option<Instant>,
     /// The latest server list, and since when it has been unchanged.
     latest: Option<(Vec<DiscoveredServer>, Instant)>,
     settling: MembershipDamping,
@@ -111,7 +117,7 @@ pub struct Sources {
 type LookupStates = BTreeMap<Query, LookupState>;
 
 struct Querier {
-    dns: Mutex<Result<StubResolver, String>>,
+    dns: Mutex<Dns>,
     kubernetes: Kubernetes,
     keys: Keys,
     clusters: Arc<Clusters>,
@@ -121,7 +127,7 @@ impl Querier {
     /// Creates the clients for the discovery sources. It must be called inside a Tokio runtime.
     fn new(sources: &Sources, clusters: Arc<Clusters>) -> Self {
         Self {
-            dns: Mutex::new(StubResolver::new(sources.dns)),
+            dns: Mutex::new(Dns::new(sources.dns)),
             kubernetes: Kubernetes::new(sources.kubernetes.as_deref(), &sources.tls),
             keys: Keys::new(sources.etcd.clone()),
             clusters,
@@ -130,11 +136,8 @@ impl Querier {
 
     /// Reads `/etc/hosts` and `/etc/resolv.conf` again. If they cannot be read, the resolver stays as it was.
     fn reread_system_files(&self, sources: &Sources) {
-        match StubResolver::new(sources.dns) {
-            Ok(resolver) => {
-                info!("/etc/hosts or /etc/resolv.conf has changed: resolving all names again");
-                *self.dns.lock() = Ok(resolver);
-            }
+        match self.dns.lock().reread(sources.dns) {
+            Ok(()) => info!("/etc/hosts or /etc/resolv.conf has changed: resolving all names again"),
             Err(why) => warn!(
                 why,
                 "cannot use /etc/resolv.conf: keeping the previous DNS settings"
@@ -147,15 +150,15 @@ impl Querier {
         let dns = || self.dns.lock().clone();
         let (found, until) = match query {
             Query::Host(host) => {
-                let (found, until) = dns()?.addresses(host).await?;
+                let (found, until) = dns().host(host).await?;
                 (Answer::addresses(found), until)
             }
             Query::Members(Source::Addresses { host, port }) => {
-                let (found, until) = dns()?.addresses(host).await?;
+                let (found, until) = dns().all_addresses(host).await?;
                 let at = |address| DiscoveredServer::at(SocketAddr::new(address, *port).to_string());
                 (Answer::members(found.into_iter().map(at)), until)
             }
-            Query::Members(Source::Service(name)) => dns()?.members(name).await?,
+            Query::Members(Source::Service(name)) => dns().members(name).await?,
             // Lookups at these discovery sources block until the server list changes, so their answers have
             // no TTL.
             Query::Members(source @ Source::Endpoints { .. }) => {
@@ -222,12 +225,13 @@ impl Resolver {
         self.0.changed.subscribe()
     }
 
-    /// Every query with its lookup state and the answer in use.
+    /// Every query in use with its lookup state and the answer in use.
     pub fn standings(&self) -> Vec<(Query, LookupState, Option<Answer>)> {
         let table = self.table();
         let standings = self.0.standings.lock();
         standings
             .iter()
+            .filter(|(_, standing)| standing.unwanted_since.is_none())
             .map(|(query, standing)| (query.clone(), standing.clone(), table.get(query).cloned()))
             .collect()
     }
@@ -409,7 +413,12 @@ impl Resolver {
 }
 
 fn run(inner: &std::sync::Weak<Inner>, commands: mpsc::UnboundedReceiver<Command>) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = match builder
+        .enable_all()
+        .max_blocking_threads(SYSTEM_LOOKUPS_MAX)
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(error) => {
             warn!(%error, "cannot resolve names");
@@ -464,6 +473,7 @@ async fn keep(inner: &std::sync::Weak<Inner>, mut commands: mpsc::UnboundedRecei
             () = sleep_until(due) => {}
             _ = files_check.tick() => {
                 let Some(inner) = inner.upgrade() else { return };
+                inner.forget_unwanted(clock::now());
                 let found = SystemFiles::now();
                 if found != system_files {
                     system_files = found;
@@ -530,6 +540,33 @@ impl Inner {
         let is_wanted = |name: &str| queries.contains(&Query::Members(Source::Cluster(name.to_owned())));
         self.clusters.keep(is_wanted);
         let _all = self.add(queries.iter().cloned().collect());
+        for state in self.standings.lock().values_mut() {
+            state.unwanted_since = None;
+        }
+    }
+
+    /// Drops the queries that were asked for a while ago, and have not come into use.
+    fn forget_unwanted(&self, now: Instant) {
+        let is_over = |state: &LookupState| {
+            state
+                .unwanted_since
+                .is_some_and(|since| since + UNWANTED_LASTS <= now)
+        };
+        let mut standings = self.standings.lock();
+        let over = Vec::from_iter(
+            standings
+                .extract_if(.., |_, state| is_over(state))
+                .map(|(query, _)| query),
+        );
+        if over.is_empty() {
+            return;
+        }
+        self.edit_table(&standings, |table| {
+            over.iter().for_each(|query| table.forget(query))
+        });
+        drop(standings);
+        let is_over = |name: &str| over.contains(&Query::Members(Source::Cluster(name.to_owned())));
+        self.clusters.keep(|name| !is_over(name));
     }
 
     /// Schedules new queries at once. Returns the queries that have neither an answer nor a failure yet.
@@ -541,8 +578,10 @@ impl Inner {
             .filter(|query| {
                 let standing = standings.entry(query.clone()).or_insert_with(|| LookupState {
                     due: Some(clock::now()),
+                    unwanted_since: Some(clock::now()),
                     ..LookupState::default()
                 });
+                standing.unwanted_since = standing.unwanted_since.map(|_| clock::now());
                 standing.failures == 0 && !table.knows(query)
             })
             .collect()
@@ -678,11 +717,27 @@ mod tests {
         ] {
             let resolver = Resolver::new(Sources::default());
             let query = Query::Members(Source::Key("/servers".to_owned()));
-            resolver.0.add(vec![query.clone()]);
+            resolver.0.want(&[query.clone()].into());
             resolver.0.record_answer(&query, Err(error.clone()));
             assert_eq!(resolver.0.due().is_some(), is_repeated, "{error}");
             assert_eq!(resolver.standings()[0].1.last_error, Some(error.to_string()));
         }
+    }
+
+    #[test]
+    fn a_name_that_does_not_come_into_use_is_hidden_and_then_forgotten() {
+        let resolver = Resolver::new(Sources::default());
+        let [used, tried] = ["cache-1", "cahce-2"].map(|name| Query::Host(name.to_owned()));
+        resolver.0.want(&[used.clone()].into());
+        resolver.0.add(vec![used.clone(), tried.clone()]);
+        for query in [&used, &tried] {
+            let answer = Answer::addresses([[127, 0, 0, 1].into()]);
+            resolver.0.record_answer(query, Ok((answer, clock::now())));
+        }
+        assert_eq!(resolver.standings().len(), 1);
+        resolver.0.forget_unwanted(clock::now() + super::UNWANTED_LASTS);
+        assert!(resolver.table().knows(&used) && !resolver.table().knows(&tried));
+        assert_eq!(resolver.0.standings.lock().len(), 1);
     }
 
     #[test]

@@ -135,6 +135,10 @@ impl Table {
         self.0.get(query)
     }
 
+    pub(crate) fn forget(&mut self, query: &Query) {
+        self.0.remove(query);
+    }
+
     /// Drops the answers to queries that are not in `wanted`.
     pub(crate) fn keep(&mut self, wanted: &BTreeSet<Query>) {
         self.0.retain(|query, _| wanted.contains(query));

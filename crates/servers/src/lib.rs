@@ -25,6 +25,7 @@
 
 pub use host::clock;
 
+mod host_name;
 pub mod login;
 pub mod stream;
 
@@ -41,3 +42,12 @@ pub mod selection;
 
 pub mod key_list;
 pub mod proxy;
+
+/// Items that only Hearth's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    /// Host names, as the system resolves them.
+    pub mod host_name {
+        pub use crate::host_name::{addresses, ask_system, avoid, connect, current_addresses};
+    }
+}
