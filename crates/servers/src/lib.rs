@@ -39,6 +39,7 @@ pub mod plain;
 mod spool;
 
 pub mod selection;
+mod unsent;
 
 pub mod key_list;
 pub mod proxy;
@@ -46,6 +47,8 @@ pub mod proxy;
 /// Items that only Hearth's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::unsent::wait_for_unsent_replies;
+
     /// Host names, as the system resolves them.
     pub mod host_name {
         pub use crate::host_name::{addresses, ask_system, avoid, connect, current_addresses};

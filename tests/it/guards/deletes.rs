@@ -137,3 +137,38 @@ fn a_key_of_hearth_top_can_be_pasted() {
     let top: Value = serde_json::from_str(&scrape::get(router.process.admin(), "/cluster").1).expect("JSON");
     assert!(top["traffic"]["keys"].to_string().contains("café:menu"), "{top}");
 }
+
+#[test]
+fn a_prefix_delete_waits_for_the_items_that_memcached_is_sending() {
+    if !super::available(Program::Memcached) {
+        return;
+    }
+    let server = Process::start(Program::Memcached, &["-m", "256", "-t", "1"]);
+    let router = Router::before(server.addr(), &[]);
+    let (mut direct, pages) = (Client::connect(server.addr()), keys("shop:", 4));
+    for key in &pages {
+        router.client().set(key, vec![b'x'; 500_000]);
+    }
+    // The reply is larger than the buffers of any socket, and each of its keys is also near its end.
+    let mut slow = Client::connect(server.addr());
+    assert!(
+        slow.ask(&format!("get {}", vec![pages.join(" "); 50].join(" ")))
+            .starts_with("VALUE")
+    );
+    let (status, said) = scrape::post(router.process.admin(), "/keys/delete", r#"{"prefix": "shop:"}"#);
+    assert_eq!(status, 200, "{said}");
+    eventually(PATIENCE, "the router names the client", || {
+        match router.process.stderr() {
+            log if log.contains("slow to read") => Ok(()),
+            log => Err(log),
+        }
+    });
+    assert_eq!(hits(&mut router.client(), &pages), 0);
+    drop(slow);
+    eventually(PATIENCE, "the items are deleted", || {
+        match hits(&mut direct, &pages) {
+            0 => Ok(()),
+            left => Err(format!("{left} are left")),
+        }
+    });
+}

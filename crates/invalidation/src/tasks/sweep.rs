@@ -8,6 +8,7 @@ use client::{ReplyKind, Version};
 use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::clock;
+use servers::internal::wait_for_unsent_replies;
 use servers::key_list::{InspectError, KeyList, listed_key};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
@@ -254,7 +255,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
     }
 
     /// Lists the keys until two lists in a row have nothing to delete. memcached's list can miss an item that
-    /// moves between its queues, as many do soon after they were stored.
+    /// moves between its queues, as many do soon after they were stored. It also misses an item that is part of an
+    /// unsent reply, so no such reply may last from one of the two lists to the other.
     async fn delete_due(&self) -> Result<u64, InspectError> {
         let mut listing = (self.connect)().await?;
         let mut deleting = (self.connect)().await?;
@@ -268,7 +270,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
             _ => None,
         };
         let (mut all, mut was_clean) = (0, false);
-        for _ in 0..LISTS_MAX {
+        for round in 0..LISTS_MAX {
             let deleted = self.delete_listed(&mut listing, &mut deleting, receipts).await?;
             all += deleted;
             if host::without(host::Rule::KeysAreListedAgain) {
@@ -279,6 +281,10 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
                     break;
                 }
                 sleep(MOVED_WITHIN).await;
+            }
+            // A server that keeps getting such keys never has a list without them, so the first round waits too.
+            if (deleted == 0 || round == 0) && self.kind == Some(Kind::Memcached) {
+                wait_for_unsent_replies(&mut deleting).await?;
             }
             was_clean = deleted == 0;
         }

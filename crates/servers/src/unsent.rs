@@ -1,0 +1,52 @@
+//! Waits for the replies that memcached is sending. Its key list leaves out each item that is part of such a reply.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::plain::Connection;
+
+/// The pauses between the looks at a server's connections, in milliseconds. After the last one, the wait fails.
+const PAUSES_MS: [u64; 12] = [5, 10, 20, 40, 80, 150, 300, 500, 1000, 1000, 1000, 1000];
+
+/// Returns when each connection that is in the middle of a reply has been seen without one. Connections that begin a
+/// reply later do not count, so the wait also ends on a busy server.
+pub async fn wait_for_unsent_replies(connection: &mut Connection) -> io::Result<()> {
+    #[cfg(feature = "simulation")]
+    if host::simulation::is_running() {
+        return Ok(());
+    }
+    let (mut clients, mut pauses) = (receivers(connection).await?, PAUSES_MS.into_iter());
+    while let Some((_, client)) = clients.first() {
+        let Some(pause) = pauses.next() else {
+            warn!(
+                client,
+                "memcached does not list the items that a client is slow to read, so they cannot be deleted: stop that client"
+            );
+            return Err(io::Error::other(format!(
+                "its key list leaves out the items that the client {client} is slow to read: stop that client"
+            )));
+        };
+        sleep(Duration::from_millis(pause)).await;
+        clients = &clients & &receivers(connection).await?;
+    }
+    Ok(())
+}
+
+/// The number and the address of each connection whose reply is not sent yet.
+async fn receivers(connection: &mut Connection) -> io::Result<BTreeSet<(String, String)>> {
+    let stats = match connection.stats_of(b"conns").await {
+        // A server that refuses the command offers no other way to know.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => HashMap::new(),
+        stats => stats?,
+    };
+    let sending = stats.iter().filter(|(_, state)| *state == "conn_mwrite");
+    let numbers = sending.filter_map(|(name, _)| name.strip_suffix(":state"));
+    let address = |number: &str| stats.get(&format!("{number}:addr")).cloned().unwrap_or_default();
+    Ok(numbers
+        .map(|number| (number.to_owned(), address(number)))
+        .collect())
+}
