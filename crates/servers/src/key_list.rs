@@ -148,7 +148,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     /// Reads the list at full speed, and keeps the lines that are `wanted` for [`Self::next`]. While a slow reader has
     /// memcached's list, any other request for a list blocks a thread of that server.
     ///
-    /// If `folder` has no room for all lines, the rest stays with the server, and is not filtered.
+    /// If neither `folder` nor a temporary folder has room for all lines, the rest stays with the server, and is not filtered.
     pub async fn read_ahead(
         &mut self,
         folder: &Path,
