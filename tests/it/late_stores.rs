@@ -389,3 +389,50 @@ fn a_reload_of_the_rules_changes_which_keys_are_protected() {
         });
     }
 }
+
+#[test]
+fn late_stores_are_dropped_after_the_clock_of_a_router_was_corrected() {
+    let library = format!(
+        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+        std::env::consts::ARCH
+    );
+    if fs::metadata(&library).is_err() {
+        return crate::skipped("a corrected clock", "no libfaketime");
+    }
+    let folder = TempDir::new().expect("a scratch folder");
+    let [clock, next, rules] =
+        ["clock", "next", "rules"].map(|it| folder.path().join(it).display().to_string());
+    fs::write(&rules, format!("repeat_after = '0s'\n{RULES}")).expect("written");
+    for offset in ["-300", "+300"] {
+        fs::write(&clock, offset).expect("written");
+        let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+        let address = server.addr().to_string();
+        let args = [
+            &["-t", "1", "--sharded", &address, "--invalidation-rules", &rules][..],
+            &PATIENT,
+        ]
+        .concat();
+        let wrong_clock = [
+            ("LD_PRELOAD", library.as_str()),
+            ("FAKETIME_TIMESTAMP_FILE", &clock),
+            ("FAKETIME_NO_CACHE", "1"),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ];
+        let routers = [&wrong_clock[..], &[]].map(|env| Process::start_with_env(Program::Router, &args, env));
+        let [right_time, wrong_time] = [1, 0].map(|it| Client::connect(routers[it].addr()).stat("time"));
+        assert!(wrong_time.abs_diff(right_time) > 100, "libfaketime has no effect");
+        fs::write(&next, "+0").expect("written");
+        fs::rename(&next, &clock).expect("renamed");
+        for (id, [reader, deleter]) in [[0, 1], [1, 0]].into_iter().enumerate() {
+            let (mut client, key) = (Client::connect(routers[reader].addr()), format!("user:{id}"));
+            assert_eq!(client.get(&key), None);
+            let event = json!({"op": "c", "after": {"id": id}, "source": {"table": "users"}});
+            assert_eq!(
+                scrape::post(routers[deleter].admin(), "/changes", &event.to_string()).0,
+                200
+            );
+            client.set(&key, "old");
+            assert_eq!(client.get(&key), None, "{offset}: {key}");
+        }
+    }
+}

@@ -164,6 +164,12 @@ impl Process {
     /// Starts `program` on a free port of 127.0.0.1 with `args` added, and waits until it accepts connections.
     #[track_caller]
     pub fn start(program: Program, args: &[&str]) -> Self {
+        Self::start_with_env(program, args, &[])
+    }
+
+    /// Like [`Self::start`], with these environment variables added.
+    #[track_caller]
+    pub fn start_with_env(program: Program, args: &[&str], env: &[(&str, &str)]) -> Self {
         let port = ports::unused().to_string();
         let admin = format!("127.0.0.1:{}", ports::unused());
         let listen: &[&str] = match program {
@@ -175,7 +181,7 @@ impl Process {
             Program::Loadtest => &[],
         };
         let args: Vec<&str> = listen.iter().chain(args).copied().collect();
-        match Self::try_start(program, &args) {
+        match Self::spawn(program, &args, env) {
             Ok(process) => process,
             Err(error) => panic!("{program:?} {args:?} did not start: {error}"),
         }
@@ -193,6 +199,10 @@ impl Process {
 
     /// Starts `program` with exactly `args`.
     pub fn try_start(program: Program, args: &[&str]) -> Result<Self, String> {
+        Self::spawn(program, args, &[])
+    }
+
+    fn spawn(program: Program, args: &[&str], env: &[(&str, &str)]) -> Result<Self, String> {
         let scratch = TempDir::new().map_err(|error| format!("scratch folder: {error}"))?;
         let stderr =
             File::create(scratch.path().join("stderr")).map_err(|error| format!("stderr file: {error}"))?;
@@ -205,6 +215,7 @@ impl Process {
             .stderr(stderr);
         command
             .env("MEMCACHED_PORT_FILENAME", &port_file)
+            .envs(env.iter().copied())
             .env_remove("RUST_LOG");
         let child = command.spawn().map_err(|error| format!("spawn: {error}"))?;
         let mut process = Self {

@@ -19,7 +19,7 @@ pub fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
 }
 
-/// Returns the current Unix time, for timestamps that are shown to people.
+/// Returns the current Unix time, for timestamps that people or other machines read. It jumps when the clock is corrected.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
 pub fn unix() -> Duration {
     #[cfg(feature = "simulation")]

@@ -123,8 +123,9 @@ impl Notes {
         }
     }
 
+    /// Other routers compare this time with theirs, so it follows a clock that is corrected. The worker's time does not.
     pub(super) fn now(&self) -> Millis {
-        self.worker.unix_us() / 1000
+        Millis::try_from(host::clock::unix().as_millis()).unwrap_or(Millis::MAX)
     }
 
     /// Builds the request that reads the marker of `key` for the client with the address hash `from`.
