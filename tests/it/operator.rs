@@ -194,6 +194,10 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
             format!("add n2=localhost:{} --yes", first.port()),
             "the server n0",
         ),
+        (
+            format!("replace n0=localhost:{} --yes", first.port()),
+            "needs no replacement",
+        ),
         (format!("add n2={} --dry-run", router.addr()), "of the router"),
         (format!("add n2={} --dry-run", router.admin()), "of the router"),
         (

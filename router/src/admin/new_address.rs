@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use coordination::records::Addresses;
 use futures_util::future::join_all;
@@ -36,6 +37,17 @@ pub(super) async fn check(admin: &Admin, before: &PoolView, after: &PoolView) ->
             all.find(|(other, theirs)| other.name != new.name && !theirs.is_disjoint(addresses))
         {
             return Err(format!("{address} is the address of the server {}", same.name));
+        }
+        // The server would be emptied, and the operator would be advised to switch it off. If the old name leads
+        // nowhere, its IP address may have gone to a new server.
+        let is_there = |old: &&Arc<Server>| old.at.iter().any(|at| addresses.contains(at));
+        for old in before.pool.servers.iter().filter(is_there) {
+            if !socket_addresses(old).await.is_disjoint(addresses) {
+                return Err(format!(
+                    "{address} is another way to write {}, the address of the server {}: it needs no replacement",
+                    old.address, old.name
+                ));
+            }
         }
         if let Some(router) = router_at(admin, new, addresses).await {
             return Err(format!(
