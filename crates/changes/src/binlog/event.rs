@@ -192,7 +192,7 @@ impl Parser {
                     .take(17)
                     .and_then(|_| bytes.uint(7))
                     .map(|time| time & ((1 << 55) - 1));
-                let (tag, server) = (Tag::default(), 0);
+                let (tag, server) = (Tag::default().of_uuid(source), 0);
                 let gtid = Gtid {
                     source,
                     tag,
@@ -291,7 +291,7 @@ fn tagged_gtid(mut bytes: Bytes<'_>) -> Option<Event> {
             _ => drop(bytes.varint()?),
         }
     }
-    let server = 0;
+    let (tag, server) = (tag.of_uuid(source), 0);
     let gtid = Gtid {
         source,
         tag,

@@ -15,21 +15,31 @@ const RANGES_MAX: usize = 10_000;
 
 /// The tag of a MySQL GTID, in lower case. Most GTIDs have the empty tag.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Tag([u8; TAG_MAX_BYTES]);
+pub struct Tag {
+    text: [u8; TAG_MAX_BYTES],
+    /// Marks a source that is a UUID although it is as small as a domain of MariaDB.
+    is_of_small_uuid: bool,
+}
 
 impl Tag {
     pub(super) fn new(text: &[u8]) -> Option<Self> {
         let mut tag = Self::default();
-        tag.0.get_mut(..text.len())?.copy_from_slice(text);
-        tag.0.make_ascii_lowercase();
+        tag.text.get_mut(..text.len())?.copy_from_slice(text);
+        tag.text.make_ascii_lowercase();
         let is_valid = text
             .iter()
             .all(|letter| letter.is_ascii_alphanumeric() || *letter == b'_');
         is_valid.then_some(tag)
     }
 
+    /// This tag in a GTID of the MySQL server `uuid`.
+    pub(super) const fn of_uuid(mut self, uuid: u128) -> Self {
+        self.is_of_small_uuid = uuid <= DOMAIN_MAX;
+        self
+    }
+
     fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0)
+        std::str::from_utf8(&self.text)
             .unwrap_or_default()
             .trim_end_matches('\0')
     }
@@ -61,7 +71,7 @@ impl Gtid {
     }
 
     const fn is_of_mariadb(&self) -> bool {
-        self.source <= DOMAIN_MAX
+        self.source <= DOMAIN_MAX && !self.tag.is_of_small_uuid
     }
 
     /// The source and the tag. Numbers are unique only among the transactions that have both in common.
@@ -105,7 +115,7 @@ fn ranges(text: &str) -> Option<Vec<(u64, Gtid)>> {
             first.parse().ok().filter(|first| *first <= number)?,
             Gtid {
                 source,
-                tag,
+                tag: tag.of_uuid(source),
                 server,
                 number,
             },
@@ -244,7 +254,7 @@ impl Gtids {
     /// Encodes the GTID set as a MySQL replica sends it. See `Gtid_set::encode` in MySQL's source.
     #[must_use]
     pub fn encoded(&self) -> Vec<u8> {
-        let has_tags = self.iter().any(|gtid| gtid.tag != Tag::default());
+        let has_tags = self.iter().any(|gtid| !gtid.tag.as_str().is_empty());
         let count = self.0.len() as u64;
         // The format with tags has its version, 1, in the first and the last byte of the count.
         let count = if has_tags { 1 << 56 | count << 8 | 1 } else { count };
@@ -314,6 +324,17 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::{Executed, Gtid, Gtids, Tag};
+
+    #[test]
+    fn a_small_uuid_is_no_domain_of_mariadb() {
+        let text = "00000000-0000-0000-0000-000000000001:1-2:7,00000000-0000-0000-0000-000000000001:tag:4";
+        let set = Gtids::parse(text).expect("valid");
+        assert_eq!(set.to_string(), text);
+        let has = |gtid: &str| set.contains(Gtid::parse(gtid).expect("valid"));
+        assert!(has("00000000-0000-0000-0000-000000000001:7"));
+        assert!(!has("00000000-0000-0000-0000-000000000001:5") && !has("1-0-7"));
+        assert_eq!(Gtids::parse("1-0-7").expect("valid").to_string(), "1-0-7");
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
