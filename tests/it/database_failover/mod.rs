@@ -1,6 +1,7 @@
 //! After a database failover, the router deletes the keys of rows that changed in the meantime. If it cannot
 //! identify those rows, it deletes all keys that the rules cover.
 
+mod galera;
 mod replicas;
 mod restores;
 mod switchover;

@@ -6,6 +6,7 @@
 mod catalog;
 mod columns;
 mod connection;
+mod galera;
 mod prepared;
 mod queries;
 mod reader;

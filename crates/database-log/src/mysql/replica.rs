@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use super::connection::{Connection, Flavor, code};
+use super::galera::{self, Member};
 use super::queries::Queries;
 use super::start::Server;
 use crate::choice::Identity;
@@ -18,6 +19,7 @@ fn is_on(value: &str) -> bool {
 pub(super) async fn identify(connection: &mut Connection) -> io::Result<Identity> {
     const QUERY: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN \
         ('hostname', 'port', 'socket', 'server_id', 'server_uuid', 'read_only', 'innodb_read_only')";
+    galera::expect_working(connection).await?;
     let (mut parts, mut is_read_only) = (Vec::new(), false);
     for row in connection.query(QUERY).await? {
         match &row[..] {
@@ -83,6 +85,7 @@ impl State {
 pub(super) struct Replica {
     query: &'static str,
     logs_replicated: bool,
+    is_galera: bool,
 }
 
 impl Replica {
@@ -101,6 +104,7 @@ impl Replica {
         Ok(Self {
             query,
             logs_replicated,
+            is_galera: server.is_galera(),
         })
     }
 
@@ -110,6 +114,11 @@ impl Replica {
         queries: &Queries,
         has_own_writes: bool,
     ) -> io::Result<Result<Duration, &'static str>> {
+        if self.is_galera
+            && let Some(why) = Member::read(queries).await?.why_behind(self.logs_replicated)
+        {
+            return Ok(Err(why));
+        }
         let is_read_only = is_on(&queries.one("SELECT @@global.read_only").await?);
         let sources = match queries.rows_with_names(self.query).await {
             Ok((names, rows)) => sources(&names, &rows),
@@ -122,6 +131,10 @@ impl Replica {
             }
             Err(error) => return Err(error),
         };
+        // A read-only member gets its changes from the cluster.
+        if self.is_galera && sources == Sources::None {
+            return Ok(Ok(Duration::ZERO));
+        }
         let state = State {
             sources,
             is_read_only,

@@ -7,11 +7,14 @@ use changes::binlog::{Gtid, Gtids};
 use serde::{Deserialize, Serialize};
 
 use super::connection::{Flavor, Start, code};
+use super::galera::Member;
 use super::prepared::Prepared;
 use super::queries::Queries;
 use crate::positions::Position;
 
 const SYNTAX_ERROR: u16 = 1064;
+/// The beginning of the name of a Galera member.
+const GALERA: &str = "Galera member ";
 
 /// The log position at which the router resumes after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +108,10 @@ impl Server {
             true => (Flavor::MariaDb, "SELECT concat(@@hostname, '/', @@server_id)"),
             false => (Flavor::MySql, "SELECT @@server_uuid"),
         };
-        let name = queries.one(name).await?;
+        let name = match Member::find(queries).await? {
+            Some(member) => format!("{GALERA}{}", member.run()),
+            None => queries.one(name).await?,
+        };
         let id = queries
             .one("SELECT @@server_id")
             .await?
@@ -121,6 +127,10 @@ impl Server {
             flavor,
             status_query,
         })
+    }
+
+    pub(super) fn is_galera(&self) -> bool {
+        self.name.starts_with(GALERA)
     }
 
     pub(super) async fn written(&self, queries: &Queries) -> io::Result<Written> {
@@ -212,6 +222,14 @@ impl Server {
         end: &Saved,
         queries: &Queries,
     ) -> io::Result<Result<(Saved, Start), String>> {
+        // Each member may number the transactions in its own way. After a restart, a member may have got them as a copy
+        // of the data, which is not in its log.
+        if from.server != self.name && (self.is_galera() || from.server.starts_with(GALERA)) {
+            return Ok(Err(format!(
+                "{} has taken over from {}, and their logs cannot be compared",
+                self.name, from.server
+            )));
+        }
         let seen = from.seen.clone().unwrap_or_default();
         let has_seen = self.has_all(&seen.gtids, end, queries).await?;
         let mut next = Saved {
