@@ -22,6 +22,31 @@ fn router(admin: &[&str]) -> Process {
 /// A `POST /topology` body that moves the pool to another server that does not exist.
 const MOVE: &str = r#"{"servers": ["n0=127.0.0.1:2"], "force": true}"#;
 
+/// The `code` of an error.
+#[track_caller]
+fn code(body: &str) -> String {
+    let error: serde_json::Value = serde_json::from_str(body).expect(body);
+    error["code"].as_str().expect(body).to_owned()
+}
+
+#[test]
+fn every_error_has_a_code() {
+    let router = router(&["--admin", "127.0.0.1:0"]);
+    let routes = include_str!("../surface/routes.txt").lines();
+    let paths = routes.filter_map(|line| line.split(' ').find(|word| word.starts_with('/')));
+    // These answer probes in plain text, or end the router.
+    let paths = paths.filter(|path| !["/readyz", "/drain", "/leave"].contains(path));
+    let mut errors = 0;
+    for path in paths.chain(["/nothing"]) {
+        for (method, body) in [("GET", ""), ("POST", "{"), ("POST", "{}"), ("PUT", "")] {
+            let (status, said) =
+                scrape::request(router.admin(), method, &format!("{path}?range=x"), "", body);
+            errors += usize::from(status >= 400 && !code(&said).is_empty());
+        }
+    }
+    assert!(errors > 50, "{errors}");
+}
+
 #[test]
 fn no_web_page_can_change_a_router_or_read_its_configuration() {
     let mut router = router(&["--admin", "127.0.0.1:0"]);
@@ -47,7 +72,11 @@ fn no_web_page_can_change_a_router_or_read_its_configuration() {
             ("GET", "/config", ""),
         ] {
             let (status, body) = scrape::request(admin, method, path, headers, body);
-            assert_eq!(status, 403, "{why}: {method} {path}: {body}");
+            assert_eq!(
+                (status, &*code(&body)),
+                (403, "forbidden"),
+                "{why}: {method} {path}"
+            );
         }
     }
     let (_, topology) = scrape::get(admin, "/topology");
@@ -87,7 +116,7 @@ fn a_port_that_others_can_reach_takes_changes_with_a_token_only() {
         let change = |headers: &str| scrape::request(router.admin(), "POST", "/topology", headers, MOVE);
         let (status, body) = change("");
         assert!(
-            status == 401 && body.contains("Bearer"),
+            status == 401 && body.contains("Bearer") && code(&body) == "unauthorized",
             "{address}: {status} {body}"
         );
         assert_eq!(change("Authorization: Bearer a-guess-of-some-length\r\n").0, 401);

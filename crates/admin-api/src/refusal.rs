@@ -25,6 +25,10 @@ pub enum Code {
     Conflict,
     /// The same request may succeed later.
     Unavailable,
+    /// The request lacks the admin token, or has a wrong one.
+    Unauthorized,
+    /// The admin address takes no such request from this origin, for this host, or without a token of its own.
+    Forbidden,
     #[default]
     #[serde(other)]
     Other,

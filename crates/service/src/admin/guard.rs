@@ -113,16 +113,21 @@ pub(super) async fn admit(State(guard): State<Arc<Guard>>, request: Request, nex
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        let status = match self {
-            Self::NoToken => StatusCode::UNAUTHORIZED,
-            Self::ForeignOrigin | Self::ForeignHost | Self::Open => StatusCode::FORBIDDEN,
+        let (status, code) = match self {
+            Self::NoToken => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            Self::ForeignOrigin | Self::ForeignHost | Self::Open => (StatusCode::FORBIDDEN, "forbidden"),
         };
         let headers = [
             (header::CONTENT_TYPE, "application/json"),
             (header::WWW_AUTHENTICATE, "Bearer"),
         ];
         // The error messages contain no character that needs escaping in JSON.
-        (status, headers, format!("{{\"error\": \"{self}\"}}\n")).into_response()
+        (
+            status,
+            headers,
+            format!("{{\"error\": \"{self}\", \"code\": \"{code}\"}}\n"),
+        )
+            .into_response()
     }
 }
 

@@ -24,7 +24,10 @@ pub fn history(wanted: HistoryQuery, history: &History) -> Response {
         Ok(Query(Wanted { range })) => json(StatusCode::OK, &history.view(range)),
         Err(_) => {
             let error = "expected ?range=hour, ?range=day or ?range=week";
-            json(StatusCode::BAD_REQUEST, &serde_json::json!({"error": error}))
+            json(
+                StatusCode::BAD_REQUEST,
+                &serde_json::json!({"error": error, "code": "invalid"}),
+            )
         }
     }
 }
@@ -37,7 +40,10 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
     ];
     match serde_json::to_string(body) {
         Ok(text) => (status, headers, text + "\n").into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        Err(error) => {
+            let body = serde_json::json!({"error": error.to_string(), "code": "unavailable"});
+            (StatusCode::INTERNAL_SERVER_ERROR, headers, format!("{body}\n")).into_response()
+        }
     }
 }
 
