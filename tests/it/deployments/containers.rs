@@ -168,6 +168,7 @@ fn the_names_in_the_image_are_links_to_its_program() {
         "memcached",
         "mcrouter",
         "ready",
+        "run.sh",
     ] {
         let target = fs::read_link(root.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(target, Path::new("/hearth"), "{name}");
