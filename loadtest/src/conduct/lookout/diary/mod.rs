@@ -21,13 +21,8 @@ const CALM_SECONDS: f64 = 1.0;
 /// The routers' counts of reasons are up to this many seconds old.
 const COUNTS_AGE_SECONDS: f64 = 3.0;
 /// The results in a router's `stats servers` that mean that a server was not available.
-const UNAVAILABLE: [&str; 5] = [
-    "tko",
-    "connect_timeout",
-    "timeout",
-    "deadline_exceeded",
-    "drained",
-];
+/// `deadline_exceeded` is not among them: such requests were never sent, because the server was busy.
+const UNAVAILABLE: [&str; 4] = ["tko", "connect_timeout", "timeout", "drained"];
 /// The results that show that a server has worked.
 const SERVED: [&str; 4] = ["found", "notfound", "stored", "deleted"];
 /// A restart or a flush that is reported within this many seconds after a server's return belongs to its outage.
