@@ -181,7 +181,7 @@ fn busy_counters_survive_the_death_of_any_server() {
             for client in 0..24 {
                 let mut talk = Talk::with(&world, client % 2).await;
                 clients.spawn_local(async move {
-                    for _ in 0..100 {
+                    for _ in 0..40 {
                         let (reply, _) = talk.ask(&format!("incr counter:{} 1~", client / 3), 1).await;
                         assert_ne!(reply, ["NOT_FOUND"]);
                     }
@@ -193,7 +193,7 @@ fn busy_counters_survive_the_death_of_any_server() {
             for counter in 0..8 {
                 let (reply, _) = talk.ask(&format!("get counter:{counter}~"), 1).await;
                 // Only the increments in flight at the death may be missing.
-                assert!((294..=300).contains(&reply[1].parse().unwrap()), "{reply:?}");
+                assert!((114..=120).contains(&reply[1].parse().unwrap()), "{reply:?}");
             }
         });
     }

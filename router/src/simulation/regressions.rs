@@ -912,9 +912,20 @@ fn seeds_that_once_failed_pass() {
             "a delete succeeded when the network returned, by former routes",
         ),
     ] {
-        let verdict = Runner::default().run(&Plan::of(seed));
+        // These seeds have failed without the clients that send every command, and those change the timing.
+        let verdict = Runner::default().run(&Plan {
+            has_commands: false,
+            ..Plan::of(seed)
+        });
         assert!(verdict.broken.is_empty(), "{fault}: {verdict:?}");
     }
+}
+
+#[test]
+#[ignore = "fails: a restored coordinator does not know the paused router, so the other one switches routes alone"]
+fn routes_switch_while_a_router_is_paused_and_the_coordinator_has_forgotten_it() {
+    let verdict = Runner::default().run(&Plan::of(14_004_963));
+    assert!(verdict.broken.is_empty(), "{verdict:?}");
 }
 
 #[test]
