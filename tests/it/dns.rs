@@ -3,11 +3,13 @@
 
 use std::{
     net::{SocketAddr, UdpSocket},
+    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use tests::{
     client::Client,
@@ -71,6 +73,7 @@ impl Dns {
         );
         std::fs::write(&file, fixed + &records.join("\n") + "\n").expect("written");
         let child = Command::new(&self.program)
+            .process_group(0)
             .arg("--keep-in-foreground")
             .arg(format!("--conf-file={}", file.display()))
             .stdin(Stdio::null())
@@ -89,8 +92,17 @@ impl Dns {
 
     fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
+            // dnsmasq forks for each TCP connection, and those processes hold its ports too.
+            let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
             let _ = child.wait();
+            eventually(
+                PATIENCE,
+                "dnsmasq has ended",
+                || match std::net::TcpStream::connect(self.addr) {
+                    Ok(_) => Err("it still listens".to_owned()),
+                    Err(_) => Ok(()),
+                },
+            );
         }
     }
 

@@ -53,7 +53,11 @@ impl OwnedRequest {
 
     /// Like `read_item`, and also reads the cas unique.
     pub(crate) fn read_with_cas(&self) -> Option<Self> {
-        self.meta_get(b"tfcv")
+        // memcached can lose the new time to live of `ma` while it moves an item that was just read.
+        match matches!(self.op, Op::Incr | Op::Decr) && self.has_flag(b'T') {
+            true => self.meta_get(b"tfcvu"),
+            false => self.meta_get(b"tfcv"),
+        }
     }
 
     /// Builds an `mg` that reads only the client flags, to check whether an item exists and what kind it is.
