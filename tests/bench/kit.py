@@ -261,7 +261,7 @@ end
 """
 
 
-def memcached_proxy(path, backends, core=0):
+def memcached_proxy(path: str, backends: Sequence[Backend], core: int = 0) -> Server:
     """memcached's built-in proxy; needs a memcached built with --enable-proxy."""
     config = tempfile.NamedTemporaryFile("w", suffix=".lua", delete=False)
     config.write(MEMCACHED_PROXY_LUA.format(ports=", ".join(str(backend.port) for backend in backends)))

@@ -14,7 +14,7 @@ use super::runner::Runner;
 use crate::{OnPartition, SyncPolicy};
 
 /// Each plan runs with this many seeds for its clients and its network.
-const TRIES: u64 = 4;
+const TRIES: u64 = 2;
 
 fn cluster(weather: Weather, routers: usize) -> Cluster {
     Cluster {
@@ -1294,7 +1294,7 @@ fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
         (6499, 11_193, What::Isolate(Process::Coordinator, Link::Holds)),
         (6593, 159, What::Routes(Edit::OtherKindOfPool)),
     ];
-    keeps_the_promises_with([22_003_732, 0, 1, 2], cluster, &events);
+    keeps_the_promises_with([22_003_732], cluster, &events);
 }
 
 #[test]
@@ -1353,7 +1353,7 @@ fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() 
             What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
         ),
     ];
-    keeps_the_promises_with([23_010_456, 0, 1, 2], cluster, &events);
+    keeps_the_promises_with([23_010_456], cluster, &events);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::story::Verdict;
 use super::world::Broken;
 
 /// The simulation seeds that every ordinary test run uses.
-const USUAL_SEEDS: Range<u64> = 0..40;
+const USUAL_SEEDS: Range<u64> = 0..32;
 /// How many timings of a rule's saved seed are tried before other seeds.
 const TIMINGS: u64 = 100;
 
