@@ -380,7 +380,7 @@ impl Multiget {
             .map_or(self.blocks.len(), |first| first.number as usize)
     }
 
-    /// Lets the dropped values count as misses, because nobody will get them.
+    /// Counts the dropped values as misses, because the client has gone or the multiget has failed.
     pub(crate) fn give_up_dropped(&mut self) {
         self.dropped.clear();
     }

@@ -254,7 +254,7 @@ impl<'m> Write<'m, '_> {
         (held.refusal(request)).or_else(|| is_text.then(|| Reply::said(Kind::ClientError, NON_NUMERIC)))
     }
 
-    /// A write that hears "not found" must not see the item again, so the owners that may still have it lose it.
+    /// A client that gets "not found" must not see the item again, so the key is deleted at the owners that may have it.
     async fn refuse(&mut self, request: &Rc<OwnedRequest>, refusal: Reply) {
         let Survey {
             seen, team, leader, ..
