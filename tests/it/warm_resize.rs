@@ -305,6 +305,36 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
 }
 
 #[test]
+fn a_full_memcached_of_popular_items_fills_its_replacement() {
+    if let Err(why) = Program::Memcached.locate() {
+        return crate::skipped("a full memcached", &why);
+    }
+    let [old, new] = [(); 2].map(|()| Process::start(Program::Memcached, &["-m", "32", "-t", "1"]));
+    let list = old.addr().to_string();
+    let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10s"]);
+    let (mut client, value) = (Client::connect(router.addr()), "v".repeat(10_000));
+    let keys = Vec::from_iter((0..3300).map(|key| format!("key-{key}")));
+    for key in &keys {
+        client.set(key, &value);
+    }
+    let mut hits = || keys.iter().filter(|key| client.get(key).is_some()).count();
+    let before = hits();
+    let replacement = serde_json::json!({"servers": [format!("{list}={}", new.addr())], "force": true});
+    assert_eq!(
+        scrape::post(router.admin(), "/topology", &replacement.to_string()).0,
+        200
+    );
+    wait_until_steady(&router);
+    // The claims and the router's own items each take one of the 32 slab pages.
+    let (after, stored) = (hits(), Client::connect(new.addr()).stat("cas_hits"));
+    assert!(after * 32 >= before * 28, "{after} of {before} items");
+    assert!(
+        stored <= before as u64 + 100,
+        "{stored} stores for {before} items"
+    );
+}
+
+#[test]
 fn idle_items_are_not_copied_to_a_full_server() {
     const ITEMS: usize = 12_000;
     let node = || Process::start(Program::CacheNode, &["-m", "4", "-t", "1"]);

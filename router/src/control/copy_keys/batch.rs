@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use cluster::transition::CLAIM_TTL;
 use invalidation::{Ledger, MARKER_SUFFIX};
+use protocol::UnixSeconds;
 use servers::plain::Connection;
 use servers::server::Server;
 use tokio::time::sleep;
@@ -69,14 +70,10 @@ impl Batches<'_> {
             .counters
             .cold
             .fetch_add((listed - items.len()) as u64, Relaxed);
-        let to = &mut to.connection;
-        let copied = self
-            .copy_all(from, to, items.iter().map(|item| &item.key[..]).collect())
-            .await?;
-        if copied.is_ok() && mark_as_read(to, &items).await.is_err() {
-            return Ok(Err(Missed::NewOwner));
-        }
-        Ok(copied)
+        let keys = items.iter().map(|item| &item.key[..]).collect();
+        let popular = items.iter().filter(|item| item.was_read);
+        let popular = popular.map(|item| &item.key[..]).collect();
+        self.copy_all(from, &mut to.connection, keys, &popular).await
     }
 
     async fn copy_all(
@@ -84,13 +81,18 @@ impl Batches<'_> {
         from: &mut Connection,
         to: &mut Connection,
         mut keys: Vec<&[u8]>,
+        popular: &BTreeSet<&[u8]>,
     ) -> io::Result<Result<u64, Missed>> {
         let mut copied = 0;
-        for _ in 0..CONTESTED_TRIES {
+        for attempt in 0..CONTESTED_TRIES {
             let mut occupied = Vec::new();
-            match self.copy_once(from, to, &keys, &mut occupied).await? {
-                Ok(stored) => copied += stored,
-                missed => return Ok(missed),
+            match self.copy_once(from, to, &keys, popular, &mut occupied).await? {
+                Ok(Ended { stored, refused }) => {
+                    copied += stored;
+                    // The server may be full for good, so a refused item gets one more try.
+                    occupied.extend(refused.into_iter().filter(|_| attempt == 0));
+                }
+                Err(missed) => return Ok(Err(missed)),
             }
             // The claim of another copy may be in the way. That copy may fail, or its router may have stopped.
             let Ok(contested) = without_item(to, &occupied).await else {
@@ -112,8 +114,9 @@ impl Batches<'_> {
         from: &mut Connection,
         to: &mut Connection,
         keys: &[&'k [u8]],
+        popular: &BTreeSet<&[u8]>,
         occupied: &mut Vec<&'k [u8]>,
-    ) -> io::Result<Result<u64, Missed>> {
+    ) -> io::Result<Result<Ended<'k>, Missed>> {
         let claim = |key: &[u8], wire: &mut BytesMut| {
             write_claim(wire, key, Condition::Missing, CLAIM_TTL).map(|_| ReplyFormat::MetaSet)
         };
@@ -159,11 +162,12 @@ impl Batches<'_> {
         if items.iter().flatten().any(|item| item.is_stale) {
             failure = return_tokens(from, keys.iter().copied(), &found).await.err();
         }
-        let stored = self.end_claims(to, &keys, &claims, items).await;
+        let ended = self.end_claims(to, &keys, &claims, items, popular).await;
+        let ended = ended.inspect_err(|_| self.moving.lose_claim());
         match failure {
             Some(error) => Err(error),
             None if is_closed => Ok(Err(Missed::Closed)),
-            None => Ok(stored.ok_or(Missed::NewOwner)),
+            None => Ok(ended.or(Err(Missed::NewOwner))),
         }
     }
 
@@ -181,59 +185,88 @@ impl Batches<'_> {
         Ok(taken.map(|(key, _)| *key).collect())
     }
 
-    /// Ends each claim: stores the item, or gives the claim back if there is none. Returns how many copies were
-    /// stored, or `None` if the server failed.
-    async fn end_claims(
+    /// Ends each claim: stores the item, or gives the claim back if there is none or the server refuses it.
+    async fn end_claims<'k>(
         &self,
         to: &mut Connection,
-        keys: &[&[u8]],
+        keys: &[&'k [u8]],
         claims: &[u64],
         items: Vec<Option<CopiedItem>>,
-    ) -> Option<u64> {
-        let (moving, counters, now) = (self.moving, &self.moving.counters, unix());
-        let (mut items, mut sizes) = (items.into_iter(), Vec::with_capacity(keys.len()));
-        let end = |(key, claim): (&&[u8], &u64), wire: &mut BytesMut| {
-            let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
-            let item = items
-                .next()
-                .flatten()
-                .filter(|item| !(self.has_copies && is_ending(item)));
-            let value = item.and_then(|item| Some((item.flags, item.exptime(now)?, item.data)));
-            let is_copied = value
-                .and_then(|value| write_store_under(wire, key, *claim, &value))
-                .is_some();
+        popular: &BTreeSet<&[u8]>,
+    ) -> io::Result<Ended<'k>> {
+        let (counters, now, mut items) = (&self.moving.counters, unix(), items.into_iter());
+        let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
+        let mut steps = Vec::with_capacity(keys.len());
+        for (key, claim) in keys.iter().zip(claims) {
+            let item = items.next().flatten();
+            let item = item.filter(|item| !(self.has_copies && is_ending(item)));
+            let reads = POPULAR_READS * usize::from(item.is_some() && popular.contains(key));
+            steps.push((*key, Step::End(*claim, item)));
+            steps.extend((0..reads).map(|_| (*key, Step::Read)));
+        }
+        let mut sizes = Vec::with_capacity(steps.len());
+        let request = |(key, step): &(&[u8], Step), wire: &mut BytesMut| {
+            let format = step.write(wire, key, now);
             sizes.push(wire.len() as u64);
-            match is_copied {
-                true => Some(ReplyFormat::MetaSet),
-                false => Some(write(wire, &request_for(key).give_back(*claim)?)),
-            }
+            format
         };
-        let replies = ask_each(to, keys.iter().zip(claims), end).await;
-        let (mut copied, mut bytes) = (0, 0);
-        for (reply, size) in replies
-            .inspect_err(|_| moving.lose_claim())
-            .ok()?
-            .into_iter()
-            .zip(sizes)
-        {
-            match reply.map(|reply| reply.kind()) {
-                Some(Kind::Stored) => (copied, bytes) = (copied + 1, bytes + size),
-                Some(Kind::ServerError) => moving.lose_claim(),
-                _ => drop(counters.refused.fetch_add(1, Relaxed)),
+        let replies = ask_each(to, &steps, request).await?;
+        let (mut stored, mut bytes, mut refused) = (0, 0, Vec::new());
+        for (((key, step), reply), size) in steps.iter().zip(&replies).zip(sizes) {
+            match (step, reply.as_ref().map(Reply::kind)) {
+                (Step::Read, _) => {}
+                (Step::End(..), Some(Kind::Stored)) => (stored, bytes) = (stored + 1, bytes + size),
+                (Step::End(claim, _), Some(Kind::ServerError)) => refused.push((*key, *claim)),
+                (Step::End(..), _) => drop(counters.refused.fetch_add(1, Relaxed)),
             }
         }
-        counters.stored.fetch_add(copied, Relaxed);
+        counters.stored.fetch_add(stored, Relaxed);
         counters.copied_bytes.fetch_add(bytes, Relaxed);
-        Some(copied)
+        counters.failed.fetch_add(refused.len() as u64, Relaxed);
+        return_tokens(to, steps.iter().map(|(key, _)| *key), &replies).await?;
+        let give_back = |(key, claim): &(&[u8], u64), wire: &mut BytesMut| give_back(wire, key, *claim);
+        let given_back = ask_each(to, &refused, give_back).await?;
+        if (given_back.iter().flatten()).any(|reply| reply.kind() == Kind::ServerError) {
+            self.moving.expect_claims();
+        }
+        let refused = refused.into_iter().map(|(key, _)| key).collect();
+        Ok(Ended { stored, refused })
     }
 }
 
-/// Reads the items that clients have read, so that a full server evicts the others first.
-async fn mark_as_read(connection: &mut Connection, items: &[Listed]) -> io::Result<()> {
-    let popular = items.iter().filter(|item| item.was_read);
-    let keys = popular.flat_map(|item| [&item.key[..]; POPULAR_READS]);
-    let replies = ask_each(connection, keys.clone(), |key, wire| peek(wire, key, b"c")).await?;
-    return_tokens(connection, keys, &replies).await
+/// What has become of the claims of one attempt.
+struct Ended<'k> {
+    stored: u64,
+    /// The keys whose items the new server has answered with an error, usually for lack of memory.
+    refused: Vec<&'k [u8]>,
+}
+
+/// A request to the new server of a claimed key.
+enum Step {
+    /// Ends the claim with this cas unique.
+    End(u64, Option<CopiedItem>),
+    /// Reads an item that clients have read, so that a full server evicts the others first. It must follow the store at
+    /// once. memcached soon moves a new item to its cold queue, and an item that is read there cannot be freed for up to
+    /// a second. A full memcached then evicts up to ten items for one store, and still refuses it.
+    Read,
+}
+
+impl Step {
+    fn write(&self, wire: &mut BytesMut, key: &[u8], now: UnixSeconds) -> Option<ReplyFormat> {
+        let Self::End(claim, item) = self else {
+            return peek(wire, key, b"c");
+        };
+        let value =
+            (item.as_ref()).and_then(|item| Some((item.flags, item.exptime(now)?, item.data.clone())));
+        match value.and_then(|value| write_store_under(wire, key, *claim, &value)) {
+            Some(_) => Some(ReplyFormat::MetaSet),
+            None => give_back(wire, key, *claim),
+        }
+    }
+}
+
+fn give_back(wire: &mut BytesMut, key: &[u8], claim: u64) -> Option<ReplyFormat> {
+    Some(write(wire, &request_for(key).give_back(claim)?))
 }
 
 /// Gives back the recache tokens (meta flag `W`) that reading stale items has taken from the clients.
@@ -254,13 +287,13 @@ async fn return_tokens<'k>(
 
 /// Returns those of `keys` for which the server has no item, or only a claim.
 async fn without_item<'k>(connection: &mut Connection, keys: &[&'k [u8]]) -> io::Result<Vec<&'k [u8]>> {
-    let looks = ask_each(connection, keys, |key, wire| peek(wire, key, b"cfstu")).await?;
-    return_tokens(connection, keys.iter().copied(), &looks).await?;
-    let is_absent = |look: &Reply| look.is_miss() || look.is_claim();
+    let replies = ask_each(connection, keys, |key, wire| peek(wire, key, b"cfstu")).await?;
+    return_tokens(connection, keys.iter().copied(), &replies).await?;
+    let is_absent = |reply: &Reply| reply.is_miss() || reply.is_claim();
     let absent = keys
         .iter()
-        .zip(looks)
-        .filter(|(_, look)| look.as_ref().is_some_and(is_absent));
+        .zip(replies)
+        .filter(|(_, reply)| reply.as_ref().is_some_and(is_absent));
     Ok(absent.map(|(key, _)| *key).collect())
 }
 
