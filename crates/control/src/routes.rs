@@ -64,7 +64,10 @@ pub(crate) fn offer(round: &mut Round<'_>) {
             "another router has not followed the last switch of routes yet".to_owned(),
         );
     }
-    if is_vetted && (is_free || is_simple) {
+    // A coordinator with older records may not list all routers yet.
+    let rests_until = round.seen.rests_until.filter(|_| !is_free && !round.is_alone());
+    let is_ready = is_vetted && rests_until.is_none_or(|until| round.has_come(until));
+    if is_ready && (is_free || is_simple) {
         return round.act(Action::SwitchRoutes);
     }
     let behind = group.iter().filter(|(id, router, routes)| {
@@ -81,7 +84,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
             false => round.delay_until_forced(Cause::ConfigurationDiffers, why),
         };
     }
-    if leads && is_vetted && round.seen.out_of_touch.is_empty() {
+    if leads && is_ready && round.seen.out_of_touch.is_empty() {
         let since = round.since(timer);
         let period = round.now.duration_since(since).as_millis() % ATTEMPT_PERIOD.as_millis();
         // Attempts start only early in each period. One that times out is therefore not repeated at once, and
