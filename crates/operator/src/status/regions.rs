@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::checks::{Overview, Region, Report};
+use admin_api::checks::{Overview, Region, Report, Router};
 
 use super::overview::Cluster as _;
 use super::problem::{Problem, problem};
-use crate::text::{count, time};
+use crate::text::{count, several, time};
 
 /// Another region may be this many seconds behind. Its clients read old values meanwhile.
 const BEHIND_MAX_SECONDS: f64 = 10.0;
@@ -29,8 +29,17 @@ pub(super) fn summaries(cluster: &Overview) -> impl Iterator<Item = String> {
         let (pending, behind) = pools.entry(&region.pool).or_default();
         (*pending, *behind) = (*pending + region.pending, behind.max(region.behind_seconds));
     }
-    (pools.into_iter())
-        .map(|(pool, (pending, behind))| format!("{pool}: {behind:.1} s behind, {} pending", count(pending)))
+    let is_silent = |router: &&Router| router.report.is_none() && !cluster.is_restarted(router);
+    let unknown = match cluster.routers.iter().filter(is_silent).count() {
+        0 => String::new(),
+        routers => format!(", and unknown at {}", several(routers, "router")),
+    };
+    pools.into_iter().map(move |(pool, (pending, behind))| {
+        format!(
+            "{pool}: {behind:.1} s behind, {} pending{unknown}",
+            count(pending)
+        )
+    })
 }
 
 pub(super) fn problems(region: &Region) -> Vec<Problem> {
@@ -87,6 +96,16 @@ pub(super) fn notes(report: &Report) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
+
+    #[test]
+    fn the_deletes_of_a_silent_router_are_unknown() {
+        let up = json!({"name": "a", "contact": "answers", "report": {"regions": [{"pool": "there"}]}});
+        let cluster = from_value(json!({"routers": [up, {"name": "b", "contact": "silent"}]})).unwrap();
+        assert_eq!(
+            Vec::from_iter(super::summaries(&cluster)),
+            ["there: 0.0 s behind, 0 pending, and unknown at 1 router"]
+        );
+    }
 
     #[test]
     fn a_region_is_a_problem_when_it_is_away_far_behind_or_has_lost_deletes() {

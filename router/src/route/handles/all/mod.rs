@@ -42,7 +42,7 @@ pub(crate) fn over(pick: Pick, children: Children, checker: &mut Checker<'_>) ->
     if children.0.len() > 1 && matches!(pick, Pick::Worst | Pick::Fastest | Pick::Majority) {
         let place = checker.path().trim_start_matches('.');
         checker.advice.insert(format!(
-            "{place}: the children of this handle can keep different values, and none is refilled. A pool with \"copies\" keeps them equal: see docs/operate/copies.md"
+            "{place}: two writes of a key at the same time can leave different values in the children of this handle, and a server that restarts is not refilled. A pool with \"copies\" has neither limit: see docs/operate/copies.md"
         ));
     }
     let mut children = children.0;
