@@ -113,7 +113,8 @@ impl Ready {
                 .split_once('=')
                 .ok_or_else(|| format!("field {field:?} in {line:?}"))?;
             let address = || {
-                value
+                // A server with several addresses lists them with commas.
+                (value.split(',').next().unwrap_or(value))
                     .parse::<SocketAddr>()
                     .map_err(|error| format!("{field}: {error}"))
             };

@@ -54,7 +54,7 @@ pub(crate) fn need<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r 
 pub(crate) fn report(round: &mut Round<'_>, server: &str, outcome: &Outcome) {
     match outcome {
         Outcome::Items { count, .. } => round.delay_until_forced(Cause::ForeignItems, format!(
-            "{count} items of {server}, which are most of them, do not belong there: \
+            "{count} items of {server}, which are more than 40 % of them, do not belong there: \
              it may be the server of another cluster. To delete them, send POST /topology with the same servers and \"force\": true"
         )),
         Outcome::Refused(why) => round.delay(Cause::CannotClean, why.clone()),

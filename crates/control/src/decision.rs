@@ -128,7 +128,7 @@ pub struct Cleaning {
 pub enum Items {
     /// Items that an earlier server list placed on the server, and that now belong to another server.
     Moved,
-    /// Items that belong to other servers. They are deleted only if most items on the server belong there,
+    /// Items that belong to other servers. They are deleted only if at least 60 % of its items belong there,
     /// which shows that it is not shared.
     Unproven,
     /// Possibly stale items that earlier configurations of this router placed on the server.

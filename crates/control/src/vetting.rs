@@ -103,10 +103,12 @@ pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probe
         return true;
     }
     for Server { name, address, .. } in silent {
-        round.delay(
-            Cause::NewServerSilent,
-            format!("{name} does not answer at {address}: the change begins when this new server answers"),
-        );
+        if let Some(Outcome::Failed(why)) = probes.of(address) {
+            let why = format!(
+                "{name} does not answer at {address} ({why}): the change begins when this new server answers"
+            );
+            round.delay(Cause::NewServerSilent, why);
+        }
     }
     false
 }
@@ -114,7 +116,7 @@ pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probe
 /// The warning for a new server that already holds items, which the router does not delete.
 pub(crate) fn unknown_items(server: &Server, count: u64) -> String {
     format!(
-        "{} has {count} items that this router did not store. They may be old, unless another router has just stored \
+        "the server {} has {count} items that this router did not store. They may be old, unless another router has just stored \
          them. To empty the server, remove it and add it again",
         server.name
     )

@@ -26,7 +26,6 @@ use crate::keys::backlog::EVERYTHING;
 use crate::keys::scope::{OwnKeys, Pattern, Rings, Scope};
 use crate::notices::in_force::InForce;
 use crate::notices::statement::Report;
-use crate::pending::accepted::Acceptance;
 use crate::pending::account::{Account, Flagged, KeySet, Totals};
 use crate::pending::ack::{Ack, AckOutcome};
 use crate::pending::gaps::Gaps;
@@ -624,7 +623,8 @@ impl Ledger {
         if account.is_dismissed {
             return;
         }
-        (account.is_dismissed, account.contents, account.process) = (true, Acceptance::default(), None);
+        account.is_dismissed = true;
+        account.forget_contents();
         for foreign in account.foreign.values_mut() {
             foreign.notice.whole = false;
             foreign.done.upto = foreign.notice.upto;

@@ -32,21 +32,22 @@ pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> 
 /// Like [`connection`], for a caller that reads and writes by itself.
 #[doc(hidden)]
 pub async fn stream(destination: &Server, tls: &Tls, patience: Duration) -> io::Result<Box<dyn Stream>> {
+    let patience = destination.connect_timeout.min(patience);
     let open = async {
         let mut stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
             #[cfg(feature = "simulation")]
             _ if host::simulation::is_running() => Box::new(simulated(destination).await?),
             (Address::Unix(path), _) => Box::new(UnixStream::connect(path).await?),
-            (Address::Tcp(_), None) => Box::new(tcp(&destination.at).await?),
+            (Address::Tcp(_), None) => Box::new(tcp_in_order(&destination.at, Some(patience)).await?),
             (Address::Tcp(_), Some(how)) => {
-                let stream = tcp(&destination.at).await?;
+                let stream = tcp_in_order(&destination.at, Some(patience)).await?;
                 Box::new(tls.stream(how, destination.address.host(), stream).await?)
             }
         };
         tls.log_in(&mut stream, &destination.name).await?;
         Ok(stream)
     };
-    timeout(destination.connect_timeout.min(patience), open).await?
+    timeout(patience, open).await?
 }
 
 /// Connects to a server of the simulation.
@@ -71,6 +72,24 @@ pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
         }
     }
     Err(failed)
+}
+
+/// Connects to the first of `addresses` that accepts. They may be different caches, so all connections must prefer the
+/// same one. With `patience`, each address gets a share of that time, and the runtime needs a timer.
+#[doc(hidden)]
+pub async fn tcp_in_order(addresses: &[SocketAddr], patience: Option<Duration>) -> io::Result<TcpStream> {
+    let (others, last) = addresses.split_at(addresses.len().saturating_sub(1));
+    let share = patience.map(|patience| patience / u32::try_from(others.len() + 1).unwrap_or(u32::MAX));
+    for address in others.chunks(1) {
+        let connected = match share {
+            Some(share) => timeout(share, tcp(address)).await.ok().and_then(Result::ok),
+            None => tcp(address).await.ok(),
+        };
+        if let Some(stream) = connected {
+            return Ok(stream);
+        }
+    }
+    tcp(last).await
 }
 
 /// Enables TCP keepalive. It stops firewalls from silently dropping idle connections, which most do after

@@ -11,6 +11,7 @@ use tokio::net::UdpSocket;
 
 use super::probe::{is_proxy, socket_addresses};
 use super::{Admin, peers};
+use crate::control::expect_no_member;
 use crate::route::pool::checked::PoolView;
 
 /// Checks the servers that join a pool. A server of the pool, such as `localhost` for `127.0.0.1`, would be emptied
@@ -49,6 +50,7 @@ pub(super) async fn check(admin: &Admin, before: &PoolView, after: &PoolView) ->
                 ));
             }
         }
+        expect_no_member(&admin.shared, new, &before.pool.servers).await?;
         if let Some(router) = router_at(admin, new, addresses).await {
             return Err(format!(
                 "{address} is an address of the router {router}. Name a cache server, such as `hearth cache-node` or memcached"

@@ -1,6 +1,5 @@
 //! Probes, watches and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -20,11 +19,10 @@ use tracing::info;
 use super::copy_keys::holds_claims;
 use super::doubts::StaleKeys;
 use super::machines::{Candidate, Comparison, Past};
+use super::same_server::{PROBE_MIN, Stats, expect_no_member, stats_of};
 use crate::server_lists::other_routers;
 use crate::shared::Shared;
 
-/// Minimum timeout for probing a server, in addition to the connect timeout.
-const PROBE_MIN: Duration = Duration::from_secs(1);
 /// How often the router checks whether a server that holds replicas has restarted or was flushed.
 const WATCH_TICK: Duration = Duration::from_millis(500);
 /// How long the router waits before it checks again on a server that did not answer.
@@ -70,6 +68,9 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
         // These items are the cluster's own, so emptying the server needs no operator. It has missed writes.
         return Ok(Outcome::Items { count: 0, are_saved });
     }
+    if let Err(why) = expect_new(shared, server, &Stats::from_iter(stats.clone())).await {
+        return Ok(Outcome::Refused(why));
+    }
     let mut count = number("curr_items").unwrap_or(0);
     if (1..=ROUTERS_ITEMS_MAX).contains(&count) {
         match has_items_of_clients(server, tls).await {
@@ -82,6 +83,17 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
         count -= u64::from(other_routers::has_record(server, tls).await?);
     }
     Ok(Outcome::Items { count, are_saved })
+}
+
+/// Fails if `server` is not in use, and its `stats` are those of a server in use that has another address.
+async fn expect_new(shared: &Shared, server: &Server, stats: &Stats) -> Result<(), String> {
+    let config = shared.config.load_full();
+    let members = Vec::from_iter(config.servers().map(|(_, member)| Arc::clone(member)));
+    let is_used = members.iter().any(|member| member.address == server.address);
+    match is_used || !shared.invalidations.has_met_elsewhere(&server.address, stats) {
+        true => Ok(()),
+        false => expect_no_member(shared, server, &members).await,
+    }
 }
 
 /// Probes the machine that a server's host name stood for, and the one with the addresses `answer`.
@@ -143,23 +155,11 @@ pub(super) async fn compare_machines(
     }
 }
 
-type Stats = BTreeMap<String, String>;
-
 fn number(stats: &Stats, name: &str) -> u64 {
     stats
         .get(name)
         .and_then(|number| number.parse().ok())
         .unwrap_or(0)
-}
-
-/// `None` if the server does not answer. The result is empty if it has no `stats`, as some proxies.
-async fn stats_of(shared: &Shared, server: &Server) -> Option<Stats> {
-    let patience = server.server_timeout.max(PROBE_MIN);
-    let mut connection = connection(server, &shared.settings.tls, patience).await.ok()?;
-    match connection.stats().await {
-        Ok(stats) => Some(stats.into_iter().collect()),
-        Err(error) => (error.kind() != io::ErrorKind::TimedOut).then(Stats::new),
-    }
 }
 
 async fn has_items(shared: &Shared, server: &Server, stats: &Stats) -> bool {
@@ -260,8 +260,8 @@ pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> Swe
     }
 }
 
-/// Fails if most of a server's items have keys that it does not own. Such a server probably belongs to another
-/// cluster, and the outcome has the number of those items.
+/// Fails if more than 40 % of a server's items have keys that it does not own. Such a server may belong to another
+/// cluster: even in a pool of two, it would own only about half of those keys. The outcome has the number of the items.
 pub(super) async fn expect_its_own(
     shared: &Shared,
     server: &Server,
@@ -269,7 +269,7 @@ pub(super) async fn expect_its_own(
 ) -> Result<(), Outcome> {
     let name = &server.name;
     match survey(shared, server, doubt).await {
-        Ok((foreign, all)) if foreign * 2 > all => Err(Outcome::Items {
+        Ok((foreign, all)) if foreign * 5 > all * 2 => Err(Outcome::Items {
             count: foreign,
             are_saved: false,
         }),

@@ -16,6 +16,7 @@ mod error;
 mod layout;
 mod order;
 mod renames;
+mod same_server;
 mod watched_file;
 mod workers;
 
@@ -38,5 +39,6 @@ pub(crate) use driver::{Driver, Place};
 pub(crate) use error::ChangeError;
 pub(crate) use handle::Control;
 pub(crate) use order::{KeyMigration, Latest, ListChange};
+pub(crate) use same_server::expect_no_member;
 pub(crate) use saved::Saved;
 pub(crate) use watched_file::ConfigFile;

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::transition::FENCE_MAX;
 use host::simulation::{Stream, connect, elapsed};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
@@ -17,7 +18,8 @@ use super::world::{Broken, World};
 
 /// A running router answers every request within this time. With copies or several pools it may take twice as
 /// long, because a write can meet a server that hangs in each of its steps. With markers it may take four times as
-/// long, because a router on a slow link can lose several races for one.
+/// long, because a router on a slow link can lose several races for one. During a change of servers, a write may also
+/// wait for the end of a fence.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +81,12 @@ impl Client {
             let has_copies = || world.running(router).is_some_and(|running| running.has_copies());
             // While a pool changes to a single copy, writes still reach all former copies.
             let had_copies = has_copies() || world.cluster.has_copies();
-            let answer = timeout(ANSWER_MAX, &mut exchange).await;
+            let is_changing = || world.running(router).is_some_and(|running| running.is_changing());
+            let was_changing = is_changing();
+            let mut answer = timeout(ANSWER_MAX, &mut exchange).await;
+            if answer.is_err() && (was_changing || is_changing()) {
+                answer = timeout(FENCE_MAX, &mut exchange).await;
+            }
             let has_steps = world.cluster.extra == Extra::Failover || world.cluster.layout.is_some();
             match answer.is_err() && (has_steps || had_copies || has_copies()) {
                 _ if answer.is_err() && world.cluster.has_rows() => timeout(ANSWER_MAX * 3, exchange).await,

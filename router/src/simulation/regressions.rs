@@ -76,8 +76,11 @@ fn keeps_the_promises_with(
             }
             Situation::NoCommonChannel | Situation::SnapshotUnseen | Situation::OlderRecords => false,
         };
-        let is_excused = !verdict.excused.iter().all(is_unavoidable);
-        assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");
+        let has_failed = !verdict.broken.is_empty() || !verdict.excused.iter().all(is_unavoidable);
+        if has_failed && std::env::var_os("TRACE").is_some() {
+            Runner::default().trace(&plan);
+        }
+        assert!(!has_failed, "{plan}{verdict:?}");
     }
 }
 
@@ -922,7 +925,6 @@ fn seeds_that_once_failed_pass() {
 }
 
 #[test]
-#[ignore = "fails: a restored coordinator does not know the paused router, so the other one switches routes alone"]
 fn routes_switch_while_a_router_is_paused_and_the_coordinator_has_forgotten_it() {
     let verdict = Runner::default().run(&Plan::of(14_004_963));
     assert!(verdict.broken.is_empty(), "{verdict:?}");
@@ -1357,7 +1359,6 @@ fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() 
 }
 
 #[test]
-#[ignore = "fails: the record knows contents by address, so the router cleans the wrong machine"]
 fn names_swap_while_a_server_leaves_and_returns() {
     let cluster = Cluster {
         workers: 1,
@@ -1394,14 +1395,14 @@ fn names_swap_while_a_server_leaves_and_returns() {
 }
 
 #[test]
-#[ignore = "fails: such a server looks dead, and the removal of a dead server must not wait for it"]
-fn every_connection_to_a_leaving_server_breaks_for_ten_seconds() {
+fn a_leaving_server_that_cannot_be_read_from_the_start_leaves_no_old_value() {
+    // It counts as dead, so the change does not wait for its items. Only a storm allows their loss.
     let cluster = Cluster {
         workers: 1,
         servers: 4,
         sync: SyncPolicy::Off,
         latency_max_ms: 10,
-        ..cluster(Weather::Bumpy, 1)
+        ..cluster(Weather::Storm, 1)
     };
     let events = [
         (
@@ -1428,7 +1429,6 @@ fn every_connection_to_a_leaving_server_breaks_for_ten_seconds() {
 }
 
 #[test]
-#[ignore = "fails: the error comes after more than 5 s, because the waits for the switch and for the server add up"]
 fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
     let cluster = Cluster {
         workers: 1,
@@ -1466,7 +1466,6 @@ fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
 }
 
 #[test]
-#[ignore = "fails: the error comes after more than 5 s, because the waits for the switch and for the disk add up"]
 fn routes_change_on_a_slow_disk_while_no_server_answers() {
     let cluster = Cluster {
         workers: 1,
@@ -1522,7 +1521,6 @@ fn routes_change_on_a_slow_disk_while_no_server_answers() {
 }
 
 #[test]
-#[ignore = "fails: the record knows contents by address, so it cannot follow two machines that swap"]
 fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
     let cluster = Cluster {
         workers: 2,

@@ -115,6 +115,10 @@ impl Running {
         !self.shared.change.progress.borrow().copies.is_empty()
     }
 
+    pub(super) fn is_changing(&self) -> bool {
+        self.shared.change.progress.borrow().phase != Phase::Steady
+    }
+
     /// The names of the pool's servers.
     pub(super) fn servers(&self) -> Vec<String> {
         let config = self.shared.config.load();

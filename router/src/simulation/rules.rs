@@ -94,7 +94,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
         plan.cluster.weather == Weather::Rolling
     }),
     (Rule::DeletesClaim, (116, 63), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100421, 0), |plan| {
+    (Rule::ChangesClearOtherOwners, (100421, 5), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 1), |plan| {
@@ -127,7 +127,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::WritesTakeTurns, (32, 0), |plan| {
         plan.cluster.weather == Weather::Calm && plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::MissedServersAreAnnouncedFirst, (78, 0), |plan| {
+    (Rule::MissedServersAreAnnouncedFirst, (78, 7), |plan| {
         plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
     }),
     (Rule::WindowsShrink, (29, 0), |plan| {

@@ -368,7 +368,8 @@ impl ServerConnection {
             None => self.destination.connect_timeout,
         };
         let by = now.after(patience);
-        self.link = ConnectionState::Connecting(Box::pin(open(destination, tls)), by);
+        let opening = open(destination, tls, Arc::clone(&self.ledger));
+        self.link = ConnectionState::Connecting(Box::pin(opening), by);
         // Queue a poll in this loop iteration, because the connect starts only when it is first polled.
         self.ready.queue();
     }

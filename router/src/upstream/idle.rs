@@ -69,7 +69,7 @@ impl ServerConnection {
             return;
         }
         let (server, ledger) = (Arc::clone(&self.destination), Arc::clone(&self.ledger));
-        let opening = open(Arc::clone(&server), self.tls.clone());
+        let opening = open(Arc::clone(&server), self.tls.clone(), Arc::clone(&ledger));
         self.rival = Some(Box::pin(
             async move { greet(opening.await?, ledger, server).await },
         ));

@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use servers::plain::tcp;
+use invalidation::Ledger;
+use servers::plain::{tcp, tcp_in_order};
 use servers::server::{Address, Server};
 use servers::tls::Tls;
 use tokio::net::UnixStream;
@@ -17,8 +18,9 @@ use crate::net::socket::Socket;
 /// client then gets an error, so the write must not arrive when the network is back.
 const RESEND_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connects to `destination` and completes the TLS handshake and the login, if any.
-pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {
+/// Connects to `destination` and completes the TLS handshake and the login, if any. Connections to a proxy are spread
+/// over the addresses of its name.
+pub(super) async fn open(destination: Arc<Server>, tls: Tls, ledger: Arc<Ledger>) -> io::Result<Socket> {
     #[cfg_attr(not(any(test, target_os = "linux")), expect(unused_variables))]
     let unacknowledged_max = destination.server_timeout + RESEND_AFTER_TIMEOUT;
     Ok(match &destination.address {
@@ -29,7 +31,10 @@ pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socke
             Socket::Simulated(stream)
         }
         Address::Tcp(_) => {
-            let mut stream = tcp(&destination.at).await?;
+            let mut stream = match destination.at.len() > 1 && ledger.is_known_proxy(&destination) {
+                true => tcp(&destination.at).await?,
+                false => tcp_in_order(&destination.at, None).await?,
+            };
             #[cfg(target_os = "linux")]
             socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(unacknowledged_max))?;
             if let Some(how) = &destination.tls {

@@ -135,3 +135,33 @@ fn another_spelling_of_an_address_keeps_the_items_and_needs_no_confirmation() {
         assert_eq!(read(&router, "kept"), (KEYS, 0));
     }
 }
+
+#[test]
+fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
+    let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let list = format!("a={},b={}", servers[0].addr(), servers[1].addr());
+    // A first router shows which keys belong to `a`. Of those at `b`, a little less than half are such keys.
+    let (mut at_a, mut at_b) = (
+        Client::connect(servers[0].addr()),
+        Client::connect(servers[1].addr()),
+    );
+    let placing = Process::start(Program::Router, &[&PATIENT[..], &["--sharded", &list]].concat());
+    stores(&placing, "theirs");
+    drop(placing);
+    let keys = (0..KEYS).map(|key| format!("k{key}"));
+    let (of_a, of_b): (Vec<_>, Vec<_>) = keys.partition(|key| at_a.get(key).is_some());
+    let misplaced = &of_a[..of_a.len().min(of_b.len() - 1)];
+    assert!(misplaced.len() * 3 > of_b.len() * 2);
+    for key in misplaced {
+        at_b.set(key, "theirs");
+    }
+    let args = [&PATIENT[..], &["--sharded", &list, "--coordinator", "own"]].concat();
+    let router = Process::start(Program::Router, &args);
+    // `b` must be clean before it gets the keys of `a`.
+    let only_b = serde_json::json!({"servers": [format!("b={}", servers[1].addr())]}).to_string();
+    until("the change is accepted", || {
+        scrape::post(router.admin(), "/topology", &only_b).0 < 300
+    });
+    status_says(&router, 1, "items of b");
+    assert!(misplaced.iter().all(|key| at_b.get(key).is_some()));
+}

@@ -1,5 +1,6 @@
 //! Host names that move.
 
+use tempfile::TempDir;
 use tests::{
     client::Client,
     ports,
@@ -95,15 +96,9 @@ fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
     if let Err(why) = Program::Memcached.locate() {
         return crate::skipped("a name that returns", &why);
     }
-    let (ips, port) = (["127.0.25.1", "127.0.25.2"], ports::unused().to_string());
+    let ips = ["127.0.25.1", "127.0.25.2"];
     // They start together, as a memcached and its warm restart seem to.
-    let start = |ip| {
-        Process::try_start(
-            Program::Memcached,
-            &["-l", ip, "-p", &port, "-U", "0", "-u", "root"],
-        )
-    };
-    let mut servers = ips.map(|ip| start(ip).expect("memcached starts"));
+    let (mut servers, port) = pair(Program::Memcached, ips);
     let Some(mut dns) = dns_for(&ips[..1], 1) else {
         return;
     };
@@ -173,4 +168,128 @@ fn a_new_address_takes_the_place_of_one_that_is_gone_also_for_a_router_without_t
         ips[1..].iter().map(|ip| format!("{ip}:{port}")).collect(),
     );
     stores(&first, "2");
+}
+
+/// Two servers of `program` that start together, on one port of two IP addresses.
+fn pair(program: Program, ips: [&str; 2]) -> ([Process; 2], u16) {
+    let port = ports::unused();
+    let start = |ip| {
+        let args = ["-l", ip, "-p", &port.to_string(), "-U", "0", "-u", "root"];
+        Process::try_start(program, &args).expect("the server starts")
+    };
+    (ips.map(start), port)
+}
+
+fn cache_programs() -> impl Iterator<Item = Program> {
+    let is_here = |program: &Program| program.locate().is_ok();
+    [Program::CacheNode, Program::Memcached]
+        .into_iter()
+        .filter(is_here)
+}
+
+fn has_key(ip: &str, port: u16) -> bool {
+    let address = format!("{ip}:{port}").parse().expect("an address");
+    Client::connect(address).get("k7").is_some()
+}
+
+#[test]
+fn a_name_of_two_servers_stands_for_one_of_them_at_all_routers() {
+    let ips = ["127.0.26.1", "127.0.26.2"];
+    let Some(dns) = dns_for(&ips, 1) else { return };
+    for program in cache_programs() {
+        let (mut pair, port) = pair(program, ips);
+        let servers = format!("a=cache.svc.test:{port}");
+        let first = router(&dns, &servers, "own");
+        stores(&first, "0");
+        for value in ["1", "2", "3"] {
+            let mut second = router(&dns, &servers, &format!("http://{}", first.admin()));
+            stores(&second, value);
+            assert_eq!(read(&first, value), (KEYS, 0), "{program:?}");
+            second.signal(rustix::process::Signal::TERM);
+            second.wait(super::PATIENCE);
+        }
+        assert_eq!(ips.map(|ip| has_key(ip, port)), [true, false]);
+        // The first server may only be out of reach, and would then return with old values.
+        until("the router uses only one machine", || {
+            let log = first.stderr();
+            let since = log.split_once("leads to several servers");
+            since.is_some_and(|(_, since)| since.contains("configuration in use"))
+        });
+        pair[0].kill();
+        assert_eq!((store(&first, "4"), store(&first, "5")), (0, 0));
+        assert!(!has_key(ips[1], port));
+    }
+}
+
+#[test]
+fn a_name_is_used_at_the_one_address_that_answers() {
+    let ips = ["127.0.27.1", "127.0.27.2"];
+    let (_pod, port) = pods(&ips[1..]);
+    let Some(dns) = dns_for(&ips, 1) else { return };
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    stores(&router, "1");
+    assert_eq!(read(&router, "1"), (KEYS, 0));
+}
+
+#[test]
+fn a_second_address_of_a_server_is_refused() {
+    for program in cache_programs() {
+        let port = ports::unused().to_string();
+        let args = [
+            "-l",
+            "127.0.28.1",
+            "-l",
+            "127.0.28.2",
+            "-p",
+            &port,
+            "-U",
+            "0",
+            "-u",
+            "root",
+        ];
+        let _server = Process::try_start(program, &args).expect("the server starts");
+        let servers = format!("a=127.0.28.1:{port}");
+        let args = [&PATIENT[..], &["--sharded", &servers, "--coordinator", "own"]].concat();
+        let router = Process::start(Program::Router, &args);
+        stores(&router, "kept");
+        let post = |path, server: String| {
+            let body = serde_json::json!({"servers": [server], "force": true});
+            scrape::post(router.admin(), path, &body.to_string())
+        };
+        for (path, name) in [("/servers/add", "b"), ("/servers/replace", "a")] {
+            let (status, said) = post(path, format!("{name}=127.0.28.2:{port}"));
+            assert!(
+                status == 400 && said.contains("another address of the server a"),
+                "{said}"
+            );
+        }
+        post("/topology", format!("a=127.0.28.2:{port}"));
+        status_says(&router, 1, "another address of the server a");
+        assert_eq!(read(&router, "kept"), (KEYS, 0), "{program:?}");
+    }
+}
+
+#[test]
+fn a_router_that_restarts_while_dns_is_down_keeps_its_discovered_servers() {
+    let ips = ["127.0.29.1", "127.0.29.2", "127.0.29.3"];
+    let (_pods, port) = pods(&ips);
+    let Some(mut dns) = dns_for(&ips[..2], 1) else {
+        return;
+    };
+    let state = TempDir::new().expect("a folder");
+    let args = [&PATIENT[..], &["--state", state.path().to_str().expect("text")]].concat();
+    let servers = format!("dns+cache.svc.test:{port}");
+    let mut router = dns.router_with(&servers, &args);
+    stores(&router, "kept");
+    router.signal(rustix::process::Signal::TERM);
+    router.wait(super::PATIENCE);
+    point(&mut dns, &[]);
+    let router = dns.router_with(&servers, &args);
+    until("the saved servers are used", || {
+        read(&router, "kept") == (KEYS, 0)
+    });
+    point(&mut dns, &ips);
+    has_servers(&router, ips.iter().map(|ip| format!("{ip}:{port}")).collect());
+    until("the items have moved", || is_steady(&router));
+    assert_eq!(read(&router, "kept"), (KEYS, 0));
 }

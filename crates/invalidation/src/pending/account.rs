@@ -24,6 +24,8 @@ use crate::pending::unanswered::{FENCE_AFTER, Unanswered};
 const BATCH: usize = 500;
 /// How often a flush that waits for the other routers is considered again.
 const EARLY_TICK: Duration = Duration::from_millis(10);
+/// How many origins of items a router remembers for an address, also after the server has left.
+const MET_MAX: usize = 8;
 
 /// Counters of one server's pending deletes since the router started.
 #[derive(Debug, Default, Clone, Copy)]
@@ -135,7 +137,7 @@ pub(crate) struct Account {
     pub reaches: bool,
     /// Whether the last sweep failed because it needed `flush_all`, which `--own-keys` forbids.
     pub is_stuck: bool,
-    /// The last few origins of items that this process has seen at the address, oldest first.
+    /// The last few origins of items that the cluster has used at the address, oldest first. They are not saved.
     pub met: Vec<Identity>,
     /// The account under the other spelling of the address, while routers rename `HOST/IP:PORT` to `HOST:PORT`.
     /// Its pending deletes concern the same machine.
@@ -192,6 +194,22 @@ impl Account {
             totals: Totals::default(),
             idle_since: None,
             has_helped: false,
+        }
+    }
+
+    pub(crate) fn meet(&mut self, origin: &Identity) {
+        if !self.met.iter().any(|met| met.has_origin_of(origin)) {
+            self.met.drain(..self.met.len().saturating_sub(MET_MAX - 1));
+            self.met.push(origin.clone());
+        }
+    }
+
+    /// Forgets the accepted contents of a server that has left. Its items are still recognised at any address.
+    pub(crate) fn forget_contents(&mut self) {
+        let contents = std::mem::take(&mut self.contents);
+        self.process = None;
+        if let Some(accepted) = contents.own().filter(|_| contents.presumed().is_none()) {
+            accepted.origins().for_each(|origin| self.meet(origin));
         }
     }
 

@@ -313,6 +313,13 @@ impl Ledger {
         }
     }
 
+    /// Whether the server has answered, and is neither a `cache-node` nor memcached.
+    #[doc(hidden)]
+    pub fn is_known_proxy(&self, server: &Server) -> bool {
+        let state = self.state.lock();
+        (state.find(&server.address)).is_some_and(|account| account.kind == Some(Kind::Other))
+    }
+
     pub(crate) fn kind(&self, gate: &ServerBacklog) -> Option<Kind> {
         self.state.lock().accounts[gate.number].kind
     }

@@ -16,9 +16,6 @@ use crate::pending::contents::{Identity, Kind, Sighting, has_restarted};
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::Unanswered;
 
-/// How many origins of items a router remembers for an address, also after the server has left.
-const MET_MAX: usize = 8;
-
 /// Where the items of a server come from, as far as this router knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -72,7 +69,7 @@ pub(crate) fn sight(
         (account.contents).learn(state.recorded.get(&account.name), asked_at);
     }
     let was_met_here = account.met.iter().any(|met| met.has_origin_of(&seen.identity));
-    let probe = probe(was_met, asked_at);
+    let probe = probe(was_met || was_met_here, asked_at);
     let verdict = match account.contents.judge(seen, probe) {
         _ if host::without(host::Rule::ContentsAreChecked) => Some(Verdict::Continued),
         // A change of servers decides about the items of a server that joins.
@@ -119,9 +116,8 @@ pub(crate) fn sight(
     let account = &mut state.accounts[number];
     account.started_unix = Some(probe.now_unix.saturating_sub(seen.uptime_seconds));
     account.process = Some(seen.identity.clone());
-    if !was_met_here && verdict.is_some() {
-        account.met.drain(..account.met.len().saturating_sub(MET_MAX - 1));
-        account.met.push(seen.identity.clone());
+    if verdict.is_some() {
+        account.meet(&seen.identity);
     }
     if is_new {
         account.replaced_at = Some(probe.now);

@@ -18,7 +18,7 @@ use coordination::records::{PoolRecord, Want};
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
 use servers::clock;
-use servers::server::{Address, Listed, unpinned};
+use servers::server::{Address, Listed, Source, unpinned};
 use tracing::{info, warn};
 
 use super::state::{Driver, Running};
@@ -523,19 +523,34 @@ impl Driver {
     fn hold_discovered(&self) {
         let records = self.seen.followed.iter().filter(|_| !self.is_alone());
         for (pool, record) in records.filter(|(_, record)| record.phase == Phase::Steady) {
-            let list = self.own.config.definition.servers(pool).unwrap_or_default();
-            if let [entry] = list.servers.as_slice()
-                && let Ok(Listed::Several { source, .. }) = Listed::read(entry)
-                && self.layout.record_of(pool).is_some()
+            if let Some(source) = self
+                .source_of(pool)
+                .filter(|_| self.layout.record_of(pool).is_some())
             {
-                let members = record.new.iter().map(|server| DiscoveredServer {
-                    name: server.name.clone(),
-                    zone: record.spread.zone(&server.name).map(str::to_owned),
-                    ..DiscoveredServer::at(server.address.clone())
-                });
-                self.shared.names.hold(source, members);
+                self.hold_list(source, record);
             }
         }
+    }
+
+    /// The source of discovery from which `pool` has all its servers.
+    pub(super) fn source_of(&self, pool: &str) -> Option<Source> {
+        match self.own.config.definition.servers(pool)?.servers.as_slice() {
+            [entry] => match Listed::read(entry) {
+                Ok(Listed::Several { source, .. }) => Some(source),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Takes the servers of `record` as the list of `source`. Later answers are changes of that list.
+    pub(super) fn hold_list(&self, source: Source, record: &PoolRecord) {
+        let members = record.new.iter().map(|server| DiscoveredServer {
+            name: server.name.clone(),
+            zone: record.spread.zone(&server.name).map(str::to_owned),
+            ..DiscoveredServer::at(server.address.clone())
+        });
+        self.shared.names.hold(source, members);
     }
 
     /// Compares the key placement of the router's own configuration with that of `used`, and records the

@@ -1,6 +1,7 @@
 //! Carries out the decisions of [`crate::control::machines`], and asks DNS again when a name may have moved.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,6 +18,7 @@ use super::state::{Driver, Hosts};
 use crate::control::jobs;
 use crate::control::layout::Records;
 use crate::control::machines::{self, Effect, Facts, NewAddresses, host_of};
+use crate::control::same_server::one_machine;
 
 impl Driver {
     pub(super) fn facts(&self) -> Facts<'_> {
@@ -114,6 +116,7 @@ impl Driver {
                 self.use_machines(&self.seen.followed.clone());
             }
             self.answer_questions(now);
+            self.narrow_names(now);
             self.rename_successors();
             for pool in machines::withdrawals(&self.facts()) {
                 info!(
@@ -195,6 +198,23 @@ impl Driver {
                 "the names of running servers have new addresses: copying their items"
             );
             self.request(&pool, want);
+        }
+    }
+
+    /// Probes the IP addresses of each name that has several.
+    fn narrow_names(&mut self, now: Instant) {
+        let used = Arc::clone(&self.builder.machines);
+        (self.sources.hosts.inquiry.several).keep(|address| used.contains_key(address));
+        for (address, ips) in used.iter().filter(|(_, ips)| ips.len() > 1) {
+            let has_them =
+                |server: &Arc<Server>| server.at.iter().map(SocketAddr::ip).eq(ips.iter().copied());
+            if let Some(server) = self.server_in_use(address).filter(has_them)
+                && self.sources.hosts.inquiry.several.begins_probe(address, ips, now)
+            {
+                let (shared, address, ips) = (Arc::clone(&self.shared), address.clone(), ips.clone());
+                let probe = async move { (address, ips, one_machine(&shared, &server).await) };
+                self.sources.narrowings.spawn_local(host::ordered(probe));
+            }
         }
     }
 

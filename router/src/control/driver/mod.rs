@@ -96,6 +96,7 @@ impl Driver {
                     }
                 }
                 Some(Ok(found)) = self.sources.comparisons.join_next() => self.sources.hosts.inquiry.learn(found, clock::now()),
+                Some(Ok(found)) = self.sources.narrowings.join_next() => self.sources.hosts.inquiry.several.learn(found, clock::now()),
                 Some(order) = orders.recv(), if is_free => self.obey(order).await,
                 Ok(()) = names.changed(), if is_free => self.names_changed(),
                 Ok(()) = peers.changed() => {}

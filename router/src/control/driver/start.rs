@@ -8,7 +8,9 @@ use cluster::transition::{Phase, addresses};
 use control::serving::{Gate, Serving};
 use control::{Observed, Timers};
 use coordination::records::fingerprint;
+use discovery::table::Query;
 use servers::clock;
+use servers::server::Source;
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -109,6 +111,7 @@ impl Driver {
                 leaving: BTreeMap::new(),
                 hosts: Hosts::default(),
                 comparisons: JoinSet::new(),
+                narrowings: JoinSet::new(),
                 entries: Entries::default(),
                 refusing: BTreeSet::new(),
                 refusal_check: JoinSet::new(),
@@ -197,6 +200,9 @@ impl Driver {
                 .retain(|pool, _| is_same_source && self.layout.record_of(pool).is_some());
             return;
         }
+        if is_same_source {
+            self.keep_unanswered_lists();
+        }
         let base = self.own.config.definition.clone();
         for (pool, saved) in std::mem::take(&mut self.seen.followed) {
             let Some(own) = self.own.layout.pools.get(&pool) else {
@@ -219,7 +225,26 @@ impl Driver {
         }
     }
 
-    /// Answers a change from each pool's saved server list to its configured one, which may have been edited
+    /// Goes on with the saved servers of each pool whose source of discovery has not answered.
+    fn keep_unanswered_lists(&mut self) {
+        let (known, mut has_held) = (self.shared.names.table(), false);
+        for (pool, record) in &self.seen.followed {
+            let is_unanswered = |source: &Source| !known.knows(&Query::Members(source.clone()));
+            if let Some(source) = self.source_of(pool).filter(is_unanswered) {
+                warn!(pool, %source, "discovery has not answered: this router uses the servers that it had before its restart");
+                self.hold_list(source, record);
+                has_held = true;
+            }
+        }
+        let definition = &self.own.config.definition;
+        if let Some(config) = has_held.then(|| self.builder.check(definition).ok()).flatten() {
+            self.own.layout = Layout::of(&config, self.place.terms.mode);
+            self.own.config = config;
+            self.layout = self.own.layout.clone();
+        }
+    }
+
+    /// Requests a change from each pool's saved server list to its configured one, which may have been edited
     /// while the router was stopped.
     fn request_own_lists(&mut self) {
         for (name, pool) in self.own.layout.pools.clone() {

@@ -23,7 +23,7 @@ use crate::control::copy_limit::CopyLimit;
 use crate::control::entries::Entries;
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
-use crate::control::machines::{Compared, InUse, Inquiry};
+use crate::control::machines::{Compared, InUse, Inquiry, Narrowed};
 use crate::control::moved_keys::MovedKeys;
 use crate::control::order::Answer;
 use crate::control::workers::Workers;
@@ -124,6 +124,7 @@ pub(super) struct Sources {
     pub leaving: BTreeMap<String, Instant>,
     pub hosts: Hosts,
     pub comparisons: JoinSet<Compared>,
+    pub narrowings: JoinSet<Narrowed>,
     pub entries: Entries,
     /// The names of the servers that discovery no longer lists and that refuse connections, and the next such check.
     /// A router without traffic would not notice them.

@@ -12,6 +12,7 @@ use super::facts::{Facts, has_name, members, share_port, successor};
 use super::in_use::InUse;
 use super::question::{Comparison, Question, Step};
 use super::replacement::{self, NewAddresses};
+use super::several::Several;
 use crate::control::entries::Machine;
 use crate::control::layout::Records;
 use crate::shared::MovedName;
@@ -50,6 +51,7 @@ pub(in crate::control) struct Inquiry {
     /// The machines that should take the place of those in the entries.
     switches: BTreeMap<String, Machine>,
     undecided: Vec<MovedName>,
+    pub several: Several,
 }
 
 impl Inquiry {
@@ -136,6 +138,8 @@ impl Inquiry {
             let Some(server) = servers.get(address) else {
                 continue;
             };
+            // A server that wants to join at the machine in use waits for this answer.
+            let blocks_change = !question.has_begun && is_claimed(facts, address, &question.used);
             match question.step(now) {
                 Step::Replace { empties } if facts.is_replaceable(address, &facts.seen.followed) => {
                     replaced.insert(address.clone(), (question.answer[0], empties));
@@ -144,7 +148,7 @@ impl Inquiry {
                     let (ips, is_unclean) = (question.answer.clone(), empties);
                     self.switches.insert(address.clone(), Machine { ips, is_unclean });
                 }
-                Step::Ask if !is_changing => self.undecided.push(MovedName {
+                Step::Ask if !is_changing || blocks_change => self.undecided.push(MovedName {
                     server: server.name.clone(),
                     address: address.clone(),
                     found: question.answer[0],
@@ -216,7 +220,13 @@ impl Inquiry {
                 (_, None) if kept.contains(&address) => Some(clean(answer)),
                 // The leader checks a server that joins, so its answer counts.
                 _ if !kept.contains(&address) => facts.leads().then(|| clean(answer)),
-                _ => self.switches.get(&address).cloned(),
+                (_, recorded) => self.switches.get(&address).cloned().or_else(|| {
+                    let ips = self.several.narrowed(&address, recorded?)?;
+                    Some(Machine {
+                        ips,
+                        ..facts.entries.machine(&address)?.clone()
+                    })
+                }),
             };
             Some((address, machine.filter(|machine| !machine.ips.is_empty())?))
         });

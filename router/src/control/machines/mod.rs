@@ -11,12 +11,14 @@
 //! |---|---|
 //! | `in_use` | the machine that the router uses for each name, and what a switch requires |
 //! | `question` | the next step for one name whose answer has changed |
+//! | `several` | the one machine of a name with several IP addresses |
 //! | `inquiry` | the questions of all names |
 //! | `replacement` | the lists of servers that a replacement requests |
 
 mod answered;
 mod facts;
 mod question;
+mod several;
 
 mod in_use;
 mod replacement;
@@ -31,3 +33,4 @@ pub(super) use in_use::{Effect, InUse, Machines};
 pub(super) use inquiry::{Compared, Inquiry, Past};
 pub(super) use question::{Candidate, Comparison};
 pub(super) use replacement::{CAUSE, NewAddresses, amended, renames, withdrawals};
+pub(super) use several::Narrowed;
