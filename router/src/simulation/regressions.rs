@@ -1391,7 +1391,16 @@ fn names_swap_while_a_server_leaves_and_returns() {
             },
         ),
     ];
-    keeps_the_promises_with([23_015_654, 0, 1, 2], cluster, &events);
+    for server_kind in [ServerKind::Node, ServerKind::Memcached] {
+        keeps_the_promises_with(
+            [23_015_654, 0],
+            Cluster {
+                server_kind,
+                ..cluster
+            },
+            &events,
+        );
+    }
 }
 
 #[test]

@@ -70,14 +70,17 @@ pub(crate) fn sight(
     }
     let was_met_here = account.met.iter().any(|met| met.has_origin_of(&seen.identity));
     let probe = probe(was_met || was_met_here, asked_at);
+    let differs = (account.contents.own()).is_some_and(|own| has_restarted(&own.identity, &seen.identity));
+    let is_earlier_memcached = was_met_here && differs && seen.identity.kind() == Kind::Memcached;
     let verdict = match account.contents.judge(seen, probe) {
         _ if host::without(host::Rule::ContentsAreChecked) => Some(Verdict::Continued),
         // A change of servers decides about the items of a server that joins.
         Some(Verdict::Unknown) if was_met_here || !account.is_in_use() => Some(Verdict::Older),
+        // It may have started together with the accepted one, and would then pass for its warm restart.
+        Some(Verdict::Continued) if is_earlier_memcached => Some(Verdict::Older),
         verdict => verdict,
     };
     let is_new = (account.process.as_ref()).is_none_or(|before| has_restarted(before, &seen.identity));
-    let differs = (account.contents.own()).is_some_and(|own| has_restarted(&own.identity, &seen.identity));
     if is_new && account.replaced_at.is_some_and(|at| asked_at < at)
         || differs && verdict != Some(Verdict::Continued) && account.contents.may_overtake(asked_at)
     {
