@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::history::OldRead;
+use super::layouts;
 use super::plan::{Cluster, Extra};
 use super::router::NEAR_CACHE_TTL;
 
@@ -24,6 +25,9 @@ pub(super) enum Situation {
     /// The value came from the near cache of a router other than the one that took the newer write, within
     /// the near cache's TTL.
     NearCacheOfAnotherRouter,
+    /// The write of the value was still under way when the newer one began, and an `AllSyncRoute` sent both to several
+    /// children. Each child takes them in its own order.
+    OverlapInAllSync,
 }
 
 /// The periods in which outdated reads were unavoidable, each with its cause, start and end.
@@ -60,6 +64,11 @@ impl Situations {
             && old.began.time <= replaced + NEAR_CACHE_TTL
         {
             return Some(Situation::NearCacheOfAnotherRouter);
+        }
+        let has_all_sync = |luck| layouts::routes(luck).to_string().contains("AllSyncRoute");
+        let overlaps = (old.value.answered).is_none_or(|answered| answered > old.newer.began);
+        if overlaps && cluster.layout.is_some_and(has_all_sync) {
+            return Some(Situation::OverlapInAllSync);
         }
         let covers = |(situation, from, until): &&(_, Duration, Duration)| {
             let written = match situation {

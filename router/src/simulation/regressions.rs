@@ -70,7 +70,7 @@ fn keeps_the_promises_with(
         };
         let verdict = Runner::default().run(&plan);
         let is_unavoidable = |excuse: &Situation| match excuse {
-            Situation::NearCacheOfAnotherRouter => true,
+            Situation::NearCacheOfAnotherRouter | Situation::OverlapInAllSync => true,
             Situation::StateLost | Situation::ItemsForgotten => {
                 cluster.coordinator == Coordinator::FirstRouter
             }

@@ -132,6 +132,7 @@ fn with_lifetime(
     }
     checker.failovers.add_route(lifetime);
     let (all_routes, overlap) = (Arc::clone(&checker.failovers), do_overlap(&children, checker));
+    let fans_out: Arc<[bool]> = children.iter().map(fans_out).collect();
     let versions = Arc::clone(&checker.live.failover_writes);
     let bucket = format!("failover limit at {}", checker.path());
     Ok(Blueprint::new(
@@ -151,6 +152,7 @@ fn with_lifetime(
                     last_key: Default::default(),
                 }),
                 children,
+                fans_out: Arc::clone(&fans_out),
                 ledger: Arc::clone(&builder.invalidations),
                 settings: settings.clone(),
                 bucket: builder.worker.inherit(&bucket),
@@ -158,6 +160,13 @@ fn with_lifetime(
             })
         },
     ))
+}
+
+/// Whether `child` can send one write to several routes.
+fn fans_out(child: &Blueprint) -> bool {
+    let mut is_found = false;
+    child.visit(&mut |_, effect| is_found |= matches!(effect, Effect::All(_) | Effect::InStep(_)));
+    is_found
 }
 
 /// Whether two of the `children` can lead to the same server.
@@ -201,6 +210,8 @@ struct Settings {
 struct FailoverRoute {
     bucket: Rc<Bucket>,
     children: Box<[Handle]>,
+    /// For each child, whether it can send one write to several routes.
+    fans_out: Arc<[bool]>,
     gutters: Rc<Gutters>,
     /// The number of consecutive failures of each child.
     failures: Box<[Cell<u32>]>,
@@ -335,7 +346,7 @@ impl FailoverRoute {
                 let renamed = !Rc::ptr_eq(&asked, &request);
                 return (child, if renamed { reply.naming(&request) } else { reply });
             }
-            if !writes::will_forget(request.op, &reply) {
+            if !writes::will_forget(request.op, &reply, self.fans_out[child]) {
                 behind.push(child);
             }
             if policy.failure_domains && unsent(reply.as_ref()) {

@@ -32,8 +32,12 @@ use crate::wire::request::{Op, OwnedRequest};
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Whether the failure `reply` of a write has already queued a pending delete of the key for that child.
-pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
-    matches!(reply, Reply::Failed { error, .. } if error.leaves_pending() && op.leaves_old(error.may_have_been_done()))
+///
+/// A pending delete covers only the server that has failed. If the child `fans_out`, its other servers may have refused
+/// a write with a condition, and kept their item.
+pub(super) fn will_forget(op: Op, reply: &Reply, fans_out: bool) -> bool {
+    (!fans_out || matches!(op, Op::Set | Op::Delete))
+        && matches!(reply, Reply::Failed { error, .. } if error.leaves_pending() && op.leaves_old(error.may_have_been_done()))
 }
 
 impl FailoverRoute {
@@ -269,6 +273,25 @@ mod tests {
             assert!(
                 !overtaken.contains(&format!("b: {write}")) && overtaken.contains(reply),
                 "{overtaken}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_write_that_a_gutter_takes_deletes_the_key_at_the_servers_that_refused_it() {
+        let route = r#"{"type": "FailoverRoute", "children": ["AllSyncRoute|Pool|R", "PoolRoute|B"]}"#;
+        for (write, failure) in [("add k 0 0 1~x~", "timeout"), ("replace k 0 0 1~x~", "tko")] {
+            let refuses: &[&str] = &["NOT_STORED~", "DELETED~"];
+            let says = [
+                ("x", &[failure][..]),
+                ("y", refuses),
+                ("z", refuses),
+                ("b", &["STORED~"]),
+            ];
+            let story = tree(route).play(write, &says);
+            assert!(
+                story.contains("y: delete k~") && story.contains("z: delete k~"),
+                "{story}"
             );
         }
     }
