@@ -30,9 +30,14 @@ impl Plan {
         };
         // Only a pool promises that every command answers as one server would.
         self.has_commands = false;
+        // A pool that no route uses has no record, so an order at one router cannot change it.
+        let uses_second = cluster
+            .layout
+            .is_some_and(|luck| routes(luck).to_string().contains("PoolRoute|second"));
         for event in &mut self.events {
             event.what = match event.what {
                 What::Routes(_) | What::StoreLate(_) => What::Routes(Edit::Harmless),
+                What::SecondList { .. } if !uses_second => What::Routes(Edit::Harmless),
                 What::Copies(..) => cluster.draw_list(&mut dice),
                 other => other,
             };

@@ -1579,3 +1579,23 @@ fn a_pipelined_request_does_not_overtake_a_write_at_the_gutter() {
         assert!(verdict.broken.is_empty(), "{plan}{verdict:?}");
     }
 }
+
+#[test]
+fn a_write_that_fails_over_brings_no_old_value_back() {
+    for (seed, fault) in [
+        (
+            50_000_358,
+            "an `add` left the item at the replicas that had refused it",
+        ),
+        (
+            50_002_710,
+            "a `set` that had timed out undid the write of another router",
+        ),
+    ] {
+        let verdict = Runner::default().run(&Plan::of(seed));
+        assert!(
+            verdict.broken.is_empty() && verdict.excused.is_empty(),
+            "{fault}: {verdict:?}"
+        );
+    }
+}

@@ -71,7 +71,8 @@ pub(crate) fn sight(
     let was_met_here = account.met.iter().any(|met| met.has_origin_of(&seen.identity));
     let probe = probe(was_met || was_met_here, asked_at);
     let differs = (account.contents.own()).is_some_and(|own| has_restarted(&own.identity, &seen.identity));
-    let is_earlier_memcached = was_met_here && differs && seen.identity.kind() == Kind::Memcached;
+    let is_earlier_memcached =
+        differs && seen.identity.kind() == Kind::Memcached && account.met.contains(&seen.identity);
     let verdict = match account.contents.judge(seen, probe) {
         _ if host::without(host::Rule::ContentsAreChecked) => Some(Verdict::Continued),
         // A change of servers decides about the items of a server that joins.

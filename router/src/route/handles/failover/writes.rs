@@ -5,7 +5,7 @@
 //! | goes to a later child, a gutter | its key is first recorded in [`GutterKeys`](invalidation::gutter_keys::GutterKeys) |
 //! | is answered there | the children that failed, and other gutters that may hold the key, delete it |
 //! | is answered by the first child | the gutters delete the key if it is recorded, or if another router has set its [mark](invalidation::internal::FailoverMark) |
-//! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write |
+//! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
 //!
 //! The client gets its reply after these deletes. A child that is down gets a pending delete.
 
@@ -81,7 +81,10 @@ impl FailoverRoute {
         request: Rc<OwnedRequest>,
         cx: TaskContext,
     ) -> Reply {
-        let is_overtaken = || self.versions.of(&request.key, &cx.worker().flushes) != tried.memo;
+        // A router with a coordinator cannot know whether another router has taken a later write.
+        let is_overtaken = || {
+            self.gutters.mark.is_some() || self.versions.of(&request.key, &cx.worker().flushes) != tried.memo
+        };
         let is_doubtful =
             |first: &&Reply| matches!(first, Reply::Failed { error, .. } if error.may_have_been_done());
         let doubt = tried.last.as_ref().filter(is_doubtful).cloned();
