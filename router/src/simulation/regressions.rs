@@ -1599,3 +1599,9 @@ fn a_write_that_fails_over_brings_no_old_value_back() {
         );
     }
 }
+
+#[test]
+fn a_get_that_gives_up_on_a_late_copy_leaves_its_marker() {
+    let verdict = Runner::default().run(&Plan::of(50_002_559));
+    assert!(verdict.broken.is_empty(), "{verdict:?}");
+}

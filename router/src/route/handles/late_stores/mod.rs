@@ -457,12 +457,12 @@ impl LateStoresRoute {
 
 /// Whether the client takes this reply for a miss, and the marker is worth a try. After a timeout it is not.
 fn needs_note(reply: ReplyRef<'_>) -> bool {
-    // A pending delete hides only its key, and the marker can be read.
+    // A pending delete hides only its key, and the marker can be read. A copy that is only late has not timed out.
     reply.is_miss()
         || matches!(
             reply,
             ReplyRef::Failed {
-                error: UpstreamError::Enqueued,
+                error: UpstreamError::Enqueued | UpstreamError::Overtaken,
                 ..
             }
         )
