@@ -161,7 +161,9 @@ fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
 
 #[test]
 fn a_router_stops_reading_from_a_client_that_does_not_read() {
-    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
+    // On a busy machine, a short timeout would turn the other client's gets into misses.
+    let patient = ["--server-timeout", "30s"];
+    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &patient);
     a_client_that_does_not_read_costs_little(&cluster, cluster.router());
 }
 

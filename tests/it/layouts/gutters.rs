@@ -26,8 +26,14 @@ fn store_all(site: &Site, router: usize, value: &str) {
 fn the_values_of_a_router_that_has_crashed_do_not_return_in_the_next_outage() {
     let mut site = site(&[]);
     site.hang(|| {
-        store_all(&site, 1, "old");
-        assert_eq!(read_all(&mut site.client(0)), vec![Some("old".to_owned()); KEYS]);
+        // A set that times out only deletes its key. The next ones go to the failover pool.
+        eventually(PATIENCE, "the failover pool has the values", || {
+            store_all(&site, 1, "old");
+            let read = read_all(&mut site.client(0));
+            (read == vec![Some("old".to_owned()); KEYS])
+                .then_some(())
+                .ok_or(format!("{read:?}"))
+        });
     });
     site.routers.pop().expect("the second router").kill();
     store_all(&site, 0, "new");
