@@ -334,6 +334,15 @@ def bench(
 def compare(servers: Sequence[Server], mode: str, rounds: int) -> dict[str, Any]:
     """The figures of one mode. Their `ratios` are those of the first server to each of the others."""
     flags, shape = load_of(mode)
+    if mode in FULL_MODES:
+        # A full memcached refuses a few stores of a long pipeline, while the thread that sorts its queues waits for the
+        # core. `loadtest` would stop then, but these modes only need the servers to be full.
+        for server in servers:
+            fill = [ours("loadtest"), "bench", "--target", server.target(), *shape, *flags, "--rounds", "1", "--slice", "0.1"]
+            done = subprocess.run(fill, capture_output=True, text=True, check=False)
+            if done.returncode and "could not be stored" not in done.stderr:
+                sys.exit(done.stderr)
+        flags = [*flags, "--noload"]
     figures = bench(servers, [*flags, "--rounds", str(rounds), "--slice", str(SLICE_SECONDS)], shape)
     for target in figures["targets"]:
         # A miss is cheaper than a hit.
