@@ -11,6 +11,7 @@ mod plan;
 mod copies;
 mod identity;
 mod layouts;
+mod plan_text;
 
 mod capacity;
 
@@ -48,4 +49,5 @@ mod busy;
 mod costs;
 mod regressions;
 mod replies;
+mod saved;
 mod tests;

@@ -1,7 +1,6 @@
 //! The plan that a random seed generates: a cluster, and the events that happen to it. A plan is plain data,
 //! so it can be printed and minimized.
 
-use std::fmt;
 use std::time::Duration;
 
 use host::simulation::{Dice, Direction, DiskState, Link};
@@ -258,17 +257,13 @@ pub(super) struct Event {
     pub luck: u64,
 }
 
-impl fmt::Display for Plan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {}: {:?}", self.seed, self.cluster)?;
-        for Event { at, lasts, what, .. } in &self.events {
-            writeln!(f, "  at {at:.3?} for {lasts:.3?}: {what:?}")?;
-        }
-        Ok(())
-    }
-}
-
 impl Plan {
+    /// The same plan with other delays in the network and other requests of the clients, unless `timing` is 0.
+    pub(super) fn with_timing(self, timing: u64) -> Self {
+        let seed = self.seed ^ (timing << 32);
+        Self { seed, ..self }
+    }
+
     /// Generates a random cluster, and random events that do not depend on each other.
     pub(super) fn draw(seed: u64) -> Self {
         let mut dice = Dice(seed);

@@ -1,5 +1,5 @@
-//! The minimized plans of simulation runs that once failed. Plans are kept instead of seeds, because a seed
-//! generates other events when the code changes.
+//! Faults that the simulation has found, each with the events that matter, and often in several kinds of cluster.
+//! `plans/` has further ones as the shrinker printed them.
 
 use std::time::Duration;
 
@@ -10,11 +10,8 @@ use super::plan::{
     Cluster, Coordinator, Edit, End, Event, Extra, Folder, OldMachine, Plan, Pool, Process, Request,
     ServerKind, Way, Weather, What,
 };
-use super::runner::Runner;
+use super::runner::{Runner, TRIES};
 use crate::{OnPartition, SyncPolicy};
-
-/// Each plan runs with this many seeds for its clients and its network.
-const TRIES: u64 = 2;
 
 fn cluster(weather: Weather, routers: usize) -> Cluster {
     Cluster {
@@ -823,113 +820,6 @@ fn a_router_that_was_cut_off_during_a_change_empties_no_server() {
     }
 }
 
-/// These faults need the exact timing of their seeds, so no shorter plan shows them.
-#[test]
-fn seeds_that_once_failed_pass() {
-    for (seed, fault) in [
-        (
-            1_055_056,
-            "a router started during a switch of routes, and used the former ones",
-        ),
-        (
-            1_134_551,
-            "a router returned during a switch of routes, and used the former ones",
-        ),
-        (11_001_230, "two names swapped their machines during a change"),
-        (
-            12_003_880,
-            "an isolated router kept a machine that a name had left",
-        ),
-        (12_007_410, "a late write followed its machine to another name"),
-        (
-            12_010_021,
-            "no server took the orders of a single router with an older folder",
-        ),
-        (
-            13_007_651,
-            "a list was lost when a newer record replaced a restored one",
-        ),
-        (
-            13_009_771,
-            "a server that had left unchecked needed force to return",
-        ),
-        (
-            14_004_963,
-            "a backup lacked a router, and a change did not wait for it",
-        ),
-        (
-            14_007_196,
-            "an outdated router served just before it reached its coordinator",
-        ),
-        (
-            17_112_521,
-            "a server returned with a snapshot that no router had seen",
-        ),
-        (17_105_732, "a router took the routes of a record from a backup"),
-        (
-            17_102_219,
-            "a node passed for a proxy, and its contents were forgotten",
-        ),
-        (
-            17_005_303,
-            "a server was not read when its name lost its fixed address",
-        ),
-        (
-            17_107_518,
-            "a router read before it had seen the notices of an outage",
-        ),
-        (
-            17_004_924,
-            "a router without servers still reached a machine that had left",
-        ),
-        (19_017_690, "a change waited for a machine that its name had left"),
-        (
-            20_002_987,
-            "a switch left no server in common with an isolated router",
-        ),
-        (21_000_190, "a router lost the tags of a change in two restarts"),
-        (
-            22_002_896,
-            "a name left its items on a machine that it had shared",
-        ),
-        (1_114_259, "a router took the routes of its dead predecessor"),
-        (
-            1_032_474,
-            "two routers with other routes started at the same time",
-        ),
-        (1_056_513, "a router truncated a table on servers that had left"),
-        (1_120_643, "a second snapshot had a higher generation"),
-        (1_026_293, "a late flush deleted copies"),
-        (
-            8_000_855,
-            "each reload made a set wait for the end of a fence again",
-        ),
-        (1_149_269, "a broken connection hid a stale flag"),
-        (1_010_176, "all servers with a stale flag restarted"),
-        (
-            2_012_211,
-            "a delete succeeded when the network returned, on servers that had moved",
-        ),
-        (
-            2_026_956,
-            "a delete succeeded when the network returned, by former routes",
-        ),
-    ] {
-        // These seeds have failed without the clients that send every command, and those change the timing.
-        let verdict = Runner::default().run(&Plan {
-            has_commands: false,
-            ..Plan::of(seed)
-        });
-        assert!(verdict.broken.is_empty(), "{fault}: {verdict:?}");
-    }
-}
-
-#[test]
-fn routes_switch_while_a_router_is_paused_and_the_coordinator_has_forgotten_it() {
-    let verdict = Runner::default().run(&Plan::of(14_004_963));
-    assert!(verdict.broken.is_empty(), "{verdict:?}");
-}
-
 #[test]
 fn a_name_that_moves_during_a_change_does_not_stop_the_copying() {
     let names_ttl = Some(Duration::from_secs(300));
@@ -1568,40 +1458,4 @@ fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
         ),
     ];
     keeps_the_promises_with([31_100_416, 0, 1, 2], cluster, &events);
-}
-
-#[test]
-fn a_pipelined_request_does_not_overtake_a_write_at_the_gutter() {
-    for seed in [41_000_424, 41_001_669] {
-        let plan = Plan::of(seed);
-        assert_eq!(plan.cluster.extra, Extra::Failover);
-        let verdict = Runner::default().run(&plan);
-        assert!(verdict.broken.is_empty(), "{plan}{verdict:?}");
-    }
-}
-
-#[test]
-fn a_write_that_fails_over_brings_no_old_value_back() {
-    for (seed, fault) in [
-        (
-            50_000_358,
-            "an `add` left the item at the replicas that had refused it",
-        ),
-        (
-            50_002_710,
-            "a `set` that had timed out undid the write of another router",
-        ),
-    ] {
-        let verdict = Runner::default().run(&Plan::of(seed));
-        assert!(
-            verdict.broken.is_empty() && verdict.excused.is_empty(),
-            "{fault}: {verdict:?}"
-        );
-    }
-}
-
-#[test]
-fn a_get_that_gives_up_on_a_late_copy_leaves_its_marker() {
-    let verdict = Runner::default().run(&Plan::of(50_002_559));
-    assert!(verdict.broken.is_empty(), "{verdict:?}");
 }

@@ -2,14 +2,21 @@
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
+use std::sync::{Mutex, Once};
+use std::thread;
 
 use host::simulation::{self, Machine, Setup, elapsed};
 use tracing_subscriber::fmt::format::Writer;
 
+use super::layouts;
 use super::plan::Plan;
 use super::story::{self, Verdict};
 use super::world::Broken;
+
+/// Each saved plan runs with this many timings of its clients and its network.
+pub(super) const TRIES: u64 = 4;
+/// The stack of a thread that simulates. Unoptimised futures are large.
+const STACK_BYTES: usize = 16 << 20;
 
 thread_local! {
     /// The first panic in this thread's simulation. It is recorded here because workers and tasks catch their
@@ -28,6 +35,46 @@ fn record_panics() {
             usual(panic);
         }));
     });
+}
+
+/// Does `work` for each item, with one thread for each core. The results have the order of the items.
+pub(super) fn side_by_side<T, R: Send>(
+    items: impl Iterator<Item = T> + Send,
+    work: impl Fn(T) -> R + Sync,
+) -> Vec<R> {
+    let (items, results) = (Mutex::new(items.enumerate()), Mutex::new(Vec::new()));
+    let next = || items.lock().unwrap().next();
+    let worker = || {
+        while let Some((place, item)) = next() {
+            let result = work(item);
+            results.lock().unwrap().push((place, result));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            let thread = thread::Builder::new().stack_size(STACK_BYTES);
+            thread.spawn_scoped(scope, worker).unwrap();
+        }
+    });
+    let mut results = results.into_inner().unwrap();
+    results.sort_by_key(|(place, _)| *place);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// A failed plan in the form of a file in `plans/`. Comments give its routes, and the promises that it breaks.
+pub(super) fn report(plan: &Plan, verdict: &Verdict) -> String {
+    let routes = plan
+        .cluster
+        .layout
+        .map(|luck| format!("routes: {}", layouts::routes(luck)));
+    let broken = verdict
+        .broken
+        .iter()
+        .map(|(promise, how)| format!("{promise:?}: {how}"));
+    let notes = Vec::from_iter(routes.into_iter().chain(broken)).join("\n");
+    notes
+        .lines()
+        .fold(plan.to_string(), |text, note| text + "# " + note + "\n")
 }
 
 #[derive(Debug, Clone, Default)]

@@ -2,21 +2,22 @@
 //! their environment variables.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
+use std::{env, fs};
 
 use host::Rule;
 
 use super::layouts::FIRST_SEED;
 use super::plan::{Plan, Weather};
 use super::rules::{RULES, needs_commands};
-use super::runner::Runner;
+use super::runner::{Runner, report, side_by_side};
 use super::story::Verdict;
 use super::world::Broken;
 
 /// The simulation seeds that every ordinary test run uses. About a quarter of them get a route tree.
-const USUAL_SEEDS: Range<u64> = FIRST_SEED - 12..FIRST_SEED + 20;
+const USUAL_SEEDS: Range<u64> = FIRST_SEED - 50..FIRST_SEED + 50;
 /// How many timings of a rule's saved seed are tried before other seeds.
 const TIMINGS: u64 = 100;
 
@@ -34,14 +35,27 @@ fn seeds() -> Range<u64> {
     }
 }
 
-fn show(plan: &Plan, verdict: &Verdict) {
-    print!("{plan}");
-    if let Some(luck) = plan.cluster.layout {
-        println!("  routes: {}", super::layouts::routes(luck));
+/// Runs the plan of a seed. If it fails, prints it, and saves it in the folder `SAVE_TO`.
+fn try_seed(runner: &Runner, seed: u64) -> Verdict {
+    let (plan, folder) = (Plan::of(seed), env::var_os("SAVE_TO"));
+    let (verdict, is_single) = (runner.run(&plan), seeds().count() == 1);
+    let shrinks = (is_single || folder.is_some()) && env::var_os("WHOLE_PLAN").is_none();
+    let promise = verdict.broken.keys().next().copied();
+    let plan = match promise.filter(|_| shrinks) {
+        Some(promise) => runner.shrink(plan, promise),
+        None => plan,
+    };
+    if is_single && env::var_os("TRACE").is_some() {
+        runner.trace(&plan);
     }
-    for (promise, how) in &verdict.broken {
-        println!("  {promise:?}: {how}");
+    if promise.is_some() {
+        let text = report(&plan, &runner.run(&plan));
+        println!("{text}");
+        if let Some(folder) = folder {
+            fs::write(Path::new(&folder).join(format!("{seed}.txt")), text).unwrap();
+        }
     }
+    verdict
 }
 
 #[test]
@@ -50,30 +64,17 @@ fn seeds_keep_the_promises() {
         without: env::var("WITHOUT").ok(),
     };
     let (mut failed, mut excused, mut gaps) = (Vec::new(), BTreeMap::<_, u64>::new(), Vec::new());
-    let (mut hits, mut lasted, is_single) = (0, Duration::ZERO, seeds().count() == 1);
-    let mut fingerprint = 0_u64;
-    for seed in seeds() {
-        let mut plan = Plan::of(seed);
-        let mut verdict = runner.run(&plan);
+    let (mut hits, mut lasted, mut fingerprint) = (0, Duration::ZERO, 0_u64);
+    for (seed, verdict) in seeds().zip(side_by_side(seeds(), |seed| try_seed(&runner, seed))) {
         fingerprint = fingerprint.rotate_left(1) ^ verdict.fingerprint;
         (hits, lasted) = (hits + verdict.hits, lasted + verdict.lasted);
         verdict
             .excused
             .iter()
             .for_each(|situation| *excused.entry(*situation).or_default() += 1);
-        gaps.extend(matches!(plan.cluster.weather, Weather::SickRouter(_)).then_some(verdict.longest_gap));
-        let promise = verdict.broken.keys().next().copied();
-        if let Some(promise) = promise.filter(|_| is_single && env::var_os("WHOLE_PLAN").is_none()) {
-            plan = runner.shrink(plan, promise);
-            verdict = runner.run(&plan);
-        }
-        if is_single && env::var_os("TRACE").is_some() {
-            runner.trace(&plan);
-        }
-        if let Some(promise) = promise {
-            show(&plan, &verdict);
-            failed.push((seed, promise));
-        }
+        let has_sick_router = matches!(Plan::of(seed).cluster.weather, Weather::SickRouter(_));
+        gaps.extend(has_sick_router.then_some(verdict.longest_gap));
+        failed.extend(verdict.broken.keys().next().map(|promise| (seed, *promise)));
     }
     gaps.sort();
     println!(
@@ -108,21 +109,22 @@ fn broken_only_without(rule: Rule, plan: &Plan) -> Option<Broken> {
     (!Runner::default().run(plan).broken.contains_key(&promise)).then_some(promise)
 }
 
-/// The plan of a seed, with other delays in the network and other requests of the clients unless `timing` is 0.
+/// The plan of a seed in one of its timings.
 fn timed(rule: Rule, (seed, timing): (u64, u64)) -> Plan {
     Plan {
-        seed: seed ^ (timing << 32),
         has_commands: needs_commands(rule),
-        ..Plan::of(seed)
+        ..Plan::of(seed).with_timing(timing)
     }
 }
 
 #[test]
 fn the_saved_seed_of_each_rule_fails_without_it() {
-    let passing = RULES
-        .iter()
-        .filter(|(rule, saved, _)| broken_only_without(*rule, &timed(*rule, *saved)).is_none());
-    let passing = Vec::from_iter(passing.map(|(rule, ..)| rule));
+    let passing = side_by_side(RULES.into_iter(), |(rule, saved, _)| {
+        broken_only_without(rule, &timed(rule, saved))
+            .is_none()
+            .then_some(rule)
+    });
+    let passing = Vec::from_iter(passing.into_iter().flatten());
     assert!(
         passing.is_empty(),
         "{passing:?} need new seeds in rules.rs: `WITHOUT=RULE just simulate-without 0..10000` finds one"
@@ -134,21 +136,26 @@ fn the_saved_seed_of_each_rule_fails_without_it() {
 #[test]
 #[ignore = "it takes minutes in a release build"]
 fn the_simulation_notices_each_missing_rule() {
-    let (only, mut unnoticed) = (env::var("WITHOUT").ok(), Vec::new());
-    for (rule, saved, can_matter) in RULES {
-        if only.as_ref().is_some_and(|only| *only != format!("{rule:?}")) {
-            continue;
-        }
-        let timings = (0..TIMINGS).map(|timing| (saved.0, timing));
-        let others = seeds().filter(|seed| can_matter(&Plan::of(*seed)));
-        let mut runs = [saved]
-            .into_iter()
-            .chain(timings)
-            .chain(others.map(|seed| (seed, 0)));
-        let first = runs.find_map(|run| Some((run, broken_only_without(rule, &timed(rule, run))?)));
-        println!("without {rule:?}: {first:?}");
-        unnoticed.extend(first.is_none().then_some(rule));
-    }
+    let only = env::var("WITHOUT").ok();
+    let is_meant = |rule: Rule| {
+        only.as_ref()
+            .is_none_or(|only| only.split(',').any(|name| name == format!("{rule:?}")))
+    };
+    let unnoticed = side_by_side(
+        RULES.into_iter().filter(|(rule, ..)| is_meant(*rule)),
+        |(rule, saved, can_matter)| {
+            let timings = (0..TIMINGS).map(|timing| (saved.0, timing));
+            let others = seeds().filter(|seed| can_matter(&Plan::of(*seed)));
+            let mut runs = [saved]
+                .into_iter()
+                .chain(timings)
+                .chain(others.map(|seed| (seed, 0)));
+            let first = runs.find_map(|run| Some((run, broken_only_without(rule, &timed(rule, run))?)));
+            println!("without {rule:?}: {first:?}");
+            first.is_none().then_some(rule)
+        },
+    );
+    let unnoticed = Vec::from_iter(unnoticed.into_iter().flatten());
     assert!(
         unnoticed.is_empty(),
         "seeds {:?} pass without {unnoticed:?}",

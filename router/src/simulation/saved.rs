@@ -1,0 +1,74 @@
+//! Runs the plans in `plans/`, which once failed. Those in `plans/open/` still do.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use super::layouts::FIRST_SEED;
+use super::plan::Plan;
+use super::runner::{Runner, TRIES, report, side_by_side};
+
+fn read(file: &Path) -> Plan {
+    let text = fs::read_to_string(file).map_err(|error| error.to_string());
+    let plan = text.and_then(|text| text.parse());
+    plan.unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+}
+
+fn files_in(folder: &str) -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("src/simulation")
+        .join(folder);
+    let entries = fs::read_dir(folder).into_iter().flatten();
+    let mut files = Vec::from_iter(
+        entries
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.is_file()),
+    );
+    files.sort();
+    files
+}
+
+/// Runs each plan with its own timing and with others.
+fn all_pass(files: &[PathBuf]) {
+    let timings = files
+        .iter()
+        .flat_map(|file| (0..TRIES).map(move |timing| (file, timing)));
+    let failures = side_by_side(timings, |(file, timing)| {
+        let plan = read(file).with_timing(timing);
+        let verdict = Runner::default().run(&plan);
+        if !verdict.broken.is_empty() && env::var_os("TRACE").is_some() {
+            Runner::default().trace(&plan);
+        }
+        (!verdict.broken.is_empty()).then(|| format!("# {}\n{}", file.display(), report(&plan, &verdict)))
+    });
+    let failures = String::from_iter(failures.into_iter().flatten());
+    assert!(!files.is_empty() && failures.is_empty(), "\n{failures}");
+}
+
+#[test]
+fn saved_plans_keep_the_promises() {
+    match env::var_os("PLAN") {
+        Some(file) => all_pass(&[Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)]),
+        None => all_pass(&files_in("plans")),
+    }
+}
+
+#[test]
+fn the_plans_of_open_faults_can_be_read() {
+    for file in files_in("plans/open") {
+        assert!(read(&file).cluster.routers > 0, "{}", file.display());
+    }
+}
+
+#[test]
+fn a_printed_plan_reads_back_unchanged() {
+    for plan in (FIRST_SEED - 1000..FIRST_SEED + 1000).map(Plan::of) {
+        let read: Plan = format!("# a comment\n{plan}").parse().unwrap();
+        assert_eq!(format!("{read:?}"), format!("{plan:?}"));
+    }
+}
+
+#[test]
+fn a_mistyped_plan_is_an_error_that_names_the_word() {
+    let text = Plan::of(1).to_string().replace("workers", "wrokers");
+    assert!(text.parse::<Plan>().unwrap_err().contains("wrokers"));
+}
