@@ -19,15 +19,25 @@ ci:
 test *filter:
     tests/run {{ filter }}
 
-# Simulate clusters from seeds, for example `just simulate 0..10000`
+# Simulate clusters from seeds, for example `just simulate 0..100`
 [group('checks')]
 simulate seeds='':
-    SEEDS={{ seeds }} cargo test --release -p router --lib seeds_keep_the_promises -- --nocapture
+    SEEDS={{ seeds }} cargo test -p hearth -p router --lib seeds_keep_the_promises -- --nocapture
+
+# Simulate thousands of fresh seeds, and save the plans that fail
+[group('checks')]
+simulate-long count='5000':
+    tests/simulate {{ count }}
+
+# Simulate the plan in a file
+[group('checks')]
+simulate-plan file:
+    PLAN={{ file }} cargo test -p hearth -p router --lib saved_plans_keep_the_promises -- --nocapture
 
 # Find the first seed that fails without each rule
 [group('checks')]
 simulate-without seeds:
-    SEEDS={{ seeds }} cargo test --release -p router --lib notices_each_missing_rule -- --ignored --nocapture
+    SEEDS={{ seeds }} cargo test -p hearth -p router --lib notices_each_missing_rule -- --ignored --nocapture
 
 # Lint Python, shell, JavaScript and the workflows
 [group('checks')]
