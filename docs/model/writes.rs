@@ -8,6 +8,9 @@
 //! - TWICE if a lock gets a second holder, or two increments start from the same value;
 //! - LOST if everything has ended, and no server holds the last value, although none was evicted.
 //!
+//! An add that reads a value before it asks for the turn is refused at once. That read is a get, so STALE covers it. The
+//! line in which routers wait only chooses one of the orders that are all tried here.
+//!
 //! `rustc -O --edition 2021 writes.rs && ./writes [--ops 3] [--servers 3] [--trace]`
 
 use std::collections::{HashSet, VecDeque};
@@ -63,7 +66,7 @@ enum Rule {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Step {
-    /// Takes the turn at a server and reads its item. A set claims the followers in the same step.
+    /// Takes the turn at a server and reads its item. A set may claim the followers in the same step.
     #[default]
     Take,
     ReadAgain,
@@ -102,8 +105,10 @@ struct Op {
     /// Whether the pending deletes have changed while it read the servers.
     has_outdated_reads: bool,
     has_lost_turn: bool,
-    /// The servers at which a set has found the turn taken.
+    /// The servers at which a set has found the turn taken, or expects that. It claims them only with the turn.
     waited: u8,
+    /// Whether it was refused, and only gives the item to the servers that lack it.
+    repairs: bool,
     /// The leader of a write, or the target of a copy. A copy also has a source.
     leader: u8,
     source: u8,
@@ -218,7 +223,7 @@ impl Design<'_> {
             op.claimed &= op.trusted;
         }
         let Op { seen, leader, .. } = *op;
-        if op.claimed == 0 || !self.has(Rule::FinishAtFollowers) {
+        if op.claimed == 0 || op.repairs || !self.has(Rule::FinishAtFollowers) {
             op.value = None;
         } else if op.value.is_none() {
             let base = match seen[usize::from(leader)] {
@@ -269,6 +274,7 @@ impl Design<'_> {
                     claim(state);
                 }
             }
+            Step::Claim if op.repairs && matches!(item, Item::Value(_)) => {}
             Step::Claim => {
                 if matches!(item, Item::Value(_)) && item == op.seen[server] {
                     state.ops[number].trusted |= bit;
@@ -293,6 +299,7 @@ impl Design<'_> {
                     state.ops[number].claimed &= !bit;
                 }
             },
+            Step::ReadResult if op.repairs && state.pending & bit != 0 => return Some("gives up"),
             Step::ReadResult => match item {
                 Item::Value(value) => state.ops[number].value = Some(value),
                 Item::Nothing | Item::Claim(_) => self.finish_at_followers(state, number),
@@ -344,7 +351,15 @@ impl Design<'_> {
         }
         match (kind, holder) {
             (Kind::Delete, _) => (Step::Claim, reached),
-            (Kind::Add, Some(_)) => (Step::Release, reached),
+            (Kind::Add, Some(leader)) => {
+                let lacking = members(readable).filter(|server| !matches!(seen[*server], Item::Value(_)));
+                let lacking = lacking.fold(0, |all, server| all | 1 << server);
+                if lacking == 0 || op.missed != 0 {
+                    return (Step::Release, reached);
+                }
+                (op.leader, op.repairs) = (leader as u8, true);
+                (Step::Claim, lacking)
+            }
             (_, Some(leader)) => {
                 op.leader = leader as u8;
                 (Step::Claim, reached & !(1 << leader))
@@ -369,6 +384,8 @@ impl Design<'_> {
             let has_run = op.value.is_some() && op.source == 0;
             let next = match op.step {
                 Step::Take | Step::ReadAgain => self.decide(state, number),
+                Step::Claim if op.repairs => (Step::ReadResult, leader),
+                Step::ReadResult if op.repairs => (Step::Store, reached & op.claimed),
                 Step::Claim => (Step::Announce, only_if(self.has(Rule::AnnounceFirst), op.missed)),
                 Step::Announce if kind == Kind::Delete => {
                     self.take_effect(state, None);
@@ -394,7 +411,7 @@ impl Design<'_> {
                 _ => {
                     // A copy may then have come from a missed server, so the client gets an error.
                     let has_failed = op.has_lost_turn && op.missed != 0;
-                    let is_done = (op.value.is_some() || kind == Kind::Delete) && !has_failed;
+                    let is_done = (op.value.is_some() || kind == Kind::Delete) && !has_failed && !op.repairs;
                     state.replaced |= only_if(is_done, op.knew);
                     state.ops[number] = Op::default();
                     (Step::Ended, 0)
@@ -423,6 +440,11 @@ impl Design<'_> {
                 knew: if self.weather == Weather::Storm { state.known } else { 0 },
                 ..Op::default()
             };
+            if self.mix[number] == Kind::Set {
+                let mut contested = begun.clone();
+                contested.ops[number].waited = self.all();
+                found.push(((Some(number), Step::Take, "expects rivals", 0), contested));
+            }
         }
         let op = begun.ops[number];
         for server in members(op.todo) {

@@ -1,6 +1,7 @@
 //! Imitates old memcached releases with a proxy in front of a current one. The proxy rewrites the few lines
 //! in which they differ.
 //!
+//! - memcached 1.6.10 to 1.6.12 compares the item's cas unique with 0 in `md`, whatever the request says.
 //! - memcached 1.6.0 to 1.6.9 uses the syntax `ms KEY S<length> …` (see its doc/protocol.txt). It rejects the
 //!   current syntax and then parses the value as commands.
 //! - memcached 1.4.31 to 1.5.3 has no meta commands, and does not end a key listing with `END`.
@@ -16,6 +17,8 @@ use crate::process::{Process, Program};
 /// The memcached release to imitate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
+    /// memcached 1.6.12, which never deletes with a cas unique.
+    NoConditionalDelete,
     /// memcached 1.6.9, which has the old `ms` syntax.
     OtherMeta,
     /// memcached 1.4.33, which has no meta commands.
@@ -25,6 +28,7 @@ pub enum Release {
 impl Release {
     fn version(self) -> &'static str {
         match self {
+            Self::NoConditionalDelete => "VERSION 1.6.12\r\n",
             Self::OtherMeta => "VERSION 1.6.9\r\n",
             Self::NoMeta => "VERSION 1.4.33\r\n",
         }
@@ -93,10 +97,22 @@ fn requests(release: Release, client: TcpStream, mut server: TcpStream) {
             _ => None,
         };
         let is_unknown = match (release, words[0]) {
+            (Release::NoConditionalDelete, _) => false,
             (_, b"ms") => true,
             (Release::NoMeta, verb) => matches!(verb, b"mg" | b"md" | b"ma" | b"me" | b"mn"),
             (Release::OtherMeta, _) => false,
         };
+        if release == Release::NoConditionalDelete && words[0] == b"md" {
+            let compared = |(place, word): (usize, &&[u8])| {
+                if place > 1 && word.starts_with(b"C") {
+                    b"C0".to_vec()
+                } else {
+                    word.to_vec()
+                }
+            };
+            line = Vec::from_iter(words.iter().enumerate().map(compared)).join(&b' ');
+            line.extend_from_slice(b"\r\n");
+        }
         if is_unknown {
             line[0] = b'x';
         }

@@ -148,7 +148,7 @@ fn allowances(plan: &Plan) -> Allowances {
         has_copies: plan.cluster.has_copies() || changes_copies,
         moves_items: changes_copies || plan.has(|what| matches!(what, What::List { .. })),
         faults: match plan.cluster.weather {
-            Weather::Calm => Faults::None,
+            Weather::Calm | Weather::Popular => Faults::None,
             Weather::Rolling | Weather::ReplicaAway => Faults::KeepItems,
             Weather::ServerAway if plan.cluster.has_copies() && !ends_router => Faults::KeepItems,
             _ => Faults::LoseItems,

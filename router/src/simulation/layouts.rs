@@ -14,7 +14,7 @@ impl Plan {
         let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
         let needs_copies = matches!(
             cluster.weather,
-            Weather::ReplicaAway | Weather::Rolling | Weather::Spike
+            Weather::ReplicaAway | Weather::Rolling | Weather::Spike | Weather::Popular
         );
         if self.seed < FIRST_SEED || !is_one_cluster || needs_copies || dice.one_in(2) {
             return;

@@ -38,6 +38,7 @@ mod prefix;
 
 mod talk;
 
+mod popular;
 mod spike;
 
 mod story;

@@ -38,6 +38,8 @@ pub(super) enum Weather {
     Rolling,
     /// Clients ask for more than the servers can do. No work may be wasted, and no item lost permanently.
     Spike,
+    /// Many clients share one key in a pool with copies, and nothing fails. No request may fail or wait for long.
+    Popular,
     /// Any fault can happen. Items may be lost, but no client may read an outdated value.
     Storm,
 }
@@ -182,6 +184,8 @@ pub(super) enum What {
     Spike {
         times: u32,
     },
+    /// Clients of all routers share a counter, a page and a lock.
+    ShareKeys,
     /// Sets the state of the network link from a router to a process, and of the link back.
     Links(usize, Process, Link, Link),
     /// Disrupts the network links between one router and all servers.
@@ -413,9 +417,8 @@ impl Cluster {
         Some(match (self.weather, dice.below(20)) {
             (Weather::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
             (Weather::Calm, 3..5) => What::Routes(Edit::Harmless),
-            (Weather::Calm | Weather::Rolling | Weather::Spike, _) | (Weather::Bumpy, 0..10) => {
-                self.draw_list(dice)
-            }
+            (Weather::Calm | Weather::Rolling | Weather::Spike | Weather::Popular, _)
+            | (Weather::Bumpy, 0..10) => self.draw_list(dice),
             (Weather::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
             (Weather::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
             (Weather::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),

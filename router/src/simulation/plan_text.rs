@@ -150,7 +150,7 @@ fields! {
 }
 
 enums! {
-    Weather: Calm, Bumpy, SickRouter(usize), ReplicaAway, ServerAway, Rolling, Spike, Storm;
+    Weather: Calm, Bumpy, SickRouter(usize), ReplicaAway, ServerAway, Rolling, Spike, Popular, Storm;
     Coordinator: None, Separate, FirstRouter;
     OnPartition: Serve, Miss;
     Pool: Sharded, Replicated;
@@ -168,6 +168,7 @@ enums! {
     Edit: Harmless, OtherKindOfPool;
     OldMachine: Runs, IsLostBy(usize), Ends, HandsOver;
     What: Restart(Process, End, Folder), Pause(Process), Disk(usize, DiskState), Spike { times },
+        ShareKeys,
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),
         Stick(usize, Process, Direction, u8), Late(usize, Request), Cut(usize, Process, Direction, usize),
         List { router, without, way }, Copies(usize, usize), Roll(usize, End), Abort(usize), DeletePrefix(usize),

@@ -419,6 +419,7 @@ impl Story {
                 sleep(NOTICE_MAX).await;
             }
             What::Spike { times } => super::spike::happen(world, times, Dice(luck)).await,
+            What::ShareKeys => super::popular::happen(world, lasts, Dice(luck)).await,
             What::Abort(router) => operator.abort(router).await,
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,
             What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(luck)).await,

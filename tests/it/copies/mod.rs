@@ -8,6 +8,7 @@ mod locks;
 mod number;
 mod one_server;
 mod pool;
+mod popular;
 mod races;
 mod refill;
 mod settings;

@@ -20,7 +20,7 @@ pub struct Allowances {
 }
 
 /// With any fault, a get may miss an item that stays, and a request may get an error. A write that got an error may
-/// or may not have happened.
+/// or may not have happened. A delete may be answered `DELETED` for a copy that no client could read any more.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Faults {
     #[default]
@@ -203,6 +203,7 @@ impl Operation {
         };
         let is_excused = match (&self.command, outcome) {
             (Command::Get, Outcome::Absent) => has_faults || may_vanish || has_copies && self.overlaps_write,
+            (Command::Delete(None), Outcome::Done) => has_faults && before.is_none(),
             (Command::Store(Mode::Cas(_), _) | Command::Delete(Some(_)), Outcome::Conflict) => {
                 before.is_some() && (moves_items || has_faults)
             }

@@ -241,6 +241,24 @@ impl OwnedRequest {
         }
     }
 
+    /// Rewrites an `md` with a cas unique as a store of an item that has expired. The replies have the same words.
+    pub(crate) fn delete_as_store(&self) -> Option<Self> {
+        let store = |single: KeyRequest<'_>| match single {
+            KeyRequest::MetaDelete(delete) if delete.cas_compare.is_some() && !self.keeps_item() => {
+                let mut wire = BytesMut::new();
+                encode::meta::begin_set(&mut wire, delete.key, 0);
+                for flag in delete.flags.iter().filter(|flag| b"CkO".contains(&flag.letter)) {
+                    encode::meta::flag_bytes(&mut wire, flag.letter, flag.arg);
+                }
+                encode::meta::flag_signed(&mut wire, b'T', -1);
+                encode::meta::end_with_data(&mut wire, &[]);
+                Some(self.with_meta(self.op, ReplyFormat::MetaSet, wire))
+            }
+            _ => None,
+        };
+        self.read(store).flatten()
+    }
+
     /// Whether this is an `md` that marks the item as stale or empties it, and leaves it in place.
     pub(crate) fn keeps_item(&self) -> bool {
         let keeps = |single: KeyRequest<'_>| match single {

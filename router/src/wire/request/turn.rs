@@ -1,4 +1,4 @@
-//! The requests with which a worker takes the turn to write a key, in a pool with copies.
+//! The requests with which a router takes the turn to write a key, in a pool with copies, and waits in line for it.
 //!
 //! The turn is an empty item with the flags of a claim, so that no router copies it or shows it to a client.
 
@@ -15,6 +15,11 @@ pub(crate) const TURN_LEASE: Duration = Duration::from_secs(2);
 /// Appends the request of [`OwnedRequest::ask_for_turn`].
 pub(crate) fn write_ask_for_turn(wire: &mut BytesMut, key: &[u8]) {
     wire.extend_from_slice(format!("me {}\r\n", turn_of(key)).as_bytes());
+}
+
+/// All routers must agree on this name.
+fn line_of(key: &[u8]) -> String {
+    turn_of(key) + ".line"
 }
 
 impl OwnedRequest {
@@ -48,7 +53,24 @@ impl OwnedRequest {
         self.for_turn(self.key.clone(), ReplyFormat::MetaDelete, wire)
     }
 
-    /// Asks whether some worker has the turn. Unlike `mg`, `me` counts as no miss at the server.
+    /// Adds to the number that orders the routers which wait for the turn. Only a router that joins with 1 creates it.
+    pub(crate) fn add_to_line(&self, number: u64) -> Self {
+        let (name, seconds) = (line_of(&self.key), TURN_LEASE.as_secs());
+        let wire = match number {
+            0 => format!("ma {name} D0 v\r\n"),
+            1 => format!("ma {name} N{seconds} J1 T{seconds} v\r\n"),
+            _ => format!("ma {name} D{number} T{seconds} v\r\n"),
+        };
+        self.for_turn(name.into(), ReplyFormat::MetaArith, wire)
+    }
+
+    pub(crate) fn delete_line(&self) -> Self {
+        let name = line_of(&self.key);
+        let wire = format!("md {name}\r\n");
+        self.for_turn(name.into(), ReplyFormat::MetaDelete, wire)
+    }
+
+    /// Asks whether some router has the turn. Unlike `mg`, `me` counts as no miss at the server.
     pub(crate) fn ask_for_turn(&self) -> Self {
         let name = turn_of(&self.key);
         let wire = format!("me {name}\r\n");

@@ -7,10 +7,11 @@
 //! | `owners` | which servers hold a key, also while the servers change |
 //! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
 //! | `uniques` | the cas uniques that clients see |
-//! | `turn` | the right to write a key, which one worker has at a time |
+//! | `turn` | the right to write a key, which one router has at a time |
+//! | `line`, `rivals` | the order in which routers get the turn of a contested key |
 //! | `survey`, `claims`, `write` | the steps of every write |
 //! | `effect` | finds the result of a command whose leader has failed |
-//! | `writes` | lets a worker's writes of one key share a turn |
+//! | `writes` | lets a router's writes of one key share a turn |
 //! | `at_once` | the markers of late stores |
 //! | `pace` | notices slow writes, so that a slow server is set aside |
 //! | `restore` | copies an item to an owner that lacks it |
@@ -21,10 +22,13 @@
 mod effect;
 pub(crate) mod filling;
 mod member;
+mod rivals;
 mod uniques;
 
 mod claims;
+mod line;
 mod owners;
+
 mod turn;
 
 mod pace;
@@ -67,7 +71,7 @@ use member::Member;
 use owners::Owners;
 pub(crate) use read::{ReadFrom, Reading};
 use read::{Reads, Start};
-use writes::Writes;
+use writes::{SharedWrites, Writes};
 
 /// Everything that the route to a pool with copies is built from.
 pub(crate) struct Copies {
@@ -91,10 +95,16 @@ impl Copies {
                 routes.push((Arc::clone(old), server::blueprint(Arc::clone(old), None)));
             }
         }
-        Blueprint::new(effect, move |builder| self.build(&routes, builder))
+        let writes = Arc::default();
+        Blueprint::new(effect, move |builder| self.build(&routes, &writes, builder))
     }
 
-    fn build(&self, routes: &[(Arc<Server>, Blueprint)], builder: &mut Builder<'_>) -> Handle {
+    fn build(
+        &self,
+        routes: &[(Arc<Server>, Blueprint)],
+        writes: &Arc<SharedWrites>,
+        builder: &mut Builder<'_>,
+    ) -> Handle {
         let mut ranks = Vec::from_iter(
             routes
                 .iter()
@@ -141,7 +151,7 @@ impl Copies {
                 id,
                 self.change.as_ref().map(|(_, moving)| Arc::clone(moving)),
             ),
-            writes: Writes::new(&owners),
+            writes: Writes::new(&owners, writes),
             markers: MarkerStores::default(),
             owners,
         });

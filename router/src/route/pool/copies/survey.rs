@@ -8,21 +8,26 @@ use servers::clock::Micros;
 
 use super::claims::{self, Claimed};
 use super::effect::needs_value;
+use super::line::Line;
 use super::member::{Member, Missed, copyable};
 use super::owners::{Owners, Team};
+use super::rivals::Demand;
 use super::turn::Turn;
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::held::Held;
 use crate::wire::reply::Reply;
-use crate::wire::request::{Op, OwnedRequest, RequestRef, Value};
+use crate::wire::request::{Op, OwnedRequest, RequestRef, TURN_LEASE, Value};
 
-/// How long a command lets a set go first whose claim it has found. A claim that stays longer is that of a router
-/// which has stopped.
-const YIELD_MAX: Duration = Duration::from_secs(1);
+/// How long a command lets a set go first whose claim it has found. That set may wait for the lease of a router which has
+/// stopped. A claim that stays longer is itself that of such a router.
+const YIELD_MAX: Duration = TURN_LEASE.saturating_add(Duration::from_millis(500));
 
-/// What the owners of a key hold while this worker has the turn.
+/// Returns the requests for one key that wait at this moment. The first is always the same.
+pub(super) type Batch<'b> = &'b dyn Fn() -> Vec<Rc<OwnedRequest>>;
+
+/// What the owners of a key hold while this router has the turn.
 pub(super) struct Survey<'m> {
     pub team: Team<'m>,
     /// The holders that may be read and have answered, in order.
@@ -35,24 +40,31 @@ pub(super) struct Survey<'m> {
     pub value: Option<Value>,
     /// The followers that a set has claimed together with its request for the turn.
     pub claimed: Option<Vec<Claimed<'m>>>,
-    /// When the worker sent the requests that got it the turn.
+    /// When the router sent the requests that got it the turn.
     pub began: Micros,
 }
 
 impl<'m> Survey<'m> {
-    /// Takes the turn for `batch`, which has requests for one key. Returns `None` at the deadline. A batch of `add`s
-    /// needs no turn if the item exists.
+    /// Takes the turn, and returns the requests that have waited until then. Later ones cannot rely on these reads.
+    /// Returns `None` at the deadline.
+    ///
+    /// A batch of `add`s does not wait for the turn if a get would find the item.
     pub(super) async fn take(
         owners: &'m Owners,
-        (turn, deadline): (&Turn<'m>, Micros),
-        batch: &[Rc<OwnedRequest>],
+        (turn, line, deadline): (&Turn<'m>, &Line<'m>, Micros),
+        (request, batch): (&Rc<OwnedRequest>, Batch<'_>),
         missed: &mut Missed<'m>,
         cx: &TaskContext,
-    ) -> Option<Self> {
-        let (request, mut is_first, mut yielded) = (&batch[0], true, None);
-        let first_try = cx.now();
+    ) -> Option<(Self, Vec<Rc<OwnedRequest>>)> {
+        let (mut is_first, mut unchanged, first_try) = (true, None, cx.now());
         loop {
-            let team = owners.of(&request.key, &request.hashed);
+            // A router that has the turn at some server is next anyway, and must not wait for those that wait for it.
+            if turn.is_empty() && line.demand() == Demand::Contested {
+                is_first = false;
+                let everyone = owners.in_order(&request.key, &request.hashed).everyone();
+                line.wait(&everyone, deadline, missed).await;
+            }
+            let (team, batch) = (owners.of(&request.key, &request.hashed), batch());
             let everyone = team.everyone();
             let stamp = || {
                 everyone
@@ -63,6 +75,8 @@ impl<'m> Survey<'m> {
             let (changes, ended, began) = (stamp(), cx.connections_ended(), cx.now());
             let asked = turn.ask(&everyone, missed);
             let had_turn = asked.is_empty();
+            let looked = is_first.then(|| line.look(&everyone, missed));
+            // A claim without the turn saves a round trip. It would disturb a rival, so only a lone set risks it.
             let is_set = std::mem::take(&mut is_first) && request.op == Op::Set && !owners.is_changing();
             let is_well = |member: &&Member| {
                 member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
@@ -76,37 +90,53 @@ impl<'m> Survey<'m> {
                     (Self::of_set(team, leader, claimed, missed, began), busy)
                 }
                 None => {
-                    let survey = Self::read(team, batch, missed, cx);
+                    let survey = Self::read(team, &batch, missed, cx);
                     let busy = turn.answered(asked, missed).await;
                     (survey.answered(owners, request, missed, began).await, busy)
                 }
             };
-            let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && survey.held.refusal(add).is_some();
-            if batch.iter().all(is_refused) {
-                return Some(survey);
+            if let Some(looked) = looked {
+                looked.await;
+            }
+            let first = survey.seen.first().map_or(Held::Unknown, |(_, held)| *held);
+            let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && first.refusal(add).is_some();
+            match busy {
+                Some(_) if batch.iter().all(is_refused) => return Some((survey.without_turn(), batch)),
+                Some(_) => line.note_rival(),
+                None => line.leave(),
             }
             // After a closed connection, requests can change places. A pending delete shows a write that shared no
             // server with this one. In both cases, only a read after the turn was taken counts.
             let is_outdated =
                 cx.connections_ended() != ended || stamp() != changes && survey.claimed.is_none();
+            unchanged.take_if(|(_, held)| *held != survey.held);
+            let (since, _) = *unchanged.get_or_insert((began, survey.held));
             if let Some(busy) = busy {
-                turn.wait_at(busy, deadline, missed).await.then_some(())?;
+                if turn.is_empty() {
+                    line.wait(&everyone, deadline, missed).await;
+                }
+                let has_turn = turn.wait_at(busy, deadline, missed).await;
+                line.note_rival();
+                has_turn.then_some(())?;
             } else if is_outdated && !had_turn {
                 continue;
             } else if survey.awaits_lease(request, missed, cx.now()) && cx.now() < deadline {
                 turn.release(missed).await;
                 turn.pause(first_try).await;
-            } else if survey.is_open(owners, request)
-                && let (since, held) = *yielded.get_or_insert((began, survey.held))
-                && held == survey.held
-                && cx.now() < since.after(YIELD_MAX)
-            {
+            } else if survey.is_open(owners, request) && cx.now() < since.after(YIELD_MAX) {
                 turn.release(missed).await;
+                (cx.now() < deadline).then_some(())?;
                 turn.pause(since).await;
             } else {
-                return Some(survey);
+                return Some((survey, batch));
             }
         }
+    }
+
+    /// Keeps only what a get would see. The other owners may be in the middle of a write.
+    fn without_turn(mut self) -> Self {
+        self.seen.truncate(1);
+        self
     }
 
     fn of_set(

@@ -142,8 +142,6 @@ fn a_delete_claims_every_owner_before_it_gives_one_back() {
 #[test]
 fn a_command_that_the_item_refuses_changes_no_copy() {
     for (values, line, reply) in [
-        (["1"; 3], "add k 0 0 1~x~", "NOT_STORED~"),
-        (["-", "-", "1"], "add k 0 0 1~x~", "NOT_STORED~"),
         (["1"; 3], "cas k 0 0 1 1~x~", "EXISTS~"),
         (["1"; 3], "md k C1 O5~", "EX O5~"),
         (
@@ -162,6 +160,53 @@ fn a_command_that_the_item_refuses_changes_no_copy() {
             story.ends_with(&format!("=> {reply} | {RELEASE}")) && !story.contains("claim"),
             "{line}: {story}"
         );
+    }
+}
+
+#[test]
+fn an_add_for_a_held_lock_takes_no_turn() {
+    assert_eq!(
+        cluster(["1"; 3]).play("add k 0 0 1~x~"),
+        "a: read | => NOT_STORED~"
+    );
+}
+
+#[test]
+fn a_refused_write_gives_the_item_to_the_owners_that_lack_it() {
+    for (line, reply) in [
+        ("add k 0 0 1~x~", "NOT_STORED~"),
+        ("cas k 0 0 1 1~x~", "EXISTS~"),
+        ("md k C1~", "EX~"),
+    ] {
+        for values in [["-", "-", "1"], ["-", "1", "1"]] {
+            let mut cluster = cluster(values);
+            assert_eq!(cluster.reply(line), reply, "{line}");
+            assert_eq!(cluster.values(), ["1"; 3], "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_set_claims_only_with_the_turn_once_it_has_met_another_router() {
+    let mut cluster = cluster(["1"; 3]);
+    cluster.nodes.always("b", "ms hearth.turn.", "NS~");
+    cluster.play("incr k 1~");
+    let story = cluster.play("set k 0 0 1~x~");
+    assert_eq!(cluster.values(), ["1"; 3], "{story}");
+}
+
+#[test]
+fn an_add_whose_claim_another_write_replaces_gets_a_reply_that_an_add_can_have() {
+    for (line, beginning, reply) in [
+        ("add k 0 0 1~x~", "cas k", "NOT_STORED~"),
+        ("ms k 1 ME C5~x~", "ms k 1", "NS~"),
+    ] {
+        let mut cluster = cluster(["-"; 3]);
+        cluster
+            .nodes
+            .when("a", beginning, Then::Another("a", "set k 0 0 1~7~"));
+        assert_eq!(cluster.reply(line), reply, "{line}");
+        assert_eq!(cluster.values(), ["7"; 3], "{line}");
     }
 }
 
@@ -213,11 +258,11 @@ fn writes_of_one_key_that_wait_share_a_turn() {
         "incr k 1~",
         "incr k 1~",
         "incr k 1~",
-        "add k 0 0 1~x~",
+        "cas k 0 0 1 1~x~",
         "append k 0 0 1~0~",
     ]);
     let replies = Vec::from_iter(story.split(" | ").filter_map(|step| step.strip_prefix("=> ")));
-    assert_eq!(replies, ["2~", "3~", "4~", "NOT_STORED~", "STORED~"]);
+    assert_eq!(replies, ["2~", "3~", "4~", "EXISTS~", "STORED~"]);
     assert_eq!(story.matches("a: take").count(), 2, "{story}");
     assert_eq!(cluster.values(), ["40"; 3]);
 }

@@ -1,6 +1,6 @@
-//! The *turn* of a key: the right to write it, which one worker of one router has at a time.
+//! The *turn* of a key: the right to write it, which one router has at a time.
 //!
-//! A worker takes the turn by adding a small item on each owner that answers. Any two workers that share a server thus
+//! A router takes the turn by adding a small item on each owner that answers. Any two routers that share a server thus
 //! exclude each other, even if they disagree on the leader. The item is a lease: it expires after one to two seconds,
 //! and a write that lasts longer renews it.
 
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use servers::clock::Micros;
 
+use super::line::{QUICK_TRIES, polling_pause};
 use super::member::{Member, Missed};
 use crate::route::engine::TaskContext;
 use crate::route::engine::deadline::CHECK_EVERY;
@@ -20,9 +21,6 @@ use crate::wire::request::{OwnedRequest, TURN_LEASE};
 
 /// Servers count whole seconds, so the lease is certain to last only this long.
 const STANDS: Duration = TURN_LEASE.saturating_sub(Duration::from_secs(1));
-/// A worker asks for a turn that another one has this often at once, and then with pauses.
-const QUICK_TRIES: u32 = 4;
-const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// Requests for the turn that are under way.
 pub(super) type Asked<'m> = Vec<(&'m Member, Subrequest)>;
@@ -83,8 +81,8 @@ impl<'m> Turn<'m> {
             .collect()
     }
 
-    /// Awaits the answers. Returns the first server at which another worker has the turn. This worker then keeps the
-    /// turn only at the servers before that one, so that no two workers wait for each other.
+    /// Awaits the answers. Returns the first server at which another router has the turn. This router then keeps the
+    /// turn only at the servers before that one, so that no two routers wait for each other.
     pub(super) async fn answered(&self, asked: Asked<'m>, missed: &mut Missed<'m>) -> Option<&'m Member> {
         let mut busy = Vec::new();
         for (member, reply) in asked {
@@ -112,15 +110,13 @@ impl<'m> Turn<'m> {
         missed: &mut Missed<'m>,
     ) -> bool {
         let began = self.cx.now();
-        for tried in 0.. {
-            if tried >= QUICK_TRIES {
-                self.pause(began).await;
-            }
-            if self.cx.now() >= deadline {
-                break;
-            }
+        for tries in (1..).take_while(|_| self.cx.now() < deadline) {
             if self.answered(self.ask(&[member], missed), missed).await.is_none() {
                 return true;
+            }
+            match polling_pause(tries, began, self.cx.now()) {
+                Duration::ZERO => {}
+                pause => self.cx.sleep(pause).await,
             }
         }
         false
@@ -128,10 +124,14 @@ impl<'m> Turn<'m> {
 
     /// Waits for a small part of the time since `began`.
     pub(super) async fn pause(&self, began: Micros) {
-        let waited = Duration::from_micros(self.cx.now().0.saturating_sub(began.0));
         self.cx
-            .sleep((waited / 64).clamp(Duration::from_micros(1), PAUSE_MAX))
+            .sleep(polling_pause(QUICK_TRIES, began, self.cx.now()))
             .await;
+    }
+
+    /// Whether no server has given this router the turn.
+    pub(super) fn is_empty(&self) -> bool {
+        self.taken.borrow().is_empty()
     }
 
     fn release_where(&self, is_meant: impl Fn(&Member) -> bool) -> Vec<Option<Subrequest>> {
@@ -144,7 +144,7 @@ impl<'m> Turn<'m> {
         released.map(release).collect()
     }
 
-    /// Gives the turn back at once. The future says whether this worker has had it all the time.
+    /// Gives the turn back at once. The future says whether this router has had it all the time.
     pub(super) fn release(&self, missed: &Missed<'m>) -> impl Future<Output = bool> + use<> {
         drop(self.release_where(|member| missed.has(member)));
         let replies = self.release_where(|_| true);

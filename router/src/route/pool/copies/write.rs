@@ -1,4 +1,4 @@
-//! Runs the commands that change a key. All kinds take the same steps, while the worker has the key's
+//! Runs the commands that change a key. All kinds take the same steps, while the router has the key's
 //! [turn](super::turn). `docs/model/writes.rs` checks every schedule.
 //!
 //! ```text
@@ -11,8 +11,8 @@
 //!
 //! | command | difference |
 //! |---|---|
-//! | one that the item refuses | ends after step 1 |
-//! | `set` | sends steps 1 and 2 together |
+//! | one that the item refuses | ends after step 1. If some owners lack the item, they get it in steps 2 and 4 |
+//! | `set` | sends steps 1 and 2 together, unless other routers have lately wanted the turn |
 //! | `delete` | claims the leader too, and has no step 3 |
 //! | `touch`, `gat` | go to all copies after step 1, because they change no value |
 //!
@@ -21,6 +21,7 @@
 
 use std::rc::Rc;
 
+use invalidation::MARKER_SUFFIX;
 use protocol::Exptime;
 use protocol::encode::response::NON_NUMERIC;
 use servers::clock::Micros;
@@ -28,10 +29,12 @@ use servers::server::FailureReply;
 
 use super::claims::{self, Claimed};
 use super::effect::{effect, is_not_numeric, needs_value};
+use super::line::Line;
 use super::member::{Member, Missed, copyable, may_have_done};
 use super::owners::Owners;
 use super::read::Start;
-use super::survey::Survey;
+use super::rivals::Rivals;
+use super::survey::{Batch, Survey};
 use super::turn::Turn;
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
@@ -41,7 +44,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, RequestRef, Value};
 
-/// How many times one turn goes to the leader. The remaining commands let other workers go first.
+/// How many times one turn goes to the leader. The remaining commands let other routers go first.
 const STEPS_MAX: usize = 16;
 
 /// What one turn has done.
@@ -93,24 +96,36 @@ struct Write<'m, 't> {
     lacking: Vec<&'m Member>,
 }
 
+/// What a turn is taken for.
+#[derive(Clone, Copy)]
+pub(super) struct Order<'m> {
+    /// The first request of each batch.
+    pub request: &'m Rc<OwnedRequest>,
+    pub batch: Batch<'m>,
+    pub purpose: Purpose,
+    pub deadline: Micros,
+}
+
 /// Runs requests for one key in one turn. Returns `None` if other writes have kept the turn until the deadline.
 pub(super) async fn write<'m>(
     owners: &'m Owners,
-    (batch, purpose): (&'m [Rc<OwnedRequest>], Purpose),
-    deadline: Micros,
+    rivals: &'m Rivals,
+    order: Order<'m>,
     cx: &'m TaskContext,
 ) -> Option<Written<'m>> {
-    let turn = Turn::of(&batch[0], cx);
+    let request = order.request;
+    let (turn, line) = (Turn::of(request, cx), Line::of(request, rivals, cx));
     let work = async {
-        let mut missed = Missed::default();
-        let Some(mut survey) = Survey::take(owners, (&turn, deadline), batch, &mut missed, cx).await else {
+        let (mut missed, waits) = (Missed::default(), (&turn, &line, order.deadline));
+        let taken = Survey::take(owners, waits, (request, order.batch), &mut missed, cx).await;
+        let Some((mut survey, batch)) = taken else {
             drop(turn.release(&missed));
             return None;
         };
         let mut write = Write {
             owners,
             cx,
-            request: &batch[0],
+            request,
             turn: &turn,
             missed,
             claimed: survey.claimed.take().unwrap_or_default(),
@@ -125,18 +140,20 @@ pub(super) async fn write<'m>(
             replies: Vec::new(),
             lacking: Vec::new(),
         };
-        match purpose {
-            Purpose::Commands => write.run(batch).await,
+        match order.purpose {
+            Purpose::Commands => write.run(&batch).await,
             Purpose::EqualCopies => {
                 write.prepare(Whom::Followers).await;
                 write
                     .replies
-                    .extend((!write.is_overtaken).then(|| Reply::nothing(&batch[0])));
+                    .extend((!write.is_overtaken).then(|| Reply::nothing(request)));
             }
         }
         Some(write.finish().await)
     };
-    turn.renewed_during(work).await
+    let written = turn.renewed_during(work).await;
+    line.end();
+    written
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -187,7 +204,7 @@ impl<'m> Write<'m, '_> {
     }
 
     async fn run(&mut self, batch: &[Rc<OwnedRequest>]) {
-        let mut steps = 0;
+        let (mut steps, mut only_refuses) = (0, true);
         while let rest @ [first, ..] = &batch[self.replies.len()..]
             && steps < STEPS_MAX
             && self.loss.is_none()
@@ -195,9 +212,11 @@ impl<'m> Write<'m, '_> {
             && !self.turn.may_have_ended()
         {
             let request = self.for_leader(first);
+            let refusal = self.refusal(&request);
+            only_refuses &= refusal.is_some();
             if is_plain_delete(&request) {
                 self.delete(&request).await;
-            } else if let Some(refusal) = self.refusal(&request) {
+            } else if let Some(refusal) = refusal {
                 self.refuse(&request, refusal).await;
             } else if self.survey.held.is_item() && matches!(request.op, Op::Get | Op::Gets) {
                 self.read(&request).await;
@@ -211,6 +230,23 @@ impl<'m> Write<'m, '_> {
                 self.change(&run, run.len() == rest.len()).await;
                 steps += 1;
             }
+        }
+        if only_refuses && !self.is_prepared && !self.turn.may_have_ended() {
+            self.claim_lacking().await;
+        }
+    }
+
+    /// Claims the owners that lack the item, so that step 4 gives it to them. A get asks only two owners, so it could
+    /// otherwise miss an item that refuses every `add`.
+    ///
+    /// A marker is stored without a turn, so a copy could bring an earlier one back.
+    async fn claim_lacking(&mut self) {
+        let (survey, request) = (&self.survey, self.request);
+        if survey.held.is_item() && self.missed.failure.is_none() && !request.key.ends_with(MARKER_SUFFIX) {
+            let lacking = survey.seen.iter().copied().filter(|(_, held)| held.is_absent());
+            let asked = claims::ask(lacking, request, self.cx);
+            self.claimed
+                .extend(asked.answered(request, &mut self.missed, self.cx).await);
         }
     }
 
@@ -544,9 +580,9 @@ impl<'m> Write<'m, '_> {
         let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
         for ((request, form), reply) in run.iter().zip(forms).zip(replies) {
             // A write that takes no turns has come between. The command is decided again.
-            if form.has_condition()
-                && !request.has_condition()
-                && matches!(reply.kind(), Kind::Exists | Kind::NotFound)
+            if matches!(reply.kind(), Kind::Exists | Kind::NotFound)
+                && form.cas_compared().is_some_and(|cas| cas != 0)
+                && request.cas_checked().is_none()
             {
                 break;
             }

@@ -1,28 +1,59 @@
-//! The writes of one worker to a pool with copies. Those for one key wait in line, and share a
-//! [turn](super::turn).
+//! The writes to a pool with copies. Those for one key wait for each other, whichever worker has got them. They share a
+//! [turn](super::turn), so a router asks for it once.
 
+use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
+
+use invalidation::MARKER_SUFFIX;
 
 use super::owners::Owners;
 use super::pace::Pace;
 use super::restore::Repairs;
-use super::write::{Purpose, Written, write};
+use super::rivals::Rivals;
+use super::write::{Order, Purpose, Written, write};
 use crate::route::engine::TaskContext;
 use crate::route::engine::queues::KeyQueues;
+use crate::route::pool::held::Held;
 use crate::wire::reply::Reply;
-use crate::wire::request::OwnedRequest;
+use crate::wire::request::{Op, OwnedRequest};
 
 /// How long a write waits for its turn. It outlasts the lease of a router that has died.
 const PATIENCE: Duration = Duration::from_secs(4);
 /// How many writes share one turn.
 const BATCH_MAX: usize = 1024;
+/// The keys are spread over this many locks, so that workers seldom wait for one.
+const SHARDS: usize = 64;
+
+/// What the workers share for the writes to one pool. Gets use none of it.
+pub(super) struct SharedWrites {
+    queues: Box<[KeyQueues<OwnedRequest, Reply>]>,
+    hasher: ahash::RandomState,
+    rivals: Rivals,
+}
+
+impl Default for SharedWrites {
+    fn default() -> Self {
+        Self {
+            queues: (0..SHARDS).map(|_| KeyQueues::default()).collect(),
+            hasher: ahash::RandomState::new(),
+            rivals: Rivals::default(),
+        }
+    }
+}
+
+impl SharedWrites {
+    fn queues(&self, key: &[u8]) -> &KeyQueues<OwnedRequest, Reply> {
+        &self.queues[usize::try_from(self.hasher.hash_one(key) % SHARDS as u64).unwrap_or(0)]
+    }
+}
 
 pub(super) struct Writes {
     pub owners: Rc<Owners>,
     pub repairs: Repairs,
     pace: Pace,
-    queues: KeyQueues<Rc<OwnedRequest>, Reply>,
+    shared: Arc<SharedWrites>,
 }
 
 fn no_turn() -> Reply {
@@ -30,34 +61,49 @@ fn no_turn() -> Reply {
 }
 
 impl Writes {
-    pub(super) fn new(owners: &Rc<Owners>) -> Self {
+    pub(super) fn new(owners: &Rc<Owners>, shared: &Arc<SharedWrites>) -> Self {
         Self {
             owners: Rc::clone(owners),
             repairs: Repairs::new(owners),
             pace: Pace::new(owners),
-            queues: KeyQueues::default(),
+            shared: Arc::clone(shared),
         }
     }
 
     pub(super) async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        if let Some(refusal) = self.refusal_without_turn(request, cx).await {
+            return refusal;
+        }
         let deadline = cx.now().after(PATIENCE);
-        let place = self.queues.join(&request.key, Rc::clone(request), cx);
+        let queues = self.shared.queues(&request.key);
+        let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
         if let Some(reply) = place.result().await {
             return reply;
         }
+        let waiting = RefCell::default();
+        let batch = || {
+            waiting.replace(place.waiting(BATCH_MAX));
+            let waiting = waiting.borrow();
+            let others = waiting.iter().skip(1).map(|waiter| Rc::new(waiter.job.clone()));
+            [Rc::clone(request)].into_iter().chain(others).collect()
+        };
+        let order = Order {
+            request,
+            batch: &batch,
+            purpose: Purpose::Commands,
+            deadline,
+        };
         while cx.now() < deadline {
-            let waiting = place.waiting(BATCH_MAX);
-            let batch = Vec::from_iter(waiting.iter().map(|waiter| Rc::clone(&waiter.job)));
             let Some(Written {
                 replies,
                 lacking,
                 began,
-            }) = write(&self.owners, (&batch, Purpose::Commands), deadline, cx).await
+            }) = write(&self.owners, &self.shared.rivals, order, cx).await
             else {
                 break;
             };
             self.repairs.begin(&lacking, request, cx);
-            if let Some(reply) = place.answer(&waiting, replies) {
+            if let Some(reply) = place.answer(&waiting.take(), replies) {
                 self.pace.note(&self.owners, request, began, &reply, cx);
                 return reply;
             }
@@ -65,12 +111,37 @@ impl Writes {
         no_turn()
     }
 
+    /// Refuses an `add` whose item a get would find at once. Clients that wait for a lock then do not delay its holder.
+    ///
+    /// A follower can hold a marker that the leader never had, so only a turn decides about markers.
+    async fn refusal_without_turn(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Reply> {
+        if request.op != Op::Add || request.key.ends_with(MARKER_SUFFIX) {
+            return None;
+        }
+        let mut holders = self
+            .owners
+            .in_order(&request.key, &request.hashed)
+            .holders
+            .into_iter();
+        let first = holders.find(|member| member.may_read(&request.key) && !member.has_failed.get())?;
+        let held = Held::of(&first.ask(&Rc::new(request.describe()?), cx).await);
+        first.has_failed.set(held.is_err());
+        held.ok()
+            .filter(|_| first.may_read(&request.key))?
+            .refusal(request)
+    }
+
     /// Gives all owners of the key the value of the first one that has it. Returns an error if that took too long.
     pub(super) async fn equalize(&self, request: &OwnedRequest, cx: &TaskContext) -> Option<Reply> {
-        let batch = [Rc::new(request.peek()?)];
-        let deadline = cx.now().after(PATIENCE);
-        while cx.now() < deadline
-            && let Some(written) = write(&self.owners, (&batch, Purpose::EqualCopies), deadline, cx).await
+        let request = &Rc::new(request.peek()?);
+        let order = Order {
+            request,
+            batch: &|| vec![Rc::clone(request)],
+            purpose: Purpose::EqualCopies,
+            deadline: cx.now().after(PATIENCE),
+        };
+        while cx.now() < order.deadline
+            && let Some(written) = write(&self.owners, &self.shared.rivals, order, cx).await
         {
             if !written.replies.is_empty() {
                 return None;

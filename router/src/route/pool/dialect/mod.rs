@@ -9,7 +9,8 @@
 //! | memcached 1.6.10 or newer, cache-node | sent unchanged | yes, unless cas uniques are off (`-C`), which the first claim detects |
 //! | anything else | sent as [classic commands](OwnedRequest::in_classic), or rejected | rejected immediately with `ERROR` |
 //!
-//! memcached 1.5.19 to 1.6.9 would reject the current `ms` syntax and execute the value as commands.
+//! memcached 1.5.19 to 1.6.9 would reject the current `ms` syntax and execute the value as commands. 1.6.10 to 1.6.12
+//! refuse every `md` with a cas unique, so they get [a store of an expired item](OwnedRequest::delete_as_store) instead.
 //!
 //! This module also hides [claims](crate::wire::request::CLAIM_FLAGS) from clients that request an item
 //! without its client flags. If a reply includes the flags, a claim can be recognized from the reply alone.
@@ -35,6 +36,8 @@ use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 const TRIES: usize = 5;
 /// The longest TTL of a claim, in seconds.
 const CLAIM_MAX: i64 = 10;
+/// The first memcached whose `md` compares the cas unique that it was given.
+const CONDITIONAL_DELETES: Version = Version(1, 6, 13);
 
 /// One of a worker's connections to a server, with the command set (classic or meta) that the server was
 /// found to support.
@@ -45,6 +48,8 @@ pub(crate) struct Lane {
     known: Cell<Option<(u64, Dialect)>>,
     /// The same count when the router last said hello. A server that is a router hides markers before that.
     greeted: Cell<Option<u64>>,
+    /// Whether the server is older than [`CONDITIONAL_DELETES`]. It is detected with the command set.
+    refuses_conditional_deletes: Cell<bool>,
 }
 
 /// The command set that a server supports.
@@ -66,11 +71,14 @@ enum Claims {
     Useless,
 }
 
+fn version_in(reply: &Reply) -> Option<Version> {
+    Version::read(reply.bytes()?.strip_prefix(b"VERSION ")?)
+}
+
 impl Dialect {
     /// Derives the dialect from a server's reply to `version`.
     fn of(reply: &Reply) -> Self {
-        let line = reply.bytes().and_then(|line| line.strip_prefix(b"VERSION "));
-        match line.and_then(Version::read) {
+        match version_in(reply) {
             Some(version) if version.has_meta_commands() => Self::Meta(Claims::Untried),
             _ => Self::Classic,
         }
@@ -100,6 +108,7 @@ impl Lane {
         Self {
             connection,
             greeted: Cell::new(None),
+            refuses_conditional_deletes: Cell::new(false),
             #[cfg(not(test))]
             known: Cell::new(None),
             #[cfg(test)]
@@ -112,7 +121,9 @@ impl Lane {
     pub(crate) fn takes(&self, request: &RequestRef<'_>, worker: &WorkerContext) -> bool {
         let known = self.known(worker.connections_ended.get());
         known.is_some_and(|dialect| {
-            dialect.takes(request) && !self.needs_hello(dialect, request.key, worker.connections_ended.get())
+            dialect.takes(request)
+                && !self.needs_hello(dialect, request.key, worker.connections_ended.get())
+                && !(self.refuses_conditional_deletes.get() && request.expect == ReplyFormat::MetaDelete)
         })
     }
 
@@ -150,6 +161,8 @@ impl Lane {
                 let dialect = Dialect::of(&reply);
                 limited::learn(server, Lack::MetaCommands, dialect == Dialect::Classic);
                 self.known.set(Some((ended, dialect)));
+                let is_old = version_in(&reply).is_some_and(|version| version < CONDITIONAL_DELETES);
+                self.refuses_conditional_deletes.set(is_old);
             }
         }
         Err(Reply::Failed {
@@ -175,6 +188,9 @@ impl Lane {
             (Dialect::Classic, _) => in_classic(&direct, request, cx).await,
             (Dialect::Meta(claims), ReplyFormat::MetaSet) if RequestRef::from(request).is_claim() => {
                 self.claim(claims, &direct, server, request, cx).await
+            }
+            (_, ReplyFormat::MetaDelete) if self.refuses_conditional_deletes.get() => {
+                delete(&direct, request, cx).await
             }
             (_, ReplyFormat::MetaGet) => get(&direct, request, cx).await,
             (_, ReplyFormat::MetaDebug) => debug(&direct, request, cx).await,
@@ -255,6 +271,23 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
         }
     }
     reply.in_meta(request)
+}
+
+/// Handles an `md` at a server that refuses those with a cas unique.
+async fn delete(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+    let form = request
+        .delete_as_store()
+        .map_or_else(|| Rc::clone(request), Rc::new);
+    match cx.ask(direct, &form).await {
+        Reply::Encoded {
+            kind: Kind::Stored,
+            bytes,
+        } => Reply::Encoded {
+            kind: Kind::Deleted,
+            bytes,
+        },
+        reply => reply,
+    }
 }
 
 /// Handles an `mg` without the `f` flag. It requests the client flags to detect a claim, then removes them
