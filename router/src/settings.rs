@@ -16,6 +16,11 @@ use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
 use crate::upstream::connection;
 
+/// The most that the windows of all threads for one server hold. If the server stalls, every write in them is in doubt,
+/// and too many doubts would empty it.
+const WINDOWS_MAX_BYTES: usize =
+    invalidation::internal::LATE_KEYS_MAX / 4 * 3 * servers::internal::own_window::REQUEST_BYTES;
+
 /// Settings from the command line. They never change.
 #[derive(Debug)]
 pub(crate) struct Settings {
@@ -72,7 +77,10 @@ impl Settings {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
                 first_probe_after: options.first_probe_after(),
                 max_inflight: options.max_inflight.max(1),
-                window_max_bytes: (client_memory / 8).clamp(1 << 20, 8 << 20),
+                window_max_bytes: (client_memory / 8)
+                    .clamp(1 << 20, 8 << 20)
+                    .min(WINDOWS_MAX_BYTES / threads),
+                threads,
                 waiting_max_bytes: client_memory.max(64 << 20),
                 tls: tls.clone(),
             },

@@ -16,12 +16,14 @@ CATCH_UP_SECONDS = 0.05
 class SlowLink:
     """A port that leads to `server_port`. Each byte of a reply arrives `delay_seconds` late. It closes with `stack`.
 
-    If `bytes_per_second` is set, the replies of all connections share that rate.
+    If `bytes_per_second` is set, the replies of all connections share that rate. With `is_half_duplex`, so do the
+    requests.
     """
 
     def __init__(self, stack: ExitStack, server_port: int, delay_seconds: float = 0.0) -> None:
         self.delay_seconds = delay_seconds
         self.bytes_per_second = 0.0
+        self.is_half_duplex = False
         self._free_at, self._lock = 0.0, threading.Lock()
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         self.port: int = listener.getsockname()[1]
@@ -49,10 +51,11 @@ class SlowLink:
             with suppress(OSError):
                 for due, chunk in iter(delayed.get, (0.0, b"")):
                     time.sleep(max(0.0, due - time.monotonic()))
-                    step = PACKET_BYTES if is_reply and self.bytes_per_second else len(chunk)
+                    is_throttled = (is_reply or self.is_half_duplex) and self.bytes_per_second
+                    step = PACKET_BYTES if is_throttled else len(chunk)
                     for start in range(0, len(chunk), step):
                         packet = chunk[start : start + step]
-                        if is_reply and self.bytes_per_second:
+                        if is_throttled and self.bytes_per_second:
                             self._carry(len(packet))
                         target.sendall(packet)
                 target.shutdown(socket.SHUT_RDWR)

@@ -138,6 +138,46 @@ fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel()
 }
 
 #[test]
+fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {
+    let node = Process::start(Program::CacheNode, &["-t", "1", "-m", "256"]);
+    let state = tempfile::TempDir::new().expect("a scratch folder");
+    let (server, state) = (node.addr().to_string(), state.path().display().to_string());
+    let router = Process::start(
+        Program::Router,
+        &["-t", "8", "--sharded", &server, "--state", &state],
+    );
+    let is_used = || {
+        let mut client = Client::connect(router.addr());
+        eventually(PATIENCE, "the router serves", || {
+            match client.try_set("untouched-too", 0, b"1") {
+                Ok(reply) if reply == "STORED" && client.get("untouched-too").is_some() => Ok(()),
+                reply => Err(format!("{reply:?}")),
+            }
+        });
+    };
+    is_used();
+    Client::connect(node.addr()).set("untouched", "1");
+    node.freeze();
+    thread::scope(|scope| {
+        for loader in 0..40 {
+            let mut client = Client::try_connect(router.addr(), PATIENCE).expect("a connection");
+            scope.spawn(move || {
+                let sets = (0..6000).map(|key| format!("set new:{loader}:{key} 0 0 1 noreply\r\nx\r\n"));
+                client.send(String::from_iter(sets));
+                client.get("end");
+            });
+        }
+    });
+    node.signal(rustix::process::Signal::CONT);
+    is_used();
+    assert!(
+        Client::connect(node.addr()).get("untouched").is_some(),
+        "{}",
+        router.stderr()
+    );
+}
+
+#[test]
 fn the_figures_for_top_name_large_values_that_are_carried_only_once() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &["-t", "1"]);
     let (mut client, mut direct, large) = (cluster.client(), cluster.server_client(0), vec![b'x'; 500_000]);

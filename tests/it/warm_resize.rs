@@ -1,6 +1,8 @@
 //! Adding or removing servers in a planned resize does not lower the hit rate.
 
 use std::{
+    fs::Permissions,
+    os::unix::fs::PermissionsExt as _,
     sync::{
         Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
@@ -302,6 +304,38 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
         assert!(found.is_none_or(|value| value == b"v"), "{name} is empty");
     }
     wait_until_steady(&router);
+}
+
+#[test]
+fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
+    const ITEMS: usize = 12_000;
+    if let Err(why) = Program::Memcached.locate() {
+        return crate::skipped("a memcached with extstore", &why);
+    }
+    let folder = TempDir::new().expect("a scratch folder");
+    // memcached runs as another user.
+    std::fs::set_permissions(folder.path(), Permissions::from_mode(0o777)).expect("permissions");
+    let disk = format!(
+        "ext_page_size=16,ext_wbuf_size=2,ext_path={}/items:512M",
+        folder.path().display()
+    );
+    let old = Process::start(Program::CacheNode, &["-m", "256", "-t", "1"]);
+    let new = Process::start(Program::Memcached, &["-m", "64", "-t", "1", "-o", &disk]);
+    let (mut client, value) = (Client::connect(old.addr()), "v".repeat(10_000));
+    (0..ITEMS).for_each(|key| client.set(&format!("key-{key}"), &value));
+    let list = old.addr().to_string();
+    let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10s"]);
+    let replacement = serde_json::json!({"servers": [format!("{list}={}", new.addr())], "force": true});
+    assert_eq!(
+        scrape::post(router.admin(), "/topology", &replacement.to_string()).0,
+        200
+    );
+    wait_until_steady(&router);
+    let mut client = Client::connect(new.addr());
+    let kept = (0..ITEMS)
+        .filter(|key| client.ask(&format!("mg key-{key}")) == "HD")
+        .count();
+    assert!(kept >= ITEMS / 200 * 199, "{kept} of {ITEMS} items");
 }
 
 #[test]

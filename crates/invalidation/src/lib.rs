@@ -68,6 +68,22 @@ pub mod internal {
         server.readable_until.load(std::sync::atomic::Ordering::Acquire)
     }
 
+    /// The most keys of one server that may be in doubt after writes without a reply. With more, it is emptied.
+    pub const LATE_KEYS_MAX: usize = crate::pending::state::LATE_KEYS_MAX;
+
+    /// Where the workers note that requests wait for this server.
+    pub fn client_queues(server: &crate::ServerBacklog) -> &servers::internal::own_window::ClientQueues {
+        &server.client_queues
+    }
+
+    /// A new window for work of the router's own at `server`.
+    pub fn own_window(
+        ledger: &crate::Ledger,
+        server: &servers::server::Server,
+    ) -> servers::internal::own_window::OwnWindow {
+        ledger.replica(server).own_window(server)
+    }
+
     /// Whether the router may read from this server as far as its leases go.
     pub fn has_read_lease(ledger: &crate::Ledger, server: &crate::ServerBacklog) -> bool {
         server.has_read_lease() && !ledger.check_lease().is_zero()

@@ -35,6 +35,7 @@ pub mod health;
 pub mod server;
 
 pub mod limited;
+mod own_window;
 pub mod plain;
 mod spool;
 
@@ -49,6 +50,11 @@ pub mod proxy;
 pub mod internal {
     pub use crate::key_list::probe::refuses_key_lists;
     pub use crate::unsent::{wait_for_read_items, wait_for_unsent_replies};
+
+    /// The window of the router's own work.
+    pub mod own_window {
+        pub use crate::own_window::{ClientQueues, OwnWindow, REQUEST_BYTES, Room};
+    }
 
     /// Host names, as the system resolves them.
     pub mod host_name {

@@ -31,7 +31,7 @@ pub(super) async fn of(
         join_all(servers.iter().map(|server| probe(shared, server))),
         join_all(servers.iter().map(|server| is_proxy(shared, server))),
     );
-    let memory = |place: usize| reports[place].as_ref().ok().and_then(|report| report.memory);
+    let memory = |place: usize| reports[place].as_ref().ok().and_then(|report| report.room);
     let foreign_items = |place: usize| match &reports[place] {
         Ok(Contents {
             memory: Some(_),
@@ -102,7 +102,7 @@ pub(super) async fn of(
             .as_ref()
             .filter(|_| lacks.iter().all(Option::is_none))
             .map(|outcome| {
-                let held = |report: &Contents| (report.items, report.memory.map_or(0, |(used, _)| used));
+                let held = |report: &Contents| (report.items, report.room.map_or(0, |(used, _)| used));
                 let held = reports.iter().map(|report| report.as_ref().map_or((0, 0), held));
                 let moving = outcome.given.iter().zip(held);
                 expected_seconds(

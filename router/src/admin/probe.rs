@@ -27,6 +27,8 @@ pub(super) struct Contents {
     pub memory: Option<(u64, u64)>,
     /// The memory that counts against the limit, as the page shows it.
     pub used_bytes: Option<u64>,
+    /// The bytes in use and their limit, of the memory and the disk together.
+    pub room: Option<(u64, u64)>,
     pub items: u64,
     pub evictions: Option<u64>,
     pub run: Run,
@@ -43,8 +45,16 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         Ok(stats) => stats,
     };
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
+    let memory = number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0));
+    let on_disk = |name| number(name).unwrap_or(0);
     Ok(Contents {
-        memory: number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0)),
+        memory,
+        room: memory.map(|(used, limit)| {
+            (
+                used + on_disk("extstore_bytes_used"),
+                limit + on_disk("extstore_limit_maxbytes"),
+            )
+        }),
         used_bytes: number("total_malloced").or_else(|| number("bytes")),
         items: number("curr_items").unwrap_or(0),
         evictions: number("evictions"),

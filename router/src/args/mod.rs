@@ -357,10 +357,10 @@ pub struct Options {
     #[arg(long, default_value = "10m", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub scale_down_after: Duration,
-    /// Items per second that are copied from each server [default: adapts]
+    /// Most items per second that are copied from each server [default: adapts]
     ///
-    /// By default, the router copies at full speed, and slows down while that delays its clients. This option sets a
-    /// fixed pace for the copying in the background. Items that clients request are copied at once.
+    /// The router copies at full speed, and slows down while that delays its clients. This option sets an upper limit
+    /// for the copying in the background. Items that clients request are copied at once.
     ///
     /// Example: --migration-rate 5000
     #[arg(long = "migration-rate", alias = "warm-rate", value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]

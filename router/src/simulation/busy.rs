@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use host::Rule;
-use host::simulation::Link;
+use host::simulation::{Dice, Link};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use super::capacity::{Limit, PAGE};
 use super::faults::Faults;
-use super::plan::{Cluster, Process};
+use super::operator::Operator;
+use super::plan::{Cluster, Plan, Process, Way};
 use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
 use super::talk::Talk;
 use super::world::World;
@@ -157,4 +158,37 @@ fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send()
             .sum();
         assert!(hits > 800 && hits as u64 > sent * 3 / 4, "{hits} hits of {sent}");
     });
+}
+
+#[test]
+fn a_change_over_a_slow_link_copies_every_item_and_leaves_the_clients_their_hits() {
+    for gets_a_second in [0, 3] {
+        in_cluster(cluster(1, 1), async move |world| {
+            let mut talk = store_pages(&world, 300, 10_000).await;
+            throttle(&world);
+            let plan = Plan {
+                events: Vec::new(),
+                cluster: world.cluster,
+                ..Plan::draw(0)
+            };
+            let operator = Operator::new(&world, &plan);
+            operator
+                .request(0, world.list(Some(0)), Way::Api, Duration::ZERO, Dice(0))
+                .await;
+            let (mut clients, mut dice) = (JoinSet::new(), Dice(0));
+            for _ in 0..20 * 3 * gets_a_second {
+                sleep(SECOND / (3 * gets_a_second)).await;
+                let (world, get) = (world.clone(), format!("get {PAGE}{}~", dice.below(100)));
+                clients.spawn_local(async move { Talk::with(&world, 0).await.ask(&get, 1).await.0.len() });
+            }
+            sleep(60 * SECOND).await;
+            let mut replies = clients.join_all().await;
+            assert_eq!(world.running(0).unwrap().servers().len(), 2);
+            for page in 0..300 {
+                replies.push(talk.ask(&format!("get {PAGE}{page}~"), 1).await.0.len());
+            }
+            let misses = replies.iter().filter(|lines| **lines == 1).count();
+            assert_eq!(misses, 0, "with {gets_a_second} gets a second for each server");
+        });
+    }
 }

@@ -135,7 +135,9 @@ impl Running {
                 }
                 continue;
             }
+            let unread = input.len();
             let served = self.execute(&mut connection, &mut input, &mut out);
+            self.capacity.receive(unread - input.len()).await;
             match self.capacity.send(&out, &mut stream).await {
                 Ok(true) => out.clear(),
                 Ok(false) => {}

@@ -10,6 +10,8 @@ use tokio::time::sleep;
 
 /// Connections take turns on a link in pieces of this size.
 const PACKET_BYTES: usize = 1500;
+/// No other request is as long as the store of a page.
+const PAGE_MIN_BYTES: usize = 1500;
 /// The keys whose values are counted.
 pub(super) const PAGE: &str = "page:";
 
@@ -27,12 +29,22 @@ pub(super) enum Limit {
 #[derive(Debug, Default)]
 pub(super) struct Capacity {
     pub limit: Cell<Limit>,
+    /// While there is a limit, each byte of a page that is stored takes this long.
+    pub stored_byte: Cell<Duration>,
     busy_until: Cell<Duration>,
     /// How many pages the server has begun to send.
     pub pages: Cell<u64>,
 }
 
 impl Capacity {
+    /// Does the work for `len_bytes` that the server has just taken from a connection.
+    pub(super) async fn receive(&self, len_bytes: usize) {
+        if len_bytes >= PAGE_MIN_BYTES && self.limit.get() != Limit::Nothing {
+            self.work(self.stored_byte.get() * u32::try_from(len_bytes).unwrap())
+                .await;
+        }
+    }
+
     /// Sends the reply to one request, if the server has a limit. Returns false if it has none.
     pub(super) async fn send(&self, reply: &[u8], stream: &mut Stream) -> io::Result<bool> {
         let limit = self.limit.get();

@@ -82,9 +82,9 @@ fn requests_take_the_round_trips_that_the_manual_names() {
     ];
     let expected = [
         "miss 1, set 1, hit 1, incr 1, 20 incr 1, delete 1, add 1, 50 misses 1",
-        "miss 2, set 3, hit 1, incr 4, 20 incr 8, delete 3, add 4, 50 misses 2",
+        "miss 2, set 3, hit 1, incr 4, 20 incr 8, delete 3, add 5, 50 misses 2",
         "miss 2, set 3, hit 1, incr 1, 20 incr 1, delete 2, add 2, 50 misses 2",
-        "miss 3, set 5, hit 1, incr 4, 20 incr 8, delete 4, add 5, 50 misses 3",
+        "miss 3, set 5, hit 1, incr 4, 20 incr 8, delete 4, add 6, 50 misses 3",
     ];
     assert_eq!(found, expected);
 }

@@ -38,7 +38,9 @@ mod prefix;
 
 mod talk;
 
+mod crowd;
 mod popular;
+
 mod spike;
 
 mod story;

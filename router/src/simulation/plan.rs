@@ -180,9 +180,15 @@ pub(super) enum What {
     Restart(Process, End, Folder),
     Pause(Process),
     Disk(usize, DiskState),
-    /// Clients ask for so many times the capacity of the servers.
+    /// Clients that only read ask for so many times the capacity of the servers.
     Spike {
         times: u32,
+    },
+    /// The same with clients that store after each miss. Meanwhile a server may leave, or be refilled.
+    StoringSpike {
+        times: u32,
+        stores: Stores,
+        meets_change: bool,
     },
     /// Clients of all routers share a counter, a page and a lock.
     ShareKeys,
@@ -238,6 +244,14 @@ pub(super) enum What {
         router: usize,
         servers: usize,
     },
+}
+
+/// How clients store a key after its miss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stores {
+    /// They wait for the reply. They also overwrite and delete some keys.
+    Awaited,
+    NoReply,
 }
 
 /// What happens to a machine whose name moves away.

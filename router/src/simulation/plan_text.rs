@@ -12,7 +12,7 @@ use host::simulation::{Direction, DiskState, Link};
 
 use super::plan::{
     Cluster, Coordinator, Edit, End, Event, Extra, Folder, OldMachine, Plan, Pool, Process, Request,
-    ServerKind, Way, Weather, What,
+    ServerKind, Stores, Way, Weather, What,
 };
 use crate::{OnPartition, SyncPolicy};
 
@@ -166,9 +166,10 @@ enums! {
     Request: Flush, Delete, Set, Claims;
     Way: Api, ApiWithForce, ApiTwice, File;
     Edit: Harmless, OtherKindOfPool;
+    Stores: Awaited, NoReply;
     OldMachine: Runs, IsLostBy(usize), Ends, HandsOver;
     What: Restart(Process, End, Folder), Pause(Process), Disk(usize, DiskState), Spike { times },
-        ShareKeys,
+        StoringSpike { times, stores, meets_change }, ShareKeys,
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),
         Stick(usize, Process, Direction, u8), Late(usize, Request), Cut(usize, Process, Direction, usize),
         List { router, without, way }, Copies(usize, usize), Roll(usize, End), Abort(usize), DeletePrefix(usize),

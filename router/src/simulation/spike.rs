@@ -1,31 +1,32 @@
 //! The weather in which clients ask for more than the servers can do. The servers' work must reach the clients, and all
 //! must be well soon afterwards.
 
-use std::cell::RefCell;
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use host::simulation::{Dice, DiskState, elapsed};
+use host::simulation::{Dice, DiskState};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
-use super::capacity::{Limit, PAGE};
-use super::plan::{Event, Extra, Plan, Weather, What};
-use super::talk::Talk;
+use super::capacity::Limit;
+use super::crowd::{Crowd, Get};
+use super::layouts::FIRST_SEED;
+use super::plan::{End, Event, Extra, Plan, Stores, Way, Weather, What};
 use super::world::{Broken, World};
 
-/// Each server can send so many pages a second.
+/// Each server can send or store so many pages a second.
 const PAGES_A_SECOND: u32 = 100;
-const PAGES: usize = 240;
 /// The load before and after the spike, in tenths of the capacity.
 const USUAL_TENTHS: u32 = 5;
 const BEFORE: Duration = Duration::from_secs(1);
 const SPIKE: Duration = Duration::from_secs(4);
 const RECOVERY_MAX: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(1);
-/// In the spike, this share of the capacity reaches clients within twice the timeout.
+/// In the spike, this share of the capacity reaches clients within twice the timeout, if they only read.
 const DELIVERED_MIN: f64 = 0.85;
+/// Clients that store after a miss get this part of that.
+const STORING_PART: f64 = 0.8;
+/// The same while a server leaves or is refilled, and for stores with `noreply`, which cost their items.
+const HINDERED_PART: f64 = 0.5;
 /// The servers send at most so many pages for each one that a client gets.
 const SENT_MAX: f64 = 1.15;
 
@@ -52,115 +53,107 @@ impl Plan {
             what,
             luck,
         };
-        self.events = vec![event(
-            What::Spike {
-                times: dice.pick(&[2, 10]),
-            },
-            dice.roll(),
-        )];
+        let times = dice.pick(&[2, 10]);
+        self.events = vec![event(What::Spike { times }, dice.roll())];
         if dice.one_in(2) {
             let slow = DiskState::Slow(Duration::from_millis(25));
             self.events
                 .push(event(What::Disk(dice.below(cluster.routers), slow), 0));
         }
-    }
-}
-
-/// One get of a page.
-struct Get {
-    sent: Duration,
-    answered: Duration,
-    is_hit: bool,
-}
-
-/// Clients that do not wait for each other. A new one connects whenever all are busy.
-struct Crowd {
-    world: Rc<World>,
-    idle: RefCell<Vec<Talk>>,
-    gets: RefCell<Vec<Get>>,
-}
-
-impl Crowd {
-    async fn get(self: Rc<Self>, page: usize) {
-        let (sent, idle) = (elapsed(), self.idle.borrow_mut().pop());
-        let mut talk = match idle {
-            Some(talk) => talk,
-            None => Talk::with(&self.world, page % self.world.cluster.routers).await,
-        };
-        let is_hit = talk.ask(&format!("get {PAGE}{page}~"), 1).await.0.len() > 1;
-        self.gets.borrow_mut().push(Get {
-            sent,
-            answered: elapsed(),
-            is_hit,
-        });
-        self.idle.borrow_mut().push(talk);
-    }
-
-    /// Sends gets at `tenths` of the capacity. Returns when it did.
-    async fn offer(
-        self: &Rc<Self>,
-        tenths: u32,
-        lasts: Duration,
-        clients: &mut JoinSet<()>,
-        dice: &mut Dice,
-    ) -> Range<Duration> {
-        let (began, pause) = (elapsed(), Duration::from_secs(10) / (tenths * self.capacity()));
-        for due in (0..).map(|number| pause * number).take_while(|due| *due < lasts) {
-            if began + due > elapsed() {
-                sleep(began + due - elapsed()).await;
-            }
-            clients.spawn_local(Rc::clone(self).get(dice.below(PAGES)));
+        if self.seed < FIRST_SEED || dice.one_in(4) {
+            return;
         }
-        began..elapsed()
-    }
-
-    fn capacity(&self) -> u32 {
-        PAGES_A_SECOND * u32::try_from(self.world.cluster.servers).unwrap()
-    }
-
-    fn count(&self, is_meant: impl Fn(&Get) -> bool) -> f64 {
-        u32::try_from(self.gets.borrow().iter().filter(|get| is_meant(get)).count())
-            .unwrap()
-            .into()
+        let (server, stores) = (
+            dice.below(cluster.servers),
+            dice.pick(&[Stores::Awaited, Stores::Awaited, Stores::NoReply]),
+        );
+        let change = match dice.below(4) {
+            _ if stores == Stores::NoReply => None,
+            0 if cluster.has_changes() => Some(What::List {
+                router: 0,
+                without: Some(server),
+                way: Way::Api,
+            }),
+            1 if cluster.has_copies() => Some(What::Roll(server, End::Kill)),
+            _ => None,
+        };
+        let meets_change = change.is_some();
+        self.events[0].what = What::StoringSpike {
+            times,
+            stores,
+            meets_change,
+        };
+        self.events.extend(change.map(|what| Event {
+            at: BEFORE + dice.millis_up_to(2000),
+            lasts: Duration::from_millis(100),
+            what,
+            luck: dice.roll(),
+        }));
     }
 }
 
-pub(super) async fn happen(world: &Rc<World>, times: u32, mut dice: Dice) {
-    let (page_bytes, mut talk) = (dice.pick(&[2000, 4000]), Talk::with(world, 0).await);
-    let stores =
-        (0..PAGES).map(|page| format!("set {PAGE}{page} 0 0 {page_bytes}~{}~", "x".repeat(page_bytes)));
-    let is_stored = talk.ask(&String::from_iter(stores), PAGES).await.0 == ["STORED"; PAGES];
+pub(super) async fn happen(
+    world: &Rc<World>,
+    times: u32,
+    stores: Option<Stores>,
+    meets_change: bool,
+    mut dice: Dice,
+) {
+    let page_bytes = dice.pick(&[2000, 4000]);
+    let crowd = Crowd::new(world, stores, page_bytes);
+    let is_stored = crowd.fill().await;
     let page_time = Duration::from_secs(1) / PAGES_A_SECOND;
     // The other clients and the routers themselves use the link too.
     let byte_time = page_time / u32::try_from(page_bytes + page_bytes / 4).unwrap();
     let limit = dice.pick(&[Limit::Link(byte_time), Limit::Processor(page_time)]);
     let capacities = || world.servers.iter().map(|server| &server.capacity);
-    capacities().for_each(|capacity| capacity.limit.set(limit));
+    for capacity in capacities() {
+        capacity.limit.set(limit);
+        capacity
+            .stored_byte
+            .set(page_time / u32::try_from(page_bytes).unwrap());
+    }
 
-    let crowd = Rc::new(Crowd {
-        world: Rc::clone(world),
-        idle: RefCell::default(),
-        gets: RefCell::default(),
-    });
+    let capacity = PAGES_A_SECOND * u32::try_from(world.cluster.servers).unwrap();
+    let pause = |tenths| Duration::from_secs(10) / (tenths * capacity);
     let (clients, dice) = (&mut JoinSet::new(), &mut dice);
-    crowd.offer(USUAL_TENTHS, BEFORE, clients, dice).await;
-    let spike = crowd.offer(10 * times, SPIKE, clients, dice).await;
-    crowd.offer(USUAL_TENTHS, RECOVERY_MAX, clients, dice).await;
-    let after = crowd.offer(USUAL_TENTHS, AFTER, clients, dice).await;
+    crowd.offer(pause(USUAL_TENTHS), BEFORE, clients, dice).await;
+    let spike = crowd.offer(pause(10 * times), SPIKE, clients, dice).await;
+    crowd
+        .offer(pause(USUAL_TENTHS), RECOVERY_MAX, clients, dice)
+        .await;
+    let after = crowd.offer(pause(USUAL_TENTHS), AFTER, clients, dice).await;
     std::mem::take(clients).join_all().await;
     capacities().for_each(|capacity| capacity.limit.set(Limit::Nothing));
 
     let in_time = |get: &Get| get.is_hit && get.answered - get.sent <= 2 * world.cluster.server_timeout;
     let delivered = crowd.count(|get| in_time(get) && spike.contains(&get.answered));
-    let share = delivered / f64::from(crowd.capacity()) / SPIKE.as_secs_f64();
+    let share = delivered / f64::from(capacity) / SPIKE.as_secs_f64();
     let sent = u32::try_from(capacities().map(|capacity| capacity.pages.get()).sum::<u64>()).unwrap();
     let sent = f64::from(sent) / crowd.count(|get| get.is_hit);
-    if !is_stored || share < DELIVERED_MIN || sent > SENT_MAX {
+    let is_hindered = meets_change || stores == Some(Stores::NoReply);
+    let part = match stores {
+        None => 1.0,
+        Some(_) if is_hindered => HINDERED_PART,
+        Some(_) => STORING_PART,
+    };
+    let missed = crowd.count(|get| after.contains(&get.sent) && !in_time(get) && !get.may_miss);
+    if std::env::var_os("SPIKES").is_some() {
+        eprintln!(
+            "SPIKE {times} {stores:?} change {meets_change} {:?} copies {} {:?} routers {}x{} {limit:?}: share {share:.2} sent {sent:.2} missed {missed}",
+            world.cluster.pool,
+            world.cluster.copies,
+            world.cluster.extra,
+            world.cluster.routers,
+            world.cluster.workers
+        );
+    } // TEMP
+    if !is_stored || share < part * DELIVERED_MIN || sent > SENT_MAX {
         let how =
             format!("clients got {share:.2} of the capacity, and servers sent {sent:.2} pages for each hit");
         world.fail(Broken::WastedWork, how);
     }
-    if let missed @ 1.0.. = crowd.count(|get| after.contains(&get.sent) && !in_time(get)) {
+    if missed > 0.0 && !is_hindered {
         world.fail(
             Broken::NoRecovery,
             format!("{missed} gets failed, {RECOVERY_MAX:?} after the spike"),

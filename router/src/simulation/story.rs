@@ -418,7 +418,12 @@ impl Story {
                     .await;
                 sleep(NOTICE_MAX).await;
             }
-            What::Spike { times } => super::spike::happen(world, times, Dice(luck)).await,
+            What::Spike { times } => super::spike::happen(world, times, None, false, Dice(luck)).await,
+            What::StoringSpike {
+                times,
+                stores,
+                meets_change,
+            } => super::spike::happen(world, times, Some(stores), meets_change, Dice(luck)).await,
             What::ShareKeys => super::popular::happen(world, lasts, Dice(luck)).await,
             What::Abort(router) => operator.abort(router).await,
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,

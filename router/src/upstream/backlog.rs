@@ -22,6 +22,8 @@ pub(super) struct Backlog {
     pub began: Micros,
     pub grew: Micros,
     pub check_at: Micros,
+    /// The requests that have waited in vain, until the worker takes them. Only gets keep their bytes.
+    pub expired: Vec<(PendingRequest, BytesMut)>,
     /// How long clients have recently waited before they closed their connections, and when the last one did.
     pub impatience: Option<(Duration, Micros)>,
 }

@@ -148,6 +148,8 @@ pub(crate) struct ServerConnection {
     pub(super) rival: Option<Opening<(Socket, NamedConnection)>>,
     max_inflight: usize,
     waiting_max_bytes: usize,
+    /// How many connections all workers have to the server.
+    pub(super) peers: usize,
     pub(super) tls: Tls,
     pub ready: Arc<SocketWaker>,
     pub(super) waker: Waker,
@@ -228,6 +230,7 @@ impl ServerConnection {
             unanswered: BytesMut::new(),
             max_inflight: (limits.max_inflight / lanes).max(1),
             waiting_max_bytes: limits.waiting_max_bytes,
+            peers: limits.threads * lanes,
             tls: limits.tls.clone(),
             waker: Waker::from(Arc::clone(&ready)),
             ready,
@@ -674,6 +677,8 @@ pub(crate) struct UpstreamConfig {
     pub max_inflight: usize,
     /// The widest window of a worker for one server.
     pub window_max_bytes: usize,
+    /// The number of workers.
+    pub threads: usize,
     /// New requests are refused while this much waits for one connection. Clients are paused long before.
     pub waiting_max_bytes: usize,
     /// The TLS state for servers that use TLS.

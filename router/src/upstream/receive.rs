@@ -169,8 +169,11 @@ impl ServerConnection {
         } = &matched
         {
             self.answered(entry.tag.to, *given_up, *kind);
-            self.window
-                .answered(entry.tag.load, now.0.saturating_sub(entry.sent_at.0));
+            self.window.answered(
+                entry.tag.load,
+                entry.tag.waited_us,
+                now.0.saturating_sub(entry.sent_at.0),
+            );
             if body.len() >= LARGE_BYTES {
                 self.counters.large_keys.count_values(body, clock::micros());
             }

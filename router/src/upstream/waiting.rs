@@ -133,14 +133,20 @@ impl ServerConnection {
     }
 
     fn fail_unsent(&mut self, waiting: Waiting<Unsent>, error: UpstreamError, now: Micros) {
-        let Unsent { asked, note, .. } = waiting.request;
+        let Unsent { asked, note, wire } = waiting.request;
         self.counters.errors.count(error);
         if matches!(error, UpstreamError::Late | UpstreamError::Shed) {
             self.counters
                 .latency
                 .record(asked.op.family(), now.0.saturating_sub(waiting.since.0));
+            let wire = if asked.op.is_get() { wire } else { BytesMut::new() };
+            self.backlog.expired.push((asked, wire));
         }
         self.failures.push(asked, &note, error);
+    }
+
+    pub(crate) fn take_expired(&mut self) -> Vec<(PendingRequest, BytesMut)> {
+        std::mem::take(&mut self.backlog.expired)
     }
 
     /// How long a get may wait, so that its reply still comes in time.
@@ -185,6 +191,8 @@ impl ServerConnection {
         let (patience, timeout) = (self.patience(now), self.destination.server_timeout);
         self.backlog.check_at = now.after(patience / CHECKS);
         self.window.hurry(patience);
+        invalidation::internal::client_queues(&self.account)
+            .note(self.window.limit_bytes() * self.peers, patience / 2);
         let expired = self.backlog.queue.expire(|waiting| match waiting.class {
             Class::Read => waiting.since.after(patience) <= now,
             Class::Step | Class::Write => waiting.since.after(timeout) <= now,

@@ -2,18 +2,27 @@
 //!
 //! The window is wide while replies are quick. It shrinks when requests spend a good part of the timeout behind each
 //! other, so that further ones wait in the router, where they can still fail unsent. A server that is only far away
-//! keeps its window: its replies take as long with few requests as with many.
+//! keeps its window: its replies take as long with few requests as with many. While replies take no longer than that, a
+//! full window doubles in each round trip.
 //!
 //! The unit is bytes: those of the request, those that its reply is expected to have, and a fixed price.
 
 use std::time::Duration;
 
-/// What a request costs apart from its bytes.
-const REQUEST_BYTES: usize = 512;
+use servers::internal::own_window::REQUEST_BYTES;
+
 /// The time of such a request alone shows how far away the server is. A larger one also takes time to be carried.
 const SMALL_BYTES: u32 = 32 << 10;
 /// The part of the timeout that a request may spend behind others at the server.
 const QUEUEING_PART: u64 = 8;
+/// The server counts as busy until this many requests in a row have not had to wait in the router.
+const CALM_REQUESTS: u32 = 16;
+/// While it is busy, this many requests in a row must be alone and take the same time, before that counts as distance.
+const ALONE_MIN: u32 = 6;
+/// Times count as the same if they differ by this part of the time for queueing.
+const NOISE_PART: u64 = 8;
+/// While requests wait and replies are in time, the window grows by at least this part in each round trip.
+const PROBE_PART: usize = 8;
 /// The newest value has a weight of one over this number in the expected size.
 const SMOOTHING: usize = 16;
 
@@ -37,6 +46,14 @@ pub(crate) struct Window {
     queueing_us: u64,
     /// The backlog and the time of the first slow reply since the last quick one.
     first_slow: Option<(u64, u64)>,
+    /// The same for the first of the last replies that were in time, but took longer than `base_us`.
+    first_timely: Option<(u64, u64)>,
+    /// How many of the last requests were alone and took about the same time, and the time of the first.
+    alone: (u32, u64),
+    /// What `base_us` was before a distance was assumed while the server was busy.
+    known_us: Option<u64>,
+    /// How many more requests must be sent without a wait, until the server no longer counts as busy.
+    busy_for: u32,
 }
 
 impl Window {
@@ -51,6 +68,10 @@ impl Window {
             base_us: 0,
             queueing_us: timeout_us / QUEUEING_PART,
             first_slow: None,
+            first_timely: None,
+            alone: (0, 0),
+            known_us: None,
+            busy_for: 0,
         }
     }
 
@@ -96,39 +117,84 @@ impl Window {
         };
     }
 
-    /// Records a reply that has come `took_us` after its request was sent.
+    /// Records a reply that has come `took_us` after its request was sent. Before that, the request has waited in the
+    /// router for `waited_us`.
     #[inline]
-    pub(super) fn answered(&mut self, load: Load, took_us: u64) {
+    pub(super) fn answered(&mut self, load: Load, waited_us: u32, took_us: u64) {
         self.used_bytes -= load.cost as usize;
         if took_us > self.queueing_us || self.limit_bytes < self.max_bytes {
+            self.learn_distance(load, waited_us, took_us);
             self.adapt(load, took_us);
         } else {
             self.base_us = 0;
         }
     }
 
+    /// The requests of other connections also look like distance. If each connection believed that, they would outbid
+    /// each other until the server's queue is as long as the timeout. So at a busy server, a greater distance is only
+    /// assumed, and is withdrawn as soon as the replies get slower.
     #[cold]
-    fn adapt(&mut self, Load { cost, backlog }: Load, took_us: u64) {
-        let is_alone = cost == backlog && cost <= SMALL_BYTES;
-        let backlog = u64::from(backlog);
+    fn learn_distance(&mut self, Load { cost, backlog }: Load, waited_us: u32, took_us: u64) {
+        let noise_us = self.queueing_us / NOISE_PART;
+        self.busy_for = if waited_us > 0 {
+            CALM_REQUESTS
+        } else {
+            self.busy_for.saturating_sub(1)
+        };
+        self.alone = match self.alone {
+            _ if cost != backlog => (0, 0),
+            (count @ 1.., first_us) if took_us.abs_diff(first_us) <= self.queueing_us / 2 => {
+                (count.saturating_add(1), first_us)
+            }
+            _ => (1, took_us),
+        };
+        let (is_small_and_alone, backlog) = (cost == backlog && cost <= SMALL_BYTES, u64::from(backlog));
         let is_distance = self.first_slow.is_some_and(|(first_backlog, first_us)| {
             backlog >= 2 * first_backlog && took_us <= first_us + first_us / 4
                 || 2 * backlog <= first_backlog && took_us >= first_us - first_us / 4
         });
-        if is_alone || is_distance || took_us < self.base_us {
-            self.base_us = took_us.min(self.timeout_us - self.timeout_us / QUEUEING_PART);
+        let has_grown_freely = self.first_timely.is_some_and(|(first_backlog, first_us)| {
+            backlog >= 2 * first_backlog && took_us <= first_us + noise_us
+        });
+        let distance_us = took_us.min(self.timeout_us - self.timeout_us / QUEUEING_PART);
+        if self.busy_for == 0 && (is_small_and_alone || is_distance) {
+            (self.base_us, self.known_us) = (distance_us, None);
+        } else if took_us < self.base_us {
+            self.base_us = took_us;
+            self.known_us = self.known_us.filter(|known_us| *known_us < took_us);
+        } else if let Some(known_us) = self
+            .known_us
+            .take_if(|_| took_us > self.base_us + self.queueing_us)
+        {
+            (self.base_us, self.alone) = (known_us, (0, 0));
+        } else if (self.alone.0 >= ALONE_MIN || has_grown_freely) && took_us > self.base_us + noise_us {
+            self.known_us.get_or_insert(self.base_us);
+            self.base_us = distance_us;
         }
-        let allowed_us = self.base_us + self.queueing_us;
-        if took_us <= allowed_us {
+    }
+
+    #[cold]
+    fn adapt(&mut self, Load { cost, backlog }: Load, took_us: u64) {
+        let (backlog, allowed_us) = (u64::from(backlog), self.base_us + self.queueing_us);
+        if took_us <= self.base_us + self.queueing_us / NOISE_PART {
+            (self.first_slow, self.first_timely) = (None, None);
+            self.limit_bytes = (self.limit_bytes + cost as usize).min(self.max_bytes);
+        } else if took_us <= allowed_us {
             self.first_slow = None;
-            let fitting = backlog.saturating_mul(allowed_us) / took_us.max(1);
-            let grown = (self.limit_bytes + cost as usize).min(self.max_bytes);
-            self.limit_bytes =
-                usize::try_from(fitting).map_or(grown, |fitting| fitting.clamp(self.limit_bytes, grown));
+            self.first_timely.get_or_insert((backlog, took_us));
+            let (cost, limit) = (cost as usize, self.limit_bytes);
+            let fitting = usize::try_from(backlog.saturating_mul(allowed_us) / took_us).unwrap_or(usize::MAX);
+            // Requests come in whole numbers, so a small window that only followed `fitting` could stay as it is.
+            let is_probing = self.busy_for > 0 && backlog > cost as u64;
+            let least = limit + if is_probing { cost / PROBE_PART } else { 0 };
+            self.limit_bytes = fitting.clamp(least, limit + cost).min(self.max_bytes);
         } else {
+            self.first_timely = None;
             self.first_slow.get_or_insert((backlog, took_us));
             let fitting = usize::try_from(backlog.saturating_mul(allowed_us) / took_us).unwrap_or(usize::MAX);
-            if !host::without(host::Rule::WindowsShrink) {
+            // A request that had the connection to itself has not waited behind others.
+            let was_in_use = backlog > u64::from(cost) || self.used_bytes > 0 || self.busy_for > 0;
+            if was_in_use && !host::without(host::Rule::WindowsShrink) {
                 self.limit_bytes = self.limit_bytes.min(fitting);
             }
         }
@@ -160,6 +226,8 @@ impl Window {
 mod tests {
     use std::collections::VecDeque;
 
+    use host::simulation::Dice;
+
     use super::*;
 
     const MAX_BYTES: usize = 8 << 20;
@@ -177,7 +245,7 @@ mod tests {
             }
             let (load, sent_at, due) = sent.pop_front().unwrap();
             now = due;
-            window.answered(load, now - sent_at);
+            window.answered(load, u32::from(sent_at > 0), now - sent_at);
             if ((seconds - 1) * 1000 * MS..seconds * 1000 * MS).contains(&now) {
                 (replies, longest) = (replies + 1, longest.max(now - sent_at));
             }
@@ -207,12 +275,82 @@ mod tests {
         }
     }
 
+    /// Sends `count` requests at once that have not waited, and answers them after `took_us`.
+    fn burst(window: &mut Window, count: usize, cost: usize, took_us: u64) {
+        let loads = Vec::from_iter((0..count).map(|_| window.send(cost)));
+        loads
+            .into_iter()
+            .for_each(|load| window.answered(load, 0, took_us));
+    }
+
     #[test]
     fn a_server_that_is_only_far_away_keeps_a_wide_window() {
         let mut window = window();
-        saturate(&mut window, (1, MS), 1);
-        saturate(&mut window, (1, 500 * MS), 3);
+        burst(&mut window, 400, 20_000, MS);
+        (0..2).for_each(|_| burst(&mut window, 400, 20_000, 500 * MS));
         assert_eq!(window.limit_bytes(), MAX_BYTES);
+    }
+
+    #[test]
+    fn every_state_reaches_the_full_window_within_a_few_round_trips() {
+        for seed in 0..2000 {
+            let (mut dice, mut window) = (Dice(seed), window());
+            let (cost, distance_us) = (
+                dice.pick(&[600, 20_000, 300_000]),
+                dice.pick(&[0, 50, 200, 400, 800]) * MS,
+            );
+            for _ in 0..dice.below(30) {
+                let loads = Vec::from_iter((0..=dice.below(5)).map(|_| window.send(cost)));
+                for load in loads {
+                    window.answered(load, dice.pick(&[0, 1000]), dice.below(2000) as u64 * MS);
+                }
+            }
+            // Requests wait all the time, and the server is idle.
+            let mut round_trips = 0;
+            while window.limit_bytes() < MAX_BYTES {
+                let loads =
+                    Vec::from_iter((0..(window.limit_bytes() / cost).max(1)).map(|_| window.send(cost)));
+                loads
+                    .into_iter()
+                    .for_each(|load| window.answered(load, 1000, distance_us));
+                round_trips += 1;
+                let doublings = (MAX_BYTES / cost).ilog2() + 2;
+                assert!(
+                    round_trips <= 4 * ALONE_MIN + doublings,
+                    "seed {seed}: {window:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn connections_that_share_a_busy_server_do_not_outbid_each_other() {
+        for (connections, work_us) in [(8, 400), (8, 8 * MS), (64, 200)] {
+            let mut windows = Vec::from_iter((0..connections).map(|_| window()));
+            let (mut free_at, mut sent, mut longest) = (0, VecDeque::new(), 0);
+            for (number, window) in windows.iter_mut().enumerate() {
+                free_at += work_us;
+                sent.push_back((number, window.send(2000), 0, free_at));
+            }
+            while let Some((number, load, sent_at, now)) =
+                sent.pop_front().filter(|(.., now)| *now < 100_000 * MS)
+            {
+                let window = &mut windows[number];
+                window.answered(load, 1000, now - sent_at);
+                longest = longest.max(now - sent_at);
+                // Each reply lets up to two more requests arrive.
+                for _ in 0..2 {
+                    if window.used_bytes == 0 || window.has_room(2000) {
+                        free_at = free_at.max(now) + work_us;
+                        sent.push_back((number, window.send(2000), now, free_at));
+                    }
+                }
+            }
+            assert!(
+                longest < 750 * MS,
+                "{connections} connections, {work_us}: {longest}"
+            );
+        }
     }
 
     #[test]

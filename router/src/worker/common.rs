@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
 
+use super::shed_gets::ShedGets;
 use crate::net::timer::TimerThread;
 use crate::route::engine::reloads::Reloads;
 
@@ -18,6 +19,7 @@ pub(crate) struct Common {
     /// The timer thread, which wakes workers at their deadlines.
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
+    pub(super) shed_gets: ShedGets,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
     pub background: OnceLock<Handle>,
 }
@@ -30,6 +32,7 @@ impl Common {
             client_bytes: AtomicU64::new(0),
             timer: TimerThread::start()?,
             reloads: Arc::default(),
+            shed_gets: ShedGets::default(),
             background: OnceLock::new(),
         })
     }

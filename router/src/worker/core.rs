@@ -7,6 +7,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use servers::clock::Micros;
+use servers::server::FailureReply;
 use socket_ring::Ring;
 use tokio::task::JoinSet;
 
@@ -88,6 +89,10 @@ pub(crate) struct Core {
     pub(super) writing: Option<ServerId>,
     /// The client whose `noreply` request is being routed.
     pub serving: Option<ClientId>,
+    /// Whether the request that is being routed is a store that must not [take the place of a get](super::shedding).
+    pub(super) sheds_writes: bool,
+    /// Whether some pool answers a failed set without an error.
+    pub(super) hides_set_errors: bool,
     /// The client, key and size of each write that runs as a task, by task index.
     pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize)>,
     pub(super) batch_delay: BatchDelay,
@@ -168,6 +173,8 @@ impl Core {
             client_memory: ClientMemory::default(),
             writing: None,
             serving: None,
+            sheds_writes: false,
+            hides_set_errors: false,
             writers: ahash::AHashMap::new(),
             dirty_servers: Vec::new(),
             nearest: None,
@@ -283,6 +290,9 @@ impl Core {
         self.closed.routes.replace(root);
         self.follow_gate();
         self.trees.replaced(named.values());
+        self.hides_set_errors = config
+            .servers()
+            .any(|(_, server)| server.set_failure() != FailureReply::Error);
         self.config = config;
         // A write to several copies takes several steps, and may still need a server that has just left.
         let gone = self.servers.iter().filter(|(id, _)| !kept.contains(&id.index()));

@@ -23,6 +23,8 @@ mod request_sink;
 mod retired_routes;
 mod rounds;
 pub(crate) mod sessions;
+mod shed_gets;
+mod shedding;
 
 use std::future::Future;
 use std::io;

@@ -65,6 +65,12 @@ impl RequestSink for Core {
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
+        if upstream.has_waiting() && self.sheds_writes && !request.op.is_get() {
+            let refusal = refused(upstream, UpstreamError::Late, request, &self.shared.invalidations);
+            self.write_failed(server, (request.op, to), UpstreamError::Late);
+            self.note_overload();
+            return refusal;
+        }
         let attempt = self.calls.worker.attempt.get();
         if attempt.patience_ms > 0 && upstream.is_late(attempt, self.now) {
             return Err((UpstreamError::Skipped, upstream.destination.get_errors));
@@ -136,6 +142,10 @@ impl RequestSink for Core {
             ReplyTo::Superseded => self.calls.worker.discard_late(target.expect, reply),
             ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
         }
+    }
+
+    fn get_failed(&mut self, to: ReplyTo, key: &[u8], error: UpstreamError) {
+        self.note_failed_get(to, key, error);
     }
 
     fn enqueue(&mut self, pending_writes: PendingWrite) {
@@ -701,6 +711,7 @@ impl Core {
 
     #[cold]
     fn report_all_failures(&mut self, id: ServerId) {
+        self.note_expired(id);
         let Some(upstream) = self.servers.get_mut(id) else {
             return;
         };

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use servers::clock;
-use servers::server::Address;
+use servers::internal::own_window::{ClientQueues, OwnWindow};
+use servers::server::{Address, Server};
 use tokio::sync::Notify;
 
 use crate::pending::behind::RouterBehind;
@@ -36,6 +37,7 @@ pub struct ServerBacklog {
     pub(crate) changed: Notify,
     /// Locked while the server's keys are listed and deleted, so that only one such sweep runs at a time.
     pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) client_queues: Arc<ClientQueues>,
 }
 
 impl ServerBacklog {
@@ -53,7 +55,13 @@ impl ServerBacklog {
             clearing: Notify::new(),
             changed: Notify::new(),
             turn: tokio::sync::Mutex::default(),
+            client_queues: Arc::default(),
         }
+    }
+
+    /// A new window for work of the router's own at this server.
+    pub(crate) fn own_window(&self, server: &Server) -> OwnWindow {
+        OwnWindow::new(server.server_timeout, Arc::clone(&self.client_queues))
     }
 
     /// Whether no router without a coordinator has flagged this replica as stale.

@@ -9,6 +9,7 @@ use client::ReplyKind;
 use protocol::Request;
 use servers::clock;
 use servers::health::tko;
+use servers::internal::own_window::OwnWindow;
 use servers::key_list::InspectError;
 use servers::plain::Connection;
 use servers::proxy::{self, ServerKind};
@@ -106,6 +107,7 @@ impl Ledger {
             own_keys: &self.own_keys,
             lists_folder: &self.lists_folder,
             kind: self.kind(&self.replica(server)),
+            window: self.replica(server).own_window(server),
             connect: || self.connect(server, epoch),
         };
         sweep.run().await.map(Some)
@@ -221,7 +223,7 @@ impl Deleter {
             .max(PATIENCE_MIN * (1 << (*failures).min(2)));
         self.ledger.expect_own_contents(&server.address)?;
         let (mut connection, _) = self.ledger.open_connection(server, patience).await?;
-        let mut has_weighed = false;
+        let (window, mut has_weighed) = (self.gate.own_window(server), false);
         while self.server().as_ref() == Some(server) {
             if let Some(deletes) = self.long_backlog().filter(|_| !has_weighed) {
                 has_weighed = true;
@@ -255,11 +257,11 @@ impl Deleter {
                     if !matches!(&reply[..], b"OK" | b"ERROR") {
                         return Err(io::Error::other(String::from_utf8_lossy(&reply)));
                     }
-                    self.delete(server, &mut connection, &keys, (&owner, &report))
+                    self.delete(server, (&mut connection, &window), &keys, (&owner, &report))
                         .await?;
                 }
                 Some(Job::Delete(keys, owner, report)) => {
-                    self.delete(server, &mut connection, &keys, (&owner, &report))
+                    self.delete(server, (&mut connection, &window), &keys, (&owner, &report))
                         .await?
                 }
             }
@@ -291,15 +293,18 @@ impl Deleter {
     async fn delete(
         &self,
         server: &Server,
-        connection: &mut Connection,
+        (connection, window): (&mut Connection, &OwnWindow),
         keys: &[Text],
         (owner, report): (&Owner, &Report),
     ) -> io::Result<()> {
         if keys.iter().any(|key| *key.0 == *EVERYTHING) {
             return self.forget(server, Target::All, owner, report).await;
         }
-        let began = clock::now();
-        let refused = send_deletes(connection, keys).await?;
+        let (began, mut rest, mut refused) = (clock::now(), keys, Vec::new());
+        while let Some((room, portion)) = window.next(&mut rest).await {
+            refused.extend(send_deletes(connection, portion).await?);
+            room.end();
+        }
         // A proxy refuses deletes for its servers that are down. Queue those keys again, so that they do not
         // hold up the other deletes.
         let is_done = refused.is_empty() || owner.is_none() && refused.len() < keys.len();

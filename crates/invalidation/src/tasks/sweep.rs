@@ -8,6 +8,7 @@ use client::{ReplyKind, Version};
 use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::clock;
+use servers::internal::own_window::OwnWindow;
 use servers::internal::{wait_for_read_items, wait_for_unsent_replies};
 use servers::key_list::{InspectError, KeyList, listed_key};
 use servers::limited::{Lack, learn};
@@ -110,6 +111,7 @@ pub(crate) struct Sweep<'a, Connect> {
     /// Whether keys that the router never placed at this address can be another program's.
     pub may_be_shared: bool,
     pub kind: Option<Kind>,
+    pub window: OwnWindow,
     pub connect: Connect,
 }
 
@@ -310,10 +312,14 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
             batch.extend(key.filter(|key| self.is_due(key)));
             if batch.len() == BATCH || line.is_none() && !batch.is_empty() {
                 let (began, keys) = (clock::now(), Vec::from_iter(batch.iter().map(Vec::as_slice)));
-                deleted += match receipts {
-                    Some(receipts) => receipts.delete_old(deleting, &keys).await?.len(),
-                    None => delete_all(deleting, &keys).await?,
-                } as u64;
+                let mut rest = &keys[..];
+                while let Some((room, keys)) = self.window.next(&mut rest).await {
+                    deleted += match receipts {
+                        Some(receipts) => receipts.delete_old(deleting, keys).await?.len(),
+                        None => delete_all(deleting, keys).await?,
+                    } as u64;
+                    room.end();
+                }
                 batch.clear();
                 if self.order.pace == Pace::Leisure {
                     sleep(clock::now() - began).await;

@@ -1,7 +1,7 @@
 //! Copies one batch of items between two servers: claims the keys at the new one, reads them at the old one, and
-//! stores them under their claims.
+//! stores them under their claims. It goes in portions that fit into the windows of both servers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,6 +11,8 @@ use bytes::BytesMut;
 use cluster::transition::CLAIM_TTL;
 use invalidation::{Ledger, MARKER_SUFFIX};
 use protocol::UnixSeconds;
+use servers::clock;
+use servers::internal::own_window::{OwnWindow, REQUEST_BYTES};
 use servers::plain::Connection;
 use servers::server::Server;
 use tokio::time::sleep;
@@ -31,6 +33,8 @@ use crate::wire::request::{
 /// the next pass over the key list.
 const CONTESTED_TRIES: usize = 20;
 const CONTESTED_PAUSE: Duration = Duration::from_millis(10);
+/// How often the items of a batch may outlast their claims. The windows make each try smaller.
+const SLOW_TRIES: usize = 3;
 /// How often an item that clients have read is read at its new server. Both memcached and `cache-node` protect an item
 /// from its second read on.
 const POPULAR_READS: usize = 2;
@@ -40,12 +44,15 @@ pub(super) enum Missed {
     NewOwner,
     /// The old server cannot be read, for example until its pending deletes are applied.
     Closed,
+    /// Claims have expired again and again before their items had arrived.
+    TooSlow,
 }
 
 /// What all batches from one server have in common.
 pub(super) struct Batches<'a> {
     pub ledger: &'a Arc<Ledger>,
     pub server: &'a Server,
+    pub window: Arc<OwnWindow>,
     pub moving: &'a Moving,
     pub copying: &'a Copying,
     pub has_copies: bool,
@@ -70,57 +77,98 @@ impl Batches<'_> {
             .counters
             .cold
             .fetch_add((listed - items.len()) as u64, Relaxed);
-        let keys = items.iter().map(|item| &item.key[..]).collect();
         let popular = items.iter().filter(|item| item.was_read);
         let popular = popular.map(|item| &item.key[..]).collect();
-        self.copy_all(from, &mut to.connection, keys, &popular).await
-    }
-
-    async fn copy_all(
-        &self,
-        from: &mut Connection,
-        to: &mut Connection,
-        mut keys: Vec<&[u8]>,
-        popular: &BTreeSet<&[u8]>,
-    ) -> io::Result<Result<u64, Missed>> {
-        let mut copied = 0;
+        let (mut rest, mut copied) = (Vec::from_iter(&items), 0);
+        let mut slow_tries = 0;
         for attempt in 0..CONTESTED_TRIES {
-            let mut occupied = Vec::new();
-            match self.copy_once(from, to, &keys, popular, &mut occupied).await? {
-                Ok(Ended { stored, refused }) => {
-                    copied += stored;
-                    // The server may be full for good, so a refused item gets one more try.
-                    occupied.extend(refused.into_iter().filter(|_| attempt == 0));
+            let (mut again, mut has_expired, mut is_sifted) = (BTreeSet::new(), false, false);
+            let mut open = VecDeque::from(rest.clone());
+            while !open.is_empty() && !self.copying.is_stopped() {
+                let ended = match self.copy_portion(from, to, &mut open, &popular).await? {
+                    Ok(ended) => ended,
+                    Err(missed) => return Ok(Err(missed)),
+                };
+                if ended.stored > 0 {
+                    self.copying.advance();
+                } else if !std::mem::replace(&mut is_sifted, true)
+                    && keep_lacking(to, &mut open).await.is_err()
+                {
+                    return Ok(Err(Missed::NewOwner));
                 }
-                Err(missed) => return Ok(Err(missed)),
+                (copied, has_expired) = (copied + ended.stored, has_expired || ended.has_expired);
+                // The server may be full for good, so a refused item gets one more try.
+                let refused = ended.refused.into_iter().filter(|_| attempt == 0);
+                again.extend(ended.lacking.into_iter().chain(refused));
             }
-            // The claim of another copy may be in the way. That copy may fail, or its router may have stopped.
-            let Ok(contested) = without_item(to, &occupied).await else {
-                return Ok(Err(Missed::NewOwner));
-            };
-            if contested.is_empty() || self.copying.is_stopped() {
+            rest.retain(|item| again.contains(&item.key[..]));
+            slow_tries += usize::from(has_expired);
+            if rest.is_empty() || self.copying.is_stopped() {
                 return Ok(Ok(copied));
             }
-            keys = contested;
+            if slow_tries == SLOW_TRIES {
+                return Ok(Err(Missed::TooSlow));
+            }
             sleep(CONTESTED_PAUSE).await;
         }
         self.moving.expect_claims();
         Ok(Ok(copied))
     }
 
+    /// Waits for room at both servers, and copies as many of the first `items` as fit.
+    async fn copy_portion<'k>(
+        &self,
+        from: &mut Connection,
+        to: &mut NewOwner,
+        items: &mut VecDeque<&'k Listed>,
+        popular: &BTreeSet<&[u8]>,
+    ) -> io::Result<Result<Ended<'k>, Missed>> {
+        let cost = |item: &&Listed| REQUEST_BYTES + usize::try_from(item.size_bytes).unwrap_or(0);
+        let least = items.front().map_or(0, cost);
+        let at_source = self.window.enter(least, items.iter().map(cost).sum()).await;
+        let at_target = to.window.enter(least, at_source.bytes).await;
+        let (mut keys, mut bytes, mut took) = (Vec::new(), 0, Took::default());
+        while let Some(item) = items.pop_front_if(|item| bytes + cost(&&**item) <= at_target.bytes) {
+            keys.push(&item.key[..]);
+            bytes += cost(&item);
+        }
+        let (connection, mut occupied, began) = (&mut to.connection, Vec::new(), clock::now());
+        let mut ended = match self
+            .copy_once((from, connection), &keys, popular, &mut occupied, &mut took)
+            .await?
+        {
+            Ok(ended) => ended,
+            Err(missed) => return Ok(Err(missed)),
+        };
+        // Servers count whole seconds, so a claim can end a second early.
+        ended.has_expired =
+            !ended.lacking.is_empty() && clock::now() - began >= CLAIM_TTL - Duration::from_secs(1);
+        // The claim of another copy may be in the way. That copy may fail, or its router may have stopped.
+        occupied.append(&mut ended.lacking);
+        let Ok(lacking) = without_item(connection, &occupied).await else {
+            return Ok(Err(Missed::NewOwner));
+        };
+        // A portion whose keys were all there already shows nothing about the source.
+        if ended.stored > 0 || ended.has_expired {
+            at_source.end_after(bytes, took.at_source);
+        }
+        at_target.end_after(bytes, took.at_target);
+        Ok(Ok(Ended { lacking, ..ended }))
+    }
+
     /// Makes one attempt for each key. Adds the keys that could not be claimed to `occupied`.
     async fn copy_once<'k>(
         &self,
-        from: &mut Connection,
-        to: &mut Connection,
+        (from, to): (&mut Connection, &mut Connection),
         keys: &[&'k [u8]],
         popular: &BTreeSet<&[u8]>,
         occupied: &mut Vec<&'k [u8]>,
+        took: &mut Took,
     ) -> io::Result<Result<Ended<'k>, Missed>> {
         let claim = |key: &[u8], wire: &mut BytesMut| {
             write_claim(wire, key, Condition::Missing, CLAIM_TTL).map(|_| ReplyFormat::MetaSet)
         };
-        let Ok(claims) = ask_each(to, keys.iter().copied(), claim).await else {
+        let Ok(claims) = timed(&mut took.at_target, ask_each(to, keys.iter().copied(), claim)).await else {
             self.moving.lose_claim();
             return Ok(Err(Missed::NewOwner));
         };
@@ -156,13 +204,17 @@ impl Batches<'_> {
             (failure.is_none() && !busy.contains(key) && (is_open || may_read(key)))
                 .then(|| peek(wire, key, b"tfcvu"))?
         };
-        let found = ask_each(from, keys.iter().copied(), read).await;
+        let found = timed(&mut took.at_source, ask_each(from, keys.iter().copied(), read)).await;
         let found = found.map_err(|error| failure = Some(error)).unwrap_or_default();
         let items = Vec::from_iter(found.iter().map(|reply| reply.as_ref()?.item()));
         if items.iter().flatten().any(|item| item.is_stale) {
             failure = return_tokens(from, keys.iter().copied(), &found).await.err();
         }
-        let ended = self.end_claims(to, &keys, &claims, items, popular).await;
+        let ended = timed(
+            &mut took.at_target,
+            self.end_claims(to, &keys, &claims, items, popular),
+        )
+        .await;
         let ended = ended.inspect_err(|_| self.moving.lose_claim());
         match failure {
             Some(error) => Err(error),
@@ -211,12 +263,14 @@ impl Batches<'_> {
             format
         };
         let replies = ask_each(to, &steps, request).await?;
-        let (mut stored, mut bytes, mut refused) = (0, 0, Vec::new());
+        let (mut stored, mut bytes, mut refused, mut lacking) = (0, 0, Vec::new(), Vec::new());
         for (((key, step), reply), size) in steps.iter().zip(&replies).zip(sizes) {
             match (step, reply.as_ref().map(Reply::kind)) {
                 (Step::Read, _) => {}
                 (Step::End(..), Some(Kind::Stored)) => (stored, bytes) = (stored + 1, bytes + size),
                 (Step::End(claim, _), Some(Kind::ServerError)) => refused.push((*key, *claim)),
+                // The claim has expired or was evicted, or a client has deleted the key.
+                (Step::End(_, Some(_)), Some(Kind::NotFound)) => lacking.push(*key),
                 (Step::End(..), _) => drop(counters.refused.fetch_add(1, Relaxed)),
             }
         }
@@ -230,7 +284,12 @@ impl Batches<'_> {
             self.moving.expect_claims();
         }
         let refused = refused.into_iter().map(|(key, _)| key).collect();
-        Ok(Ended { stored, refused })
+        Ok(Ended {
+            stored,
+            refused,
+            lacking,
+            has_expired: false,
+        })
     }
 }
 
@@ -239,6 +298,23 @@ struct Ended<'k> {
     stored: u64,
     /// The keys whose items the new server has answered with an error, usually for lack of memory.
     refused: Vec<&'k [u8]>,
+    /// The other keys that need another attempt, and whether this one has taken longer than claims last.
+    lacking: Vec<&'k [u8]>,
+    has_expired: bool,
+}
+
+/// The slowest exchange of one attempt with each of its servers.
+#[derive(Default)]
+struct Took {
+    at_source: Duration,
+    at_target: Duration,
+}
+
+async fn timed<T>(slowest: &mut Duration, exchange: impl Future<Output = T>) -> T {
+    let began = clock::now();
+    let replies = exchange.await;
+    *slowest = (clock::now() - began).max(*slowest);
+    replies
 }
 
 /// A request to the new server of a claimed key.
@@ -283,6 +359,19 @@ async fn return_tokens<'k>(
         ))
     };
     ask_each(connection, keys.zip(replies), give_back).await.map(drop)
+}
+
+/// Drops the items that the server has already. Another source or an earlier pass often brings all of a batch, and this
+/// needs no room at the source.
+async fn keep_lacking(to: &mut NewOwner, items: &mut VecDeque<&Listed>) -> io::Result<()> {
+    let keys = Vec::from_iter(items.iter().copied().map(|item| &item.key[..]));
+    let (mut rest, mut lacking) = (&keys[..], BTreeSet::new());
+    while let Some((room, keys)) = to.window.next(&mut rest).await {
+        lacking.extend(without_item(&mut to.connection, keys).await?);
+        room.end();
+    }
+    items.retain(|item| lacking.contains(&item.key[..]));
+    Ok(())
 }
 
 /// Returns those of `keys` for which the server has no item, or only a claim.

@@ -2,26 +2,26 @@
 //! servers directly, with the same claims as a get that misses (see `route::pool::copy`).
 //!
 //! ```text
-//! key list ─▶ moves: who needs the key ─▶ lanes, each with its own connections ─▶ batch ─▶ pace
+//! key list ─▶ moves: who needs the key ─▶ lanes, each with its own connections ─▶ batch ─▶ portions
 //! ```
 //!
 //! Without a key list, the reads of clients move the items, and `on_demand` decides when that is enough.
 
 mod batch;
+mod estimate;
 mod hits;
 mod listed;
 mod moves;
 mod new_owner;
 mod on_demand;
-mod pace;
 mod progress;
 mod seen;
 mod source;
 mod unlisted;
 
+pub(crate) use estimate::expected_seconds;
 pub(crate) use hits::own_hits;
 pub(super) use moves::Need;
 pub(crate) use new_owner::holds_claims;
-pub(crate) use pace::expected_seconds;
 pub(super) use progress::Copying;
 pub(super) use source::{Allowance, Source, mend};

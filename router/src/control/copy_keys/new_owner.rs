@@ -8,14 +8,21 @@ use std::time::{Duration, Instant};
 use client::Version;
 use invalidation::Ledger;
 use servers::clock;
+use servers::internal::own_window::OwnWindow;
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
 use servers::server::Server;
+use tokio::time::sleep;
 
 use super::listed::Listed;
 
 /// How often the server's eviction statistics are read.
 const EVICTIONS_LOOK: Duration = Duration::from_secs(1);
+/// The same for a server with room on its disk, and how long the copying pauses when that server has evicted items.
+const DISK_LOOK: Duration = Duration::from_millis(20);
+const DISK_PAUSE: Duration = Duration::from_millis(200);
+/// memcached keeps items up to this size in memory, unless `ext_item_size` says otherwise.
+const DISK_ITEM_MIN_BYTES: u64 = 512;
 
 /// Whether the server can take copies, which needs meta commands and cas uniques.
 pub(crate) async fn holds_claims(connection: &mut Connection, server: &Server) -> io::Result<bool> {
@@ -36,10 +43,29 @@ pub(crate) async fn holds_claims(connection: &mut Connection, server: &Server) -
 /// A server that keys move to.
 pub(super) struct NewOwner {
     pub connection: Connection,
+    pub window: Arc<OwnWindow>,
     pub holds_claims: bool,
+    disk: Option<Disk>,
     /// The server's eviction statistics, by slab class.
     evictions: HashMap<u64, Evictions>,
     looked: Option<Instant>,
+}
+
+/// The extstore of a memcached, or the flash of a `cache-node`, while it has room. Evictions then show only that items
+/// have come faster than the server could write them.
+struct Disk {
+    item_min_bytes: u64,
+    /// The items that the server has given up so far.
+    lost: u64,
+    has_got_items: bool,
+    was_overrun: bool,
+}
+
+/// The items that a server has given up, if a tenth of its disk is free.
+fn lost_despite_room(stats: &HashMap<String, String>) -> Option<u64> {
+    let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
+    let has_room = number("extstore_bytes_used")? < number("extstore_limit_maxbytes")? / 10 * 9;
+    has_room.then(|| number("evictions").unwrap_or(0) + number("hearth_flash_items_refused").unwrap_or(0))
 }
 
 #[derive(Clone, Copy)]
@@ -54,13 +80,27 @@ impl NewOwner {
         ledger: &Arc<Ledger>,
         server: &Server,
         epoch: Option<&(String, u64)>,
+        window: Arc<OwnWindow>,
     ) -> io::Result<Self> {
         let epoch = epoch.map(|(scope, epoch)| (scope.as_str(), *epoch));
         let mut connection = ledger.connect(server, epoch).await?;
         let holds_claims = holds_claims(&mut connection, server).await?;
+        let mut disk = None;
+        if holds_claims && let Some(lost) = lost_despite_room(&connection.stats().await?) {
+            let settings = connection.stats_of(b"settings").await?;
+            let item_min_bytes = settings.get("ext_item_size").and_then(|bytes| bytes.parse().ok());
+            disk = Some(Disk {
+                item_min_bytes: item_min_bytes.unwrap_or(DISK_ITEM_MIN_BYTES),
+                lost,
+                has_got_items: false,
+                was_overrun: false,
+            });
+        }
         Ok(Self {
             connection,
+            window,
             holds_claims,
+            disk,
             evictions: HashMap::new(),
             looked: None,
         })
@@ -68,10 +108,24 @@ impl NewOwner {
 
     /// Drops items that would evict more recently used ones from a full server.
     pub(super) async fn would_keep(&mut self, mut items: Vec<Listed>) -> io::Result<Vec<Listed>> {
-        let now = clock::now();
-        if self.looked.is_none_or(|looked| now >= looked + EVICTIONS_LOOK) {
+        let (now, every) = (
+            clock::now(),
+            if self.disk.is_some() {
+                DISK_LOOK
+            } else {
+                EVICTIONS_LOOK
+            },
+        );
+        if self.looked.is_none_or(|looked| now >= looked + every) {
             self.look().await?;
+            if self.look_at_disk().await? {
+                sleep(DISK_PAUSE).await;
+            }
             self.looked = Some(now);
+        }
+        let disk_min_bytes = self.disk.as_ref().map_or(u64::MAX, |disk| disk.item_min_bytes);
+        if let Some(disk) = &mut self.disk {
+            disk.has_got_items |= items.iter().any(|item| item.size_bytes > disk_min_bytes);
         }
         let is_kept = |item: &Listed| {
             let evictions = item.class.and_then(|class| self.evictions.get(&class));
@@ -80,8 +134,28 @@ impl NewOwner {
                 .zip(evicted)
                 .is_none_or(|(idle, evicted)| idle <= evicted)
         };
-        items.retain(is_kept);
+        items.retain(|item| item.size_bytes > disk_min_bytes || is_kept(item));
         Ok(items)
+    }
+
+    /// Returns whether the server has just given up items that its disk has room for.
+    async fn look_at_disk(&mut self) -> io::Result<bool> {
+        let Some(disk) = self.disk.as_mut().filter(|disk| disk.has_got_items) else {
+            return Ok(false);
+        };
+        let Some(lost) = lost_despite_room(&self.connection.stats().await?) else {
+            self.disk = None;
+            return Ok(false);
+        };
+        let has_lost = std::mem::replace(&mut disk.lost, lost) < lost;
+        disk.was_overrun |= has_lost;
+        Ok(has_lost)
+    }
+
+    /// Whether the server may lack copies although its disk has room for them.
+    pub(super) async fn was_overrun(&mut self) -> bool {
+        let is_unknown = self.look_at_disk().await.is_err();
+        is_unknown || self.disk.as_ref().is_some_and(|disk| disk.was_overrun)
     }
 
     async fn look(&mut self) -> io::Result<()> {

@@ -3,8 +3,8 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use client::Version;
@@ -12,13 +12,13 @@ use cluster::transition::CLAIM_TTL;
 use control::Outcome;
 use invalidation::is_routers_item;
 use servers::clock;
+use servers::internal::own_window::OwnWindow;
 use servers::internal::wait_for_read_items;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
 use servers::selection::Forgotten;
 use servers::server::Server;
-use service::histogram::Totals;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, sleep_until};
 use tracing::{info, warn};
@@ -28,7 +28,6 @@ use super::hits::AllHits;
 use super::listed::Listed;
 use super::moves::{Moves, Need};
 use super::new_owner::NewOwner;
-use super::pace::{ITEM_BYTES, Pace};
 use super::progress::Copying;
 use super::seen::Seen;
 use super::unlisted;
@@ -36,7 +35,6 @@ use crate::route::engine::task::join_all;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::transition::Moving;
 use crate::shared::Shared;
-use crate::stats;
 
 /// The limits of a batch for one server: the number of keys, and the approximate bytes.
 const BATCH: usize = 500;
@@ -54,13 +52,23 @@ const CONNECTIONS_MIN: usize = 32;
 /// Maximum number of passes over a server's key list. One pass may not be enough, because memcached skips items
 /// that move between its LRU queues during the dump.
 const LISTS_MAX: usize = 4;
+/// A pass that has copied at most one in this many items cannot have made a server evict many.
+const OVERRUN_SHARE: u64 = 1000;
 /// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
 const CLAIMS_TICK: Duration = Duration::from_millis(100);
+
+/// A server has a window for each role. A copy enters that of its source first, so no two copies wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Source,
+    Target,
+}
 
 /// What all copies of a router share.
 pub(crate) struct Allowance {
     connections: Semaphore,
-    pace: parking_lot::Mutex<Pace>,
+    /// The windows of the servers that are being read or filled, by address.
+    windows: parking_lot::Mutex<BTreeMap<(String, Role), Weak<OwnWindow>>>,
     hits: Mutex<AllHits>,
 }
 
@@ -68,23 +76,10 @@ impl Default for Allowance {
     fn default() -> Self {
         Self {
             connections: Semaphore::new(CONNECTIONS_MAX),
-            pace: parking_lot::Mutex::default(),
+            windows: parking_lot::Mutex::default(),
             hits: Mutex::default(),
         }
     }
-}
-
-impl Allowance {
-    /// Keeps up to date what latency the clients are used to.
-    pub(crate) fn note_usual(&self, shared: &Shared) {
-        self.pace.lock().note_usual(clock::now(), || latencies(shared));
-    }
-}
-
-/// The latencies of all replies of servers to clients' requests.
-fn latencies(shared: &Shared) -> Totals {
-    let servers = shared.registry.destinations();
-    stats::totals(&Vec::from_iter(servers.iter().flat_map(|(_, counted)| counted)))
 }
 
 /// A server from which items are copied to the servers that own their keys in the new hash ring, `after`.
@@ -100,8 +95,6 @@ pub(crate) struct Source {
     pub epoch: Option<(String, u64)>,
     pub copying: Arc<Copying>,
     pub allowance: Arc<Allowance>,
-    /// Whether no other router is known.
-    pub is_alone: bool,
 }
 
 /// The result of copying one list of keys.
@@ -116,6 +109,8 @@ struct Copies {
     are_refused: bool,
     /// Whether the list lacked more than a tenth of the items that the server counts. They may also have expired.
     is_short: bool,
+    /// The name of a new server that has evicted items, although its disk has room for them.
+    overrun: Option<String>,
 }
 
 /// A pass over a server's key list.
@@ -152,6 +147,11 @@ impl Source {
             Ok(Copies {
                 are_refused: true, ..
             }) => Outcome::Refused("a server does not take copies".to_owned()),
+            Ok(Copies {
+                overrun: Some(name), ..
+            }) => Outcome::Refused(format!(
+                "{name} evicts items before it has written them to its disk"
+            )),
             Ok(Copies { copied, .. }) => {
                 if !self.copying.is_stopped() {
                     info!(
@@ -211,8 +211,23 @@ impl Source {
         )
     }
 
+    fn window(&self, server: &Server, role: Role) -> Arc<OwnWindow> {
+        let mut windows = self.allowance.windows.lock();
+        windows.retain(|_, window| window.strong_count() > 0);
+        let known = windows.entry((server.address.to_string(), role)).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let window = Arc::new(invalidation::internal::own_window(
+                &self.shared.invalidations,
+                server,
+            ));
+            *known = Arc::downgrade(&window);
+            window
+        })
+    }
+
     fn batches(&self) -> Batches<'_> {
         Batches {
+            window: self.window(&self.server, Role::Source),
             ledger: &self.shared.invalidations,
             server: &self.server,
             moving: &self.moving,
@@ -223,7 +238,8 @@ impl Source {
     }
 
     async fn open_owner(&self, server: &Server) -> io::Result<NewOwner> {
-        NewOwner::open(&self.shared.invalidations, server, self.epoch.as_ref()).await
+        let window = self.window(server, Role::Target);
+        NewOwner::open(&self.shared.invalidations, server, self.epoch.as_ref(), window).await
     }
 
     /// Copies the items of `keys` from this server to the servers that need them. Keys that this server lacks
@@ -240,6 +256,10 @@ impl Source {
                 });
             }
         }
+        let batches = Batches {
+            is_mending: true,
+            ..self.batches()
+        };
         for (target, items) in needed {
             let mut to = self
                 .open_owner(&self.targets[target].0)
@@ -249,10 +269,6 @@ impl Source {
                 if self.copying.is_stopped() || !to.holds_claims {
                     break;
                 }
-                let batches = Batches {
-                    is_mending: true,
-                    ..self.batches()
-                };
                 let copied = batches.copy(&mut from, &mut to, batch.to_vec()).await;
                 copied.or(Err(Missed::Closed))??;
             }
@@ -285,17 +301,21 @@ impl Source {
             // An abandoned claim (placeholder item) on the new server makes its key look already copied, so
             // another pass is needed after it expires.
             let has_claims = !self.moving.claims_are_over();
-            let copies = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
+            let mut copies = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
             (copied, lists) = (copied + copies.copied, lists + 1);
+            // Any of the copies may have been evicted, so the next pass offers all keys again.
+            copies
+                .overrun
+                .take_if(|_| copies.copied <= copied / OVERRUN_SHARE);
             let is_last = copies.failure.is_some() || copies.are_refused || self.copying.is_stopped();
             // With too many keys to remember, a second pass offers all of them to their new servers again.
             let has_forgotten = seen.as_ref().is_some_and(Seen::is_overfull);
             let is_whole = is_exact || (copies.new == 0 || has_forgotten) && lists > 1;
             let has_claims = has_claims || !self.moving.claims_are_over();
-            if is_last || is_whole && !has_claims || lists == LISTS_MAX {
+            if is_last || is_whole && !has_claims && copies.overrun.is_none() || lists == LISTS_MAX {
                 return Ok(Copies { copied, ..copies });
             }
-            is_first = has_claims || has_forgotten;
+            is_first = has_claims || has_forgotten || copies.overrun.is_some();
             if lists == 1 && !is_exact && copies.is_short {
                 tokio::select! {
                     biased;
@@ -367,6 +387,7 @@ impl Source {
             (all.new, all.copied) = (all.new + copies.new, all.copied + copies.copied);
             all.failure = all.failure.or(copies.failure);
             all.are_refused |= copies.are_refused;
+            all.overrun = all.overrun.or(copies.overrun);
         }
         Ok(all)
     }
@@ -404,18 +425,25 @@ impl Source {
 
     /// Copies batches, one after the other, until the list ends. `lanes` such tasks share the list.
     async fn run_lane(&self, list: &Mutex<List<'_>>, moves: &Moves, lanes: usize) -> io::Result<Copies> {
-        let (mut from, mut all) = (None, Copies::default());
+        let (mut from, mut all, copier) = (None, Copies::default(), self.batches());
         let mut to: BTreeMap<usize, Option<NewOwner>> = BTreeMap::new();
         loop {
             let batches = self.next_batches(&mut *list.lock().await, moves).await?;
             if batches.is_empty() {
+                for (target, owner) in &mut to {
+                    if let Some(owner) = owner
+                        && owner.was_overrun().await
+                    {
+                        all.overrun = Some(self.targets[*target].0.name.clone());
+                    }
+                }
                 return Ok(all);
             }
             let from = match &mut from {
                 Some(from) => from,
                 None => from.insert(self.shared.invalidations.connect(&self.server, None).await?),
             };
-            for (target, (items, bytes)) in batches {
+            for (target, (items, _)) in batches {
                 let (count, server, began) = (items.len(), &self.targets[target].0, clock::now());
                 all.new += count;
                 if self.shared.invalidations.is_held(server) {
@@ -439,7 +467,7 @@ impl Source {
                         all.are_refused = true;
                         continue;
                     }
-                    Some(owner) => self.batches().copy(from, owner, items).await?,
+                    Some(owner) => copier.copy(from, owner, items).await?,
                     None => Err(Missed::NewOwner),
                 };
                 match copied {
@@ -448,8 +476,7 @@ impl Source {
                         if all.failure.is_none() || copied > 0 {
                             self.copying.advance();
                         }
-                        self.rest(began, (copied, count as u64 + bytes / ITEM_BYTES), lanes)
-                            .await;
+                        self.keep_rate(began, copied, lanes).await;
                     }
                     Err(Missed::NewOwner) => {
                         *owner = None;
@@ -458,6 +485,13 @@ impl Source {
                             format!("{} does not answer at {}", server.name, server.address),
                             &mut all,
                         );
+                    }
+                    Err(Missed::TooSlow) => {
+                        let why = format!(
+                            "an item takes more than {CLAIM_TTL:?} from {} to {}",
+                            self.server.name, server.name
+                        );
+                        self.miss(count, why, &mut all);
                     }
                     Err(Missed::Closed) => {
                         let why = format!(
@@ -476,15 +510,13 @@ impl Source {
         all.failure = Some(why);
     }
 
-    /// Waits after a batch that has stored `copied` items, and was as much work as `items` small ones.
-    async fn rest(&self, began: Instant, (copied, items): (u64, u64), lanes: usize) {
-        let now = clock::now();
-        let until = match self.shared.settings.warm_rate {
-            Some(rate) => began + Duration::from_micros(copied * lanes as u64 * 1_000_000 / u64::from(rate)),
-            None => (self.allowance.pace.lock()).spend(items, now, self.is_alone, || latencies(&self.shared)),
-        };
+    /// Waits after a batch that has stored `copied` items, as long as `--migration-rate` requires.
+    async fn keep_rate(&self, began: Instant, copied: u64, lanes: usize) {
+        let rate = self.shared.settings.warm_rate;
+        let until = rate
+            .map(|rate| began + Duration::from_micros(copied * lanes as u64 * 1_000_000 / u64::from(rate)));
         // Even a sleep of zero takes a millisecond.
-        if until > now {
+        if let Some(until) = until.filter(|until| *until > clock::now()) {
             sleep_until(until.into()).await;
         }
     }
@@ -497,10 +529,8 @@ impl Source {
         moves: &Moves,
     ) -> io::Result<BTreeMap<usize, (Vec<Listed>, u64)>> {
         // With a low rate, about ten small batches a second avoid bursts.
-        let (whole, sorted_max) = match self.shared.settings.warm_rate {
-            Some(rate) => (BATCH, SORTED_MAX.min((rate / 10).max(1) as usize)),
-            None => (BATCH.min(self.allowance.pace.lock().batch_keys()), SORTED_MAX),
-        };
+        let rate = self.shared.settings.warm_rate;
+        let sorted_max = rate.map_or(SORTED_MAX, |rate| SORTED_MAX.min((rate / 10).max(1) as usize));
         let (mut batches, mut sorted, mut is_full) = (BTreeMap::<_, (Vec<_>, u64)>::new(), 0, false);
         while !self.copying.is_stopped() && !is_full && sorted < sorted_max {
             let Some(line) = list.list.next().await? else {
@@ -523,7 +553,7 @@ impl Source {
                 let (items, bytes) = batches.entry(*target).or_default();
                 *bytes += item.size_bytes;
                 items.push(item);
-                is_full |= items.len() >= whole || *bytes >= BATCH_BYTES;
+                is_full |= items.len() >= BATCH || *bytes >= BATCH_BYTES;
             }
         }
         Ok(batches)
@@ -546,7 +576,7 @@ pub(crate) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Out
     for source in sources.iter().filter(|source| !source.copying.is_stopped()) {
         match source.copy_keys(&keys).await {
             Ok(()) => is_any_read = true,
-            Err(Missed::Closed) => {}
+            Err(Missed::Closed | Missed::TooSlow) => {}
             Err(Missed::NewOwner) => return Outcome::Failed("the server does not answer".to_owned()),
         }
     }

@@ -174,7 +174,6 @@ impl Driver {
     pub(super) fn observe_copying(&mut self) {
         self.give_up_unknown_placements();
         self.observe_unlisted();
-        self.jobs.allowance.note_usual(&self.shared);
         if self
             .seen
             .followed
@@ -433,7 +432,6 @@ impl Driver {
             moving: Arc::clone(&moving),
             copying: Arc::clone(&copying),
             allowance: Arc::clone(&self.jobs.allowance),
-            is_alone: self.view.routers.len() <= 1,
         };
         match job {
             Job::Copy { source, .. } | Job::Fill { source, .. } => {

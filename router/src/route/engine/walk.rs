@@ -94,6 +94,9 @@ pub(crate) trait RequestSink {
     /// Delivers a reply to a client, or discards the reply to a background request.
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>);
 
+    /// Called before `to` gets the failure of a get that has passed through handles, or was not sent.
+    fn get_failed(&mut self, _to: ReplyTo, _key: &[u8], _error: UpstreamError) {}
+
     /// Records a pending delete. The result is reported through [`RequestTable::reply_to_task`].
     fn enqueue(&mut self, pending_writes: PendingWrite);
 
@@ -809,6 +812,11 @@ fn conclude<C: RequestSink>(
         quiet,
         note: &note,
     };
+    if let Some(ReplyRef::Failed { error, .. }) = reply
+        && request.op.is_get()
+    {
+        sink.get_failed(to, request.key, error);
+    }
     match reply {
         Some(reply) => deliver(sink, &target, reply),
         None => deliver(sink, &target, request.nothing().as_ref()),

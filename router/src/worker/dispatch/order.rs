@@ -69,7 +69,14 @@ impl Core {
     ) {
         let held = may_wait.then(|| self.behind_gets(id, root, request)).flatten();
         let (route, shared) = held.unzip();
-        if walk::begin(self, route.as_ref().unwrap_or(root), request, to, quiet) == Way::InSteps
+        let route = route.as_ref().unwrap_or(root);
+        if matches!(request.op, Op::Set | Op::Add)
+            && self.common.shed_gets.may_have_any()
+            && self.sheds_store(route, request, (to, quiet))
+        {
+            return;
+        }
+        if walk::begin(self, route, request, to, quiet) == Way::InSteps
             && request.op.is_get()
             && let Some((seq, client)) = seq.zip(self.sessions.clients.get_mut(id))
         {

@@ -64,6 +64,7 @@ impl Recording {
             first_probe_after: std::time::Duration::ZERO,
             max_inflight: 10,
             window_max_bytes: 1 << 20,
+            threads: 1,
             waiting_max_bytes: 1 << 20,
             tls: servers::tls::Tls::default(),
         };

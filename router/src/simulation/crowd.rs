@@ -1,0 +1,178 @@
+//! The clients of a [spike](super::spike). They do not wait for each other: a new one connects whenever all are busy.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{Dice, elapsed};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::capacity::PAGE;
+use super::plan::Stores;
+use super::talk::Talk;
+use super::world::{Broken, World};
+
+const PAGES: usize = 240;
+/// One get in four is for one of the first so many pages, if the clients store.
+const POPULAR_PAGES: usize = 12;
+/// The time between a miss and its store.
+const DATABASE: Duration = Duration::from_millis(5);
+/// How often a client overwrites or deletes a page, if the clients wait for their stores.
+const EDIT_EVERY: Duration = Duration::from_millis(200);
+const VERSION_DIGITS: usize = 8;
+
+/// One get of a page.
+pub(super) struct Get {
+    pub sent: Duration,
+    pub answered: Duration,
+    pub is_hit: bool,
+    /// Whether an edit may have removed the page.
+    pub may_miss: bool,
+}
+
+/// A row of the database. Stores and edits do not overlap, so the clients themselves never store an old version.
+#[derive(Default)]
+struct Page {
+    version: Cell<u32>,
+    /// The cache has acknowledged that all versions below this one are gone.
+    oldest: Cell<u32>,
+    may_be_gone: Cell<bool>,
+    stores: Cell<u32>,
+    is_edited: Cell<bool>,
+}
+
+pub(super) struct Crowd {
+    world: Rc<World>,
+    stores: Option<Stores>,
+    page_bytes: usize,
+    pages: Vec<Page>,
+    idle: RefCell<Vec<Talk>>,
+    gets: RefCell<Vec<Get>>,
+}
+
+impl Crowd {
+    /// Clients that only read, unless `stores` says how they store a page after its miss.
+    pub(super) fn new(world: &Rc<World>, stores: Option<Stores>, page_bytes: usize) -> Rc<Self> {
+        Rc::new(Self {
+            world: Rc::clone(world),
+            stores,
+            page_bytes,
+            pages: (0..PAGES).map(|_| Page::default()).collect(),
+            idle: RefCell::default(),
+            gets: RefCell::default(),
+        })
+    }
+
+    fn set(&self, number: usize, option: &str) -> String {
+        let (version, len_bytes) = (self.pages[number].version.get(), self.page_bytes);
+        let rest = "x".repeat(len_bytes - VERSION_DIGITS);
+        format!("set {PAGE}{number} 0 0 {len_bytes}{option}~{version:0VERSION_DIGITS$}{rest}~")
+    }
+
+    /// Stores all pages. Returns false if that has failed.
+    pub(super) async fn fill(&self) -> bool {
+        let sets = String::from_iter((0..PAGES).map(|number| self.set(number, "")));
+        Talk::with(&self.world, 0).await.ask(&sets, PAGES).await.0 == ["STORED"; PAGES]
+    }
+
+    async fn connect(&self, number: usize) -> Talk {
+        let idle = self.idle.borrow_mut().pop();
+        match idle {
+            Some(talk) => talk,
+            None => Talk::with(&self.world, number % self.world.cluster.routers).await,
+        }
+    }
+
+    async fn read(self: Rc<Self>, number: usize) {
+        let (page, sent) = (&self.pages[number], elapsed());
+        let (oldest, was_gone, mut talk) = (
+            page.oldest.get(),
+            page.may_be_gone.get(),
+            self.connect(number).await,
+        );
+        let reply = talk.ask(&format!("get {PAGE}{number}~"), 1).await.0;
+        let version = reply
+            .get(1)
+            .map(|value| value[..VERSION_DIGITS].parse::<u32>().unwrap());
+        self.gets.borrow_mut().push(Get {
+            sent,
+            answered: elapsed(),
+            is_hit: version.is_some(),
+            may_miss: was_gone || page.may_be_gone.get(),
+        });
+        if let Some(version) = version.filter(|version| *version < oldest) {
+            self.world.fail(
+                Broken::OldValue,
+                format!("{PAGE}{number} has version {version} after {oldest}"),
+            );
+        }
+        if let Some(stores) = self.stores.filter(|_| version.is_none() && !page.is_edited.get()) {
+            page.stores.update(|count| count + 1);
+            sleep(DATABASE).await;
+            match stores {
+                Stores::NoReply => drop(talk.ask(&self.set(number, " noreply"), 0).await),
+                Stores::Awaited if talk.ask(&self.set(number, ""), 1).await.0 == ["STORED"] => {
+                    page.may_be_gone.set(false)
+                }
+                Stores::Awaited => {}
+            }
+            page.stores.update(|count| count - 1);
+        }
+        self.idle.borrow_mut().push(talk);
+    }
+
+    async fn edit(self: Rc<Self>, number: usize) {
+        let page = &self.pages[number];
+        if page.stores.get() > 0 || page.is_edited.replace(true) {
+            return;
+        }
+        page.version.update(|version| version + 1);
+        page.may_be_gone.set(true);
+        let edit = match number % 2 {
+            0 => self.set(number, ""),
+            _ => format!("delete {PAGE}{number}~"),
+        };
+        let mut talk = self.connect(number).await;
+        let reply = talk.ask(&edit, 1).await.0;
+        if !reply[0].contains("ERROR") {
+            page.oldest.set(page.version.get());
+        }
+        page.may_be_gone.set(reply != ["STORED"]);
+        page.is_edited.set(false);
+        self.idle.borrow_mut().push(talk);
+    }
+
+    /// Sends a get after each `pause`. Returns when it did.
+    pub(super) async fn offer(
+        self: &Rc<Self>,
+        pause: Duration,
+        lasts: Duration,
+        clients: &mut JoinSet<()>,
+        dice: &mut Dice,
+    ) -> Range<Duration> {
+        let (began, mut edit_due) = (elapsed(), EDIT_EVERY);
+        for due in (0..).map(|number| pause * number).take_while(|due| *due < lasts) {
+            if began + due > elapsed() {
+                sleep(began + due - elapsed()).await;
+            }
+            let is_popular = self.stores.is_some() && dice.one_in(4);
+            clients.spawn_local(Rc::clone(self).read(dice.below(if is_popular {
+                POPULAR_PAGES
+            } else {
+                PAGES
+            })));
+            if self.stores == Some(Stores::Awaited) && due >= edit_due {
+                edit_due += EDIT_EVERY;
+                clients.spawn_local(Rc::clone(self).edit(dice.below(PAGES)));
+            }
+        }
+        began..elapsed()
+    }
+
+    pub(super) fn count(&self, is_meant: impl Fn(&Get) -> bool) -> f64 {
+        let count = self.gets.borrow().iter().filter(|get| is_meant(get)).count();
+        u32::try_from(count).unwrap().into()
+    }
+}

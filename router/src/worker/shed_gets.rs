@@ -1,0 +1,112 @@
+//! Remembers the gets that the router has shed under overload. This module does no I/O.
+//!
+//! The client takes such a get for a miss, and stores the key. The item is usually still there, so the store would only
+//! displace another get. Clients with pools send it on another connection, so all workers share these notes.
+
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::Mutex;
+
+/// For this many microseconds a shed get waits for its store, and the router counts as overloaded.
+const LASTS_US: u64 = 3_000_000;
+/// How many keys are remembered. The store of a key that was forgotten is treated like any other.
+const SLOTS: usize = 1 << 17;
+
+/// The shed gets of one key from one client address that have had no store yet.
+#[derive(Default)]
+struct Slot {
+    hash: u64,
+    until_us: u64,
+    count: u32,
+}
+
+#[derive(Default)]
+pub(crate) struct ShedGets {
+    /// Until when the router counts as overloaded, or 0.
+    until_us: AtomicU64,
+    /// They take 4 MiB, which a router that is never overloaded does not need.
+    slots: OnceLock<Box<[Mutex<Slot>]>>,
+}
+
+fn locate<'s>(slots: &'s [Mutex<Slot>], from: u64, key: &[u8]) -> (parking_lot::MutexGuard<'s, Slot>, u64) {
+    let hash = cluster::spooky64(key) ^ from;
+    (
+        slots[usize::try_from(hash % SLOTS as u64).unwrap_or(0)].lock(),
+        hash,
+    )
+}
+
+impl ShedGets {
+    /// False if no get has been shed lately. This is all that a store costs on a good day.
+    #[inline]
+    pub(crate) fn may_have_any(&self) -> bool {
+        self.until_us.load(Relaxed) != 0
+    }
+
+    pub(crate) fn note_overload(&self, now_us: u64) {
+        self.until_us.store(now_us + LASTS_US, Relaxed);
+    }
+
+    fn is_overloaded(&self, now_us: u64) -> bool {
+        let until_us = self.until_us.load(Relaxed);
+        if (1..=now_us).contains(&until_us) {
+            let _ = self.until_us.compare_exchange(until_us, 0, Relaxed, Relaxed);
+        }
+        now_us < until_us
+    }
+
+    /// Notes that the client at the address `from` got no answer for `key`, if the router is overloaded.
+    pub(crate) fn note(&self, from: u64, key: &[u8], now_us: u64) {
+        if self.is_overloaded(now_us) {
+            let slots = self
+                .slots
+                .get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
+            let (mut slot, hash) = locate(slots, from, key);
+            let earlier = if slot.hash == hash && now_us < slot.until_us {
+                slot.count
+            } else {
+                0
+            };
+            (slot.hash, slot.until_us, slot.count) = (hash, now_us + LASTS_US, earlier.saturating_add(1));
+        }
+    }
+
+    /// Whether a store follows a shed get. Each get counts for one store.
+    pub(crate) fn take(&self, from: u64, key: &[u8], now_us: u64) -> bool {
+        let is_overloaded = self.is_overloaded(now_us);
+        let Some(slots) = self.slots.get().filter(|_| is_overloaded) else {
+            return false;
+        };
+        let (mut slot, hash) = locate(slots, from, key);
+        let follows = slot.hash == hash && now_us < slot.until_us && slot.count > 0;
+        slot.count -= u32::from(follows);
+        follows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_shed_get_counts_for_one_store_of_its_key_from_its_address() {
+        let shed = ShedGets::default();
+        shed.note(7, b"early", 1);
+        shed.note_overload(2);
+        (0..2).for_each(|_| shed.note(7, b"k", 3));
+        assert!(!shed.take(7, b"early", 4) && !shed.take(8, b"k", 4) && !shed.take(7, b"other", 4));
+        assert_eq!([(); 3].map(|()| shed.take(7, b"k", 4)), [true, true, false]);
+    }
+
+    #[test]
+    fn a_shed_get_is_forgotten_after_a_few_seconds() {
+        let shed = ShedGets::default();
+        shed.note_overload(0);
+        shed.note(7, b"k", 0);
+        shed.note_overload(LASTS_US - 1);
+        assert!(!shed.take(7, b"k", LASTS_US) && shed.may_have_any());
+        assert!(!shed.take(7, b"k", 2 * LASTS_US) && !shed.may_have_any());
+    }
+}
