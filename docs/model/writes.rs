@@ -11,6 +11,9 @@
 //! An add that reads a value before it asks for the turn is refused at once. That read is a get, so STALE covers it. The
 //! line in which routers wait only chooses one of the orders that are all tried here.
 //!
+//! A refused write repairs the servers that lack the item with a `Copy`. Its own turn is not enough for that: the turn
+//! can expire unnoticed, and the repair would then bring back what a delete is removing.
+//!
 //! `rustc -O --edition 2021 writes.rs && ./writes [--ops 3] [--servers 3] [--trace]`
 
 use std::collections::{HashSet, VecDeque};
@@ -107,8 +110,6 @@ struct Op {
     has_lost_turn: bool,
     /// The servers at which a set has found the turn taken, or expects that. It claims them only with the turn.
     waited: u8,
-    /// Whether it was refused, and only gives the item to the servers that lack it.
-    repairs: bool,
     /// The leader of a write, or the target of a copy. A copy also has a source.
     leader: u8,
     source: u8,
@@ -223,7 +224,7 @@ impl Design<'_> {
             op.claimed &= op.trusted;
         }
         let Op { seen, leader, .. } = *op;
-        if op.claimed == 0 || op.repairs || !self.has(Rule::FinishAtFollowers) {
+        if op.claimed == 0 || !self.has(Rule::FinishAtFollowers) {
             op.value = None;
         } else if op.value.is_none() {
             let base = match seen[usize::from(leader)] {
@@ -274,7 +275,6 @@ impl Design<'_> {
                     claim(state);
                 }
             }
-            Step::Claim if op.repairs && matches!(item, Item::Value(_)) => {}
             Step::Claim => {
                 if matches!(item, Item::Value(_)) && item == op.seen[server] {
                     state.ops[number].trusted |= bit;
@@ -299,7 +299,6 @@ impl Design<'_> {
                     state.ops[number].claimed &= !bit;
                 }
             },
-            Step::ReadResult if op.repairs && state.pending & bit != 0 => return Some("gives up"),
             Step::ReadResult => match item {
                 Item::Value(value) => state.ops[number].value = Some(value),
                 Item::Nothing | Item::Claim(_) => self.finish_at_followers(state, number),
@@ -351,15 +350,7 @@ impl Design<'_> {
         }
         match (kind, holder) {
             (Kind::Delete, _) => (Step::Claim, reached),
-            (Kind::Add, Some(leader)) => {
-                let lacking = members(readable).filter(|server| !matches!(seen[*server], Item::Value(_)));
-                let lacking = lacking.fold(0, |all, server| all | 1 << server);
-                if lacking == 0 || op.missed != 0 {
-                    return (Step::Release, reached);
-                }
-                (op.leader, op.repairs) = (leader as u8, true);
-                (Step::Claim, lacking)
-            }
+            (Kind::Add, Some(_)) => (Step::Release, reached),
             (_, Some(leader)) => {
                 op.leader = leader as u8;
                 (Step::Claim, reached & !(1 << leader))
@@ -384,8 +375,6 @@ impl Design<'_> {
             let has_run = op.value.is_some() && op.source == 0;
             let next = match op.step {
                 Step::Take | Step::ReadAgain => self.decide(state, number),
-                Step::Claim if op.repairs => (Step::ReadResult, leader),
-                Step::ReadResult if op.repairs => (Step::Store, reached & op.claimed),
                 Step::Claim => (Step::Announce, only_if(self.has(Rule::AnnounceFirst), op.missed)),
                 Step::Announce if kind == Kind::Delete => {
                     self.take_effect(state, None);
@@ -411,7 +400,7 @@ impl Design<'_> {
                 _ => {
                     // A copy may then have come from a missed server, so the client gets an error.
                     let has_failed = op.has_lost_turn && op.missed != 0;
-                    let is_done = (op.value.is_some() || kind == Kind::Delete) && !has_failed && !op.repairs;
+                    let is_done = (op.value.is_some() || kind == Kind::Delete) && !has_failed;
                     state.replaced |= only_if(is_done, op.knew);
                     state.ops[number] = Op::default();
                     (Step::Ended, 0)

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cluster::transition::{CLAIM_TTL, Phase};
+use cluster::transition::Phase;
 use control::Mode;
 use coordination::records::PoolRecord;
-use servers::clock;
 use servers::server::{Address, Server};
 
 use super::error::ChangeError;
@@ -265,16 +264,6 @@ impl Builder {
                     Some(moving)
                 }),
             };
-            // A process that has crashed just before this one may have left the claims of its writes. The route to a pool
-            // without copies would take them for items.
-            if let Some(moving) = moving.as_ref().filter(|moving| moving.before.has_copies())
-                && record.phase == Phase::Settle
-                && clock::since(self.shared.settings.started) < CLAIM_TTL
-                && (self.find(base, name, &after))
-                    .is_some_and(|placed| placed.view.ring().is_some_and(|ring| !ring.has_copies()))
-            {
-                moving.expect_claims();
-            }
             self.moving
                 .extend(moving.map(|moving| (name.clone(), (before, after, moving))));
         }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::capacity::PAGE;
-use super::plan::Stores;
+use super::plan::{Extra, Stores};
 use super::talk::Talk;
 use super::world::{Broken, World};
 
@@ -131,8 +131,9 @@ impl Crowd {
         page.version.update(|version| version + 1);
         page.may_be_gone.set(true);
         let edit = match number % 2 {
-            0 => self.set(number, ""),
-            _ => format!("delete {PAGE}{number}~"),
+            // A route that limits the rate of deletes acknowledges some without forwarding them.
+            1 if self.world.cluster.extra != Extra::RowsAndRateLimit => format!("delete {PAGE}{number}~"),
+            _ => self.set(number, ""),
         };
         let mut talk = self.connect(number).await;
         let reply = talk.ask(&edit, 1).await.0;

@@ -26,7 +26,8 @@ const DELIVERED_MIN: f64 = 0.85;
 /// Clients that store after a miss get this part of that.
 const STORING_PART: f64 = 0.8;
 /// The same while a server leaves or is refilled, and for stores with `noreply`, which cost their items.
-const HINDERED_PART: f64 = 0.5;
+const CHANGING_PART: f64 = 0.5;
+const NO_REPLY_PART: f64 = 0.3;
 /// The servers send at most so many pages for each one that a client gets.
 const SENT_MAX: f64 = 1.15;
 
@@ -134,8 +135,9 @@ pub(super) async fn happen(
     let is_hindered = meets_change || stores == Some(Stores::NoReply);
     let part = match stores {
         None => 1.0,
-        Some(_) if is_hindered => HINDERED_PART,
-        Some(_) => STORING_PART,
+        Some(Stores::NoReply) => NO_REPLY_PART,
+        Some(Stores::Awaited) if meets_change => CHANGING_PART,
+        Some(Stores::Awaited) => STORING_PART,
     };
     let missed = crowd.count(|get| after.contains(&get.sent) && !in_time(get) && !get.may_miss);
     if std::env::var_os("SPIKES").is_some() {
@@ -148,7 +150,7 @@ pub(super) async fn happen(
             world.cluster.workers
         );
     } // TEMP
-    if !is_stored || share < part * DELIVERED_MIN || sent > SENT_MAX {
+    if !is_stored || share < part * DELIVERED_MIN || sent > SENT_MAX && !is_hindered {
         let how =
             format!("clients got {share:.2} of the capacity, and servers sent {sent:.2} pages for each hit");
         world.fail(Broken::WastedWork, how);

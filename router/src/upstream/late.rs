@@ -31,7 +31,15 @@ impl ServerConnection {
     /// Whether a new get would have to wait behind overdue ones.
     #[inline]
     pub(crate) fn is_late(&self, attempt: Attempt, now: Micros) -> bool {
-        let owes_reply = |late| self.flight.oldest().is_some_and(|oldest| oldest <= late);
+        // A server that has lately been late must catch up first. Gets that waited behind its backlog would be sent twice.
+        let is_behind = |late: Micros, oldest: Micros| {
+            now < late.after(self.destination.server_timeout) && oldest.after(attempt.patience()) <= now
+        };
+        let owes_reply = |late| {
+            self.flight
+                .oldest()
+                .is_some_and(|oldest| oldest <= late || is_behind(late, oldest))
+        };
         self.newest_late.is_some_and(owes_reply) || self.backlog.has_lasted(attempt.patience(), now)
     }
 

@@ -21,7 +21,7 @@ pub(crate) type Sender = Option<ClientId>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Class {
     Read,
-    /// A read of the router's own, as a step of a request.
+    /// A read of the router's own or a request for a turn, as a step of a request.
     Step,
     Write,
 }

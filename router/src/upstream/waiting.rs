@@ -78,6 +78,12 @@ impl ServerConnection {
         );
     }
 
+    /// Whether the request that begins at `start` of the send buffer names the turn of a key, or its line.
+    pub(crate) fn is_for_turn(&self, start: usize) -> bool {
+        let mut words = self.out[start..].splitn(2, |byte| *byte == b' ');
+        words.nth(1).is_some_and(invalidation::internal::is_turn)
+    }
+
     /// Whether `client` must send no more for now.
     pub(crate) fn is_crowded_by(&self, client: ClientId) -> bool {
         let waiting = self.backlog.queue.of(Some(client));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
+use cluster::transition::CLAIM_TTL;
 use servers::clock::Micros;
 use servers::server::FailureReply;
 use socket_ring::Ring;
@@ -20,6 +21,7 @@ use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
+use crate::route::pool::copy::past_claims_until;
 use crate::route::state::gate::ClosedRoute;
 use crate::route::state::recovery::Recovery;
 use crate::route::tree::Config;
@@ -247,6 +249,7 @@ impl Core {
         let mut known: ahash::AHashMap<_, _> = in_use
             .map(|(id, upstream)| ((Arc::clone(&upstream.destination), upstream.lane), id))
             .collect();
+        let is_young = *now < Micros(0).after(CLAIM_TTL);
         let mut connect = |destination: &Arc<servers::server::Server>, lane: usize| {
             let id = *known.entry((Arc::clone(destination), lane)).or_insert_with(|| {
                 let counters = shared.registry.destination((*number, lane), destination);
@@ -284,7 +287,12 @@ impl Core {
             worker: Rc::clone(&worker),
             named: ahash::AHashMap::new(),
         };
-        let root = builder.once(&config.root);
+        let earlier_copies = worker.routes_with_copies.get();
+        let mut root = builder.once(&config.root);
+        // A process that has crashed just before this one may have left claims in a pool that has no copies any more.
+        if is_young && earlier_copies > 0 && earlier_copies == worker.routes_with_copies.get() {
+            root = past_claims_until(root, Micros(0).after(CLAIM_TTL));
+        }
         // Only servers of pools that a route uses are connected.
         let Builder { named, .. } = builder;
         self.closed.routes.replace(root);

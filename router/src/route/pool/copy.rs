@@ -20,6 +20,7 @@ use std::time::Duration;
 use cluster::transition::CLAIM_TTL;
 use invalidation::ServerBacklog;
 use protocol::Exptime;
+use servers::clock::Micros;
 
 use crate::route::engine::task::unix;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
@@ -221,11 +222,19 @@ pub(crate) async fn without_claim(
 pub(crate) fn past_claims(target: &Handle) -> Handle {
     Rc::new(PastClaims {
         target: Rc::clone(target),
+        until: None,
     })
+}
+
+/// The same while the claims of an earlier process may last. `until` is a time of the worker's clock.
+pub(crate) fn past_claims_until(target: Handle, until: Micros) -> Handle {
+    let until = Some(until);
+    Rc::new(PastClaims { target, until })
 }
 
 struct PastClaims {
     target: Handle,
+    until: Option<Micros>,
 }
 
 impl PastClaims {
@@ -275,8 +284,13 @@ impl Route for PastClaims {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
             Op::Get | Op::Gets | Op::Set | Op::Cas => Step::Forward(&self.target),
+            _ if cx.last.is_none() && self.until.is_some_and(|until| until <= cx.worker.now.get()) => {
+                Step::Forward(&self.target)
+            }
             // A read beside the delete could find the claims of that very delete.
-            Op::Delete if self.target.sees_past_claims() => Step::Forward(&self.target),
+            Op::Delete if self.until.is_some() || self.target.sees_past_claims() => {
+                Step::Forward(&self.target)
+            }
             // `add`, `incr` and `decr` fail without side effects if the key holds a claim (placeholder item).
             // So send them first, and look for a claim only if they fail.
             Op::Add | Op::Incr | Op::Decr => match cx.last {

@@ -98,6 +98,12 @@ impl Repairs {
             }
         }
     }
+
+    /// Repairs `members`, and waits for that.
+    pub(super) async fn run(&self, members: &[&Member], request: &OwnedRequest, cx: &TaskContext) {
+        let repair = |member: &&Member| Some(cx.ask(self.of(member), &Rc::new(request.peek()?)));
+        join_all(members.iter().filter_map(repair).collect()).await;
+    }
 }
 
 /// Reads the key without its value at the owners in other zones, and repairs those that lack it. Both memcached and

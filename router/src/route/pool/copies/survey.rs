@@ -23,6 +23,9 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef, TURN_LEASE, Value};
 /// How long a command lets a set go first whose claim it has found. That set may wait for the lease of a router which has
 /// stopped. A claim that stays longer is itself that of such a router.
 const YIELD_MAX: Duration = TURN_LEASE.saturating_add(Duration::from_millis(500));
+/// A batch of `add`s tries this often before it waits in line. Another router is probably creating the item, which then
+/// refuses them without a turn.
+const ADD_TRIES: u32 = 6;
 
 /// Returns the requests for one key that wait at this moment. The first is always the same.
 pub(super) type Batch<'b> = &'b dyn Fn() -> Vec<Rc<OwnedRequest>>;
@@ -57,14 +60,17 @@ impl<'m> Survey<'m> {
         cx: &TaskContext,
     ) -> Option<(Self, Vec<Rc<OwnedRequest>>)> {
         let (mut is_first, mut unchanged, first_try) = (true, None, cx.now());
+        let mut add_tries = 0;
         loop {
+            let mut waiting = batch();
+            let is_trying = add_tries < ADD_TRIES && waiting.iter().all(|request| request.op == Op::Add);
             // A router that has the turn at some server is next anyway, and must not wait for those that wait for it.
-            if turn.is_empty() && line.demand() == Demand::Contested {
-                is_first = false;
+            if !is_trying && turn.is_empty() && line.demand() == Demand::Contested {
                 let everyone = owners.in_order(&request.key, &request.hashed).everyone();
                 line.wait(&everyone, deadline, missed).await;
+                (is_first, waiting) = (false, batch());
             }
-            let (team, batch) = (owners.of(&request.key, &request.hashed), batch());
+            let (team, batch) = (owners.of(&request.key, &request.hashed), waiting);
             let everyone = team.everyone();
             let stamp = || {
                 everyone
@@ -102,6 +108,10 @@ impl<'m> Survey<'m> {
             let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && first.refusal(add).is_some();
             match busy {
                 Some(_) if batch.iter().all(is_refused) => return Some((survey.without_turn(), batch)),
+                Some(_) if is_trying => {
+                    add_tries += 1;
+                    continue;
+                }
                 Some(_) => line.note_rival(),
                 None => line.leave(),
             }

@@ -11,7 +11,7 @@
 //!
 //! | command | difference |
 //! |---|---|
-//! | one that the item refuses | ends after step 1. If some owners lack the item, they get it in steps 2 and 4 |
+//! | one that the item refuses | ends after step 1. Owners that lack the item then get [a copy](super::restore) |
 //! | `set` | sends steps 1 and 2 together, unless other routers have lately wanted the turn |
 //! | `delete` | claims the leader too, and has no step 3 |
 //! | `touch`, `gat` | go to all copies after step 1, because they change no value |
@@ -21,7 +21,6 @@
 
 use std::rc::Rc;
 
-use invalidation::MARKER_SUFFIX;
 use protocol::Exptime;
 use protocol::encode::response::NON_NUMERIC;
 use servers::clock::Micros;
@@ -231,22 +230,10 @@ impl<'m> Write<'m, '_> {
                 steps += 1;
             }
         }
-        if only_refuses && !self.is_prepared && !self.turn.may_have_ended() {
-            self.claim_lacking().await;
-        }
-    }
-
-    /// Claims the owners that lack the item, so that step 4 gives it to them. A get asks only two owners, so it could
-    /// otherwise miss an item that refuses every `add`.
-    ///
-    /// A marker is stored without a turn, so a copy could bring an earlier one back.
-    async fn claim_lacking(&mut self) {
-        let (survey, request) = (&self.survey, self.request);
-        if survey.held.is_item() && self.missed.failure.is_none() && !request.key.ends_with(MARKER_SUFFIX) {
-            let lacking = survey.seen.iter().copied().filter(|(_, held)| held.is_absent());
-            let asked = claims::ask(lacking, request, self.cx);
-            self.claimed
-                .extend(asked.answered(request, &mut self.missed, self.cx).await);
+        // A get asks only two owners, so it could otherwise miss an item that refuses every `add`.
+        if only_refuses && self.survey.held.is_item() {
+            let lacking = self.survey.seen.iter().filter(|(_, held)| *held == Held::Nothing);
+            self.lacking.extend(lacking.map(|(member, _)| *member));
         }
     }
 

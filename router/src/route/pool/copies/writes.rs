@@ -16,7 +16,7 @@ use super::write::{Order, Purpose, Written, write};
 use crate::route::engine::TaskContext;
 use crate::route::engine::queues::KeyQueues;
 use crate::route::pool::held::Held;
-use crate::wire::reply::Reply;
+use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
 /// How long a write waits for its turn. It outlasts the lease of a router that has died.
@@ -102,10 +102,24 @@ impl Writes {
             else {
                 break;
             };
-            self.repairs.begin(&lacking, request, cx);
-            if let Some(reply) = place.answer(&waiting.take(), replies) {
-                self.pace.note(&self.owners, request, began, &reply, cx);
-                return reply;
+            let lacking = Vec::from_iter(lacking.iter().map(|member| &self.owners.members[member.place]));
+            let reply = place.answer(&waiting.take(), replies);
+            if let Some(reply) = &reply {
+                self.pace.note(&self.owners, request, began, reply, cx);
+            }
+            match reply {
+                // The client's next get must find the item that has refused its write.
+                Some(refusal) if matches!(refusal.kind(), Kind::NotStored | Kind::Exists) => {
+                    drop(place);
+                    self.repairs.run(&lacking, request, cx).await;
+                    return refusal;
+                }
+                reply => {
+                    self.repairs.begin(&lacking, request, cx);
+                    if let Some(reply) = reply {
+                        return reply;
+                    }
+                }
             }
         }
         no_turn()
