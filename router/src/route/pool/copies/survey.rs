@@ -25,7 +25,7 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef, TURN_LEASE, Value};
 const YIELD_MAX: Duration = TURN_LEASE.saturating_add(Duration::from_millis(500));
 /// A batch of `add`s tries this often before it waits in line. Another router is probably creating the item, which then
 /// refuses them without a turn.
-const ADD_TRIES: u32 = 6;
+const ADD_TRIES: u32 = 8;
 
 /// Returns the requests for one key that wait at this moment. The first is always the same.
 pub(super) type Batch<'b> = &'b dyn Fn() -> Vec<Rc<OwnedRequest>>;
@@ -60,7 +60,7 @@ impl<'m> Survey<'m> {
         cx: &TaskContext,
     ) -> Option<(Self, Vec<Rc<OwnedRequest>>)> {
         let (mut is_first, mut unchanged, first_try) = (true, None, cx.now());
-        let mut add_tries = 0;
+        let (mut add_tries, mut busy_before) = (0, None);
         loop {
             let mut waiting = batch();
             let is_trying = add_tries < ADD_TRIES && waiting.iter().all(|request| request.op == Op::Add);
@@ -79,7 +79,9 @@ impl<'m> Survey<'m> {
                     .sum::<u64>()
             };
             let (changes, ended, began) = (stamp(), cx.connections_ended(), cx.now());
-            let asked = turn.ask(&everyone, missed);
+            // A router that asked everywhere again and again would keep the other servers' turns from its rival.
+            let only_at = busy_before.take().map(|busy| [busy]);
+            let asked = turn.ask(only_at.as_ref().map_or(&everyone, |busy| busy), missed);
             let had_turn = asked.is_empty();
             let looked = is_first.then(|| line.look(&everyone, missed));
             // A claim without the turn saves a round trip. It would disturb a rival, so only a lone set risks it.
@@ -107,11 +109,14 @@ impl<'m> Survey<'m> {
             let first = survey.seen.first().map_or(Held::Unknown, |(_, held)| *held);
             let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && first.refusal(add).is_some();
             match busy {
-                Some(_) if batch.iter().all(is_refused) => return Some((survey.without_turn(), batch)),
+                _ if (busy.is_some() || only_at.is_some()) && batch.iter().all(is_refused) => {
+                    return Some((survey.without_turn(), batch));
+                }
                 Some(_) if is_trying => {
-                    add_tries += 1;
+                    (add_tries, busy_before) = (add_tries + 1, busy);
                     continue;
                 }
+                None if only_at.is_some() => continue,
                 Some(_) => line.note_rival(),
                 None => line.leave(),
             }
