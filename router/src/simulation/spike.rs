@@ -140,16 +140,6 @@ pub(super) async fn happen(
         Some(Stores::Awaited) => STORING_PART,
     };
     let missed = crowd.count(|get| after.contains(&get.sent) && !in_time(get) && !get.may_miss);
-    if std::env::var_os("SPIKES").is_some() {
-        eprintln!(
-            "SPIKE {times} {stores:?} change {meets_change} {:?} copies {} {:?} routers {}x{} {limit:?}: share {share:.2} sent {sent:.2} missed {missed}",
-            world.cluster.pool,
-            world.cluster.copies,
-            world.cluster.extra,
-            world.cluster.routers,
-            world.cluster.workers
-        );
-    } // TEMP
     if !is_stored || share < part * DELIVERED_MIN || sent > SENT_MAX && !is_hindered {
         let how =
             format!("clients got {share:.2} of the capacity, and servers sent {sent:.2} pages for each hit");
