@@ -80,8 +80,6 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     /// memcached sends one list at a time, and answers `BUSY` meanwhile. This waits for its turn, which takes
     /// minutes on a large server. A caller that cannot wait must drop the future.
     pub async fn begin(connection: C) -> Result<Self, InspectError> {
-        // Do not use `metadump hash`. With a slow reader, memcached would hold a lock that other requests
-        // need, including our deletes.
         Self::request(connection, b"lru_crawler metadump all\r\n", false).await
     }
 
@@ -232,7 +230,30 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
 }
 
 pub(crate) mod probe {
+    use client::Version;
+
     use super::{Connection, InspectError, KeyList};
+
+    /// Before this release, memcached holds a lock that other requests need while the reader of `metadump hash` is slow.
+    const LISTS_HASH_TABLE: Version = Version(1, 6, 19);
+
+    /// Requests the list of all keys in memcached's hash table. Unlike the list of its queues, it leaves out no item.
+    /// Returns `None` if the server does not offer it.
+    pub async fn exact_key_list(
+        connection: &mut Connection,
+    ) -> Result<Option<KeyList<&mut Connection>>, InspectError> {
+        if connection
+            .version()
+            .await?
+            .is_none_or(|version| version < LISTS_HASH_TABLE)
+        {
+            return Ok(None);
+        }
+        match KeyList::request(connection, b"lru_crawler metadump hash\r\n", false).await {
+            Err(InspectError::Refused(_)) => Ok(None),
+            list => list.map(Some),
+        }
+    }
 
     /// Whether a server refuses to list its keys. It is asked for the last slab class, which has few items or none.
     pub async fn refuses_key_lists(connection: Connection) -> bool {

@@ -48,8 +48,8 @@ pub mod proxy;
 /// Items that only Hearth's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::key_list::probe::refuses_key_lists;
-    pub use crate::unsent::{wait_for_read_items, wait_for_unsent_replies};
+    pub use crate::key_list::probe::{exact_key_list, refuses_key_lists};
+    pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
 
     /// The window of the router's own work.
     pub mod own_window {

@@ -15,6 +15,9 @@ const PAUSES_MS: [u64; 12] = [5, 10, 20, 40, 80, 150, 300, 500, 1000, 1000, 1000
 
 /// memcached's thread for its queues sleeps for at most a second.
 const READ_ITEMS_MOVE_WITHIN: Duration = Duration::from_millis(1200);
+/// How often that thread is looked at, and how many times before the wait fails.
+const MAINTAINER_TICK: Duration = Duration::from_millis(50);
+const MAINTAINER_LOOKS_MAX: usize = 200;
 
 /// Returns when the items that clients have read so far can be listed again. After its second read, an item waits for
 /// memcached to move it to another queue, and no list has it meanwhile.
@@ -25,6 +28,30 @@ pub async fn wait_for_read_items() {
         return;
     }
     sleep(READ_ITEMS_MOVE_WITHIN).await;
+}
+
+/// Like [`wait_for_read_items`], but certain. It returns when that thread has begun two rounds, and so has ended one.
+pub async fn wait_for_maintainer(connection: &mut Connection) -> io::Result<()> {
+    let (mut begun, mut last) = (0, None);
+    for _ in 0..MAINTAINER_LOOKS_MAX {
+        let stats = connection.stats().await?;
+        // A memcached without the thread hides no item.
+        let Some(rounds) = stats
+            .get("lru_maintainer_juggles")
+            .and_then(|count| count.parse::<u64>().ok())
+        else {
+            return Ok(());
+        };
+        // `stats reset` sets the count back.
+        begun += last.replace(rounds).map_or(0, |last| rounds.saturating_sub(last));
+        if begun >= 2 {
+            return Ok(());
+        }
+        sleep(MAINTAINER_TICK).await;
+    }
+    Err(io::Error::other(
+        "its key list leaves out items, because its LRU maintainer does not run",
+    ))
 }
 
 /// Returns when each connection that is in the middle of a reply has been seen without one. Connections that begin a
@@ -64,4 +91,40 @@ async fn receivers(connection: &mut Connection) -> io::Result<BTreeSet<(String, 
     Ok(numbers
         .map(|number| (number.to_owned(), address(number)))
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+    use super::{Connection, wait_for_maintainer};
+
+    /// How many of these counts are read until the wait ends. The last one repeats.
+    async fn looks(counts: &'static [u64]) -> Option<usize> {
+        let (near, far) = tokio::io::duplex(1024);
+        let server = tokio::spawn(async move {
+            let (mut far, mut looks) = (BufReader::new(far), 0);
+            while far.read_line(&mut String::new()).await.unwrap() > 0 {
+                let count = counts.get(looks).or(counts.last());
+                let stat = count.map(|count| format!("STAT lru_maintainer_juggles {count}\r\n"));
+                far.write_all((stat.unwrap_or_default() + "END\r\n").as_bytes())
+                    .await
+                    .unwrap();
+                looks += 1;
+            }
+            looks
+        });
+        let waited = wait_for_maintainer(&mut Connection::over(Box::new(near), Duration::from_secs(5))).await;
+        waited.ok().and(server.await.ok())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_ends_when_the_maintainer_has_begun_two_rounds() {
+        assert_eq!(looks(&[7, 7, 8, 8, 9]).await, Some(5));
+        assert_eq!(looks(&[7, 0, 1, 2]).await, Some(4));
+        assert_eq!(looks(&[]).await, Some(1));
+        assert_eq!(looks(&[7, 8]).await, None);
+    }
 }

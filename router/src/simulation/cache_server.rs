@@ -24,6 +24,7 @@ const LONG_REPLY_BYTES: usize = 16 << 10;
 const FIRST_STARTS_WITHIN: Duration = Duration::from_millis(20);
 const FOREIGN_KEYS: usize = 24;
 const LIST: &[u8] = b"lru_crawler metadump";
+const EXACT_LIST: &[u8] = b"lru_crawler metadump hash";
 /// A pause of memcached's crawler. It is longer than the silence after which the router sends `version`.
 const CRAWLER_PAUSE: Duration = Duration::from_millis(350);
 
@@ -181,8 +182,13 @@ impl Running {
         stream: &mut Stream,
     ) -> std::io::Result<()> {
         stream.write_all(&out.split()).await?;
+        let line = input.iter().position(|byte| *byte == b'\n').unwrap_or(0);
+        // Three in four are too old for an exact list.
+        if input.starts_with(EXACT_LIST) && self.pid % 2 == 1 {
+            drop(input.split_to(line + 1));
+            return stream.write_all(b"BADCLASS invalid class id\r\n").await;
+        }
         if self.is_crawling.get() || random::below(16) == 0 {
-            let line = input.iter().position(|byte| *byte == b'\n').unwrap_or(0);
             drop(input.split_to(line + 1));
             if random::below(2) == 0 {
                 sleep(CRAWLER_PAUSE).await;
@@ -214,7 +220,8 @@ impl Running {
             }
         }
         let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());
-        let is_list = self.kind == ServerKind::Memcached && input.starts_with(LIST);
+        let is_list =
+            self.kind == ServerKind::Memcached && input.starts_with(LIST) && !input.starts_with(EXACT_LIST);
         let mut process = self.server.0.borrow_mut();
         let served = process
             .as_mut()

@@ -9,7 +9,7 @@ use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::clock;
 use servers::internal::own_window::OwnWindow;
-use servers::internal::{wait_for_read_items, wait_for_unsent_replies};
+use servers::internal::{exact_key_list, wait_for_maintainer, wait_for_unsent_replies};
 use servers::key_list::{InspectError, KeyList, listed_key};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
@@ -256,7 +256,9 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         }
     }
 
-    /// Lists the keys until two lists in a row have nothing to delete. memcached's list can miss an item that
+    /// Deletes the keys of one exact list, if memcached has that.
+    ///
+    /// Otherwise it lists the keys until two lists in a row have nothing to delete. Such a list can miss an item that
     /// moves between its queues, as many do soon after they were stored. It also misses an item that is part of an
     /// unsent reply, so no such reply may last from one of the two lists to the other.
     async fn delete_due(&self) -> Result<u64, InspectError> {
@@ -271,9 +273,15 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
             }
             _ => None,
         };
+        if self.kind == Some(Kind::Memcached)
+            && let Some(list) = exact_key_list(&mut listing).await?
+        {
+            return self.delete_listed(list, &mut deleting, receipts).await;
+        }
         let (mut all, mut was_clean) = (0, false);
         for round in 0..LISTS_MAX {
-            let deleted = self.delete_listed(&mut listing, &mut deleting, receipts).await?;
+            let list = KeyList::begin(&mut listing).await?;
+            let deleted = self.delete_listed(list, &mut deleting, receipts).await?;
             all += deleted;
             if host::without(host::Rule::KeysAreListedAgain) {
                 break;
@@ -285,7 +293,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
                 sleep(MOVED_WITHIN).await;
             }
             if round == 0 && self.kind == Some(Kind::Memcached) {
-                wait_for_read_items().await;
+                wait_for_maintainer(&mut deleting).await?;
             }
             // A server that keeps getting such keys never has a list without them, so the first round waits too.
             if (deleted == 0 || round == 0) && self.kind == Some(Kind::Memcached) {
@@ -298,11 +306,10 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
 
     async fn delete_listed(
         &self,
-        listing: &mut Connection,
+        mut list: KeyList<&mut Connection>,
         deleting: &mut Connection,
         receipts: Option<Receipts<'_>>,
     ) -> Result<u64, InspectError> {
-        let mut list = KeyList::begin(listing).await?;
         let is_due = |line: &[u8]| listed_key(line).is_some_and(|key| self.is_due(&key));
         list.read_ahead(self.lists_folder, is_due).await?;
         let (mut batch, mut deleted) = (Vec::new(), 0);
