@@ -13,7 +13,7 @@ use bytes::Bytes;
 use invalidation::internal::FailoverMark;
 use servers::clock::Micros;
 
-use crate::route::engine::task::{Subrequest, join_all};
+use crate::route::engine::task::join_all;
 use crate::route::engine::{
     Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, WorkerContext,
 };
@@ -105,14 +105,15 @@ impl Gutters {
         }))
     }
 
-    /// Deletes the key of `request` at `children`, but not on the server where the child `spared` has it.
-    pub(super) fn delete_in(
+    /// Deletes the key of `request` at `children`, but not on the server where the child `spared` has it. Returns
+    /// the replies of the children that can hold the key.
+    pub(super) async fn delete_in(
         &self,
         children: impl IntoIterator<Item = usize>,
         spared: Option<usize>,
         request: &OwnedRequest,
         cx: &TaskContext,
-    ) -> Vec<Subrequest> {
+    ) -> Vec<Reply> {
         let places = |child: usize, delete: &Rc<OwnedRequest>| {
             let explanation = Explanation::of(&self.children[child], &delete.into());
             Vec::from_iter(
@@ -130,9 +131,18 @@ impl Gutters {
             let is_spared = spared
                 .as_ref()
                 .is_some_and(|spared| places(child, &delete).iter().all(|it| spared.contains(it)));
-            (!is_spared).then(|| cx.ask(&self.children[child], &delete))
+            (!is_spared).then(|| (child, cx.ask(&self.children[child], &delete)))
         };
-        children.into_iter().filter_map(ask).collect()
+        let (children, asked): (Vec<_>, Vec<_>) = children.into_iter().filter_map(ask).unzip();
+        // A child such as an ErrorRoute refuses the delete, but has no value either.
+        let counts = |(child, reply): &(usize, Reply)| {
+            reply.settles_delete()
+                || request
+                    .peek()
+                    .is_none_or(|peek| !places(*child, &Rc::new(peek)).is_empty())
+        };
+        let replies = children.into_iter().zip(join_all(asked).await).filter(counts);
+        replies.map(|(_, reply)| reply).collect()
     }
 
     /// Starts the next batch in the background, if it is time.
@@ -153,7 +163,7 @@ impl Gutters {
         if cx.ask(&self.children[0], &peek).await.failed() {
             return false;
         }
-        let deleted = join_all(self.delete_in(1..self.children.len(), Some(0), &peek, cx)).await;
+        let deleted = self.delete_in(1..self.children.len(), Some(0), &peek, cx).await;
         let is_gone = deleted.iter().all(Reply::settles_delete);
         if is_gone {
             cx.gutter_keys().deleted(&peek.key, self.route, None, found);

@@ -165,7 +165,9 @@ fn with_lifetime(
 /// Whether `child` can send one write to several routes.
 fn fans_out(child: &Blueprint) -> bool {
     let mut is_found = false;
-    child.visit(&mut |_, effect| is_found |= matches!(effect, Effect::All(_) | Effect::InStep(_)));
+    child.visit(&mut |_, effect| {
+        is_found |= matches!(effect, Effect::All(_) | Effect::InStep(_) | Effect::Failover(_))
+    });
     is_found
 }
 
@@ -279,7 +281,7 @@ impl FailoverRoute {
                 None => (0, request),
             };
             let reply = self.ask_child(child, (&request, &request), &cx).await;
-            return self.after_write((child, reply), vec![0], &request, &cx).await;
+            return self.after_write((child, reply), (&[0], &[]), &request, &cx).await;
         }
         let (child, reply) = self.ask(last, request, cx).await;
         match reply.lease_won() {
@@ -310,23 +312,24 @@ impl FailoverRoute {
         // the request or its reply would hide a worse failure.
         let mut preferred: Option<(usize, Reply)> = None;
         let mut first = first;
-        let mut behind = Vec::new();
-        loop {
+        // The children that have failed, without and with a pending delete of the key.
+        let (mut behind, mut forgetting) = (Vec::new(), Vec::new());
+        let answer = loop {
             if let Some((child, failed)) = &last {
                 if errors >= policy.max_error_tries() {
-                    break;
+                    break None;
                 }
                 if !self.within_limit(*child, failed.as_ref()) {
-                    return preferred
-                        .or(last)
-                        .unwrap_or_else(|| (0, Reply::nothing(&request)));
+                    break preferred.take();
                 }
             }
             let shunned = |child: usize| {
                 let domain = || self.domain_of(child, &request);
                 !failed_domains.is_empty() && domain().is_some_and(|domain| failed_domains.contains(&domain))
             };
-            let Some(child) = turns.next(shunned) else { break };
+            let Some(child) = turns.next(shunned) else {
+                break None;
+            };
             if last.is_some() {
                 cx.count_failover();
                 if self.settings.tag {
@@ -342,12 +345,12 @@ impl FailoverRoute {
                 }
             };
             if !self.settings.errors.next_after(reply.as_ref(), group) {
-                let reply = self.after_write((child, reply), behind, &request, &cx).await;
                 let renamed = !Rc::ptr_eq(&asked, &request);
-                return (child, if renamed { reply.naming(&request) } else { reply });
+                break Some((child, if renamed { reply.naming(&request) } else { reply }));
             }
-            if !writes::will_forget(request.op, &reply, self.fans_out[child]) {
-                behind.push(child);
+            match writes::will_forget(request.op, &reply, self.fans_out[child]) {
+                true => forgetting.push(child),
+                false => behind.push(child),
             }
             if policy.failure_domains && unsent(reply.as_ref()) {
                 failed_domains.extend(self.domain_of(child, &request));
@@ -362,9 +365,14 @@ impl FailoverRoute {
                 preferred = Some((child, reply.clone()));
             }
             last = Some((child, reply));
-        }
-        let answer = if request.op == Op::Delete { preferred } else { last };
-        answer.unwrap_or_else(|| (0, Reply::nothing(&request)))
+        };
+        let answer = answer.or(if request.op == Op::Delete { preferred } else { last });
+        let (child, reply) = answer.unwrap_or_else(|| (0, Reply::nothing(&request)));
+        let failed = (&behind[..], &forgetting[..]);
+        (
+            child,
+            self.after_write((child, reply), failed, &request, &cx).await,
+        )
     }
 }
 

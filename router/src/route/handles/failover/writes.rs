@@ -6,8 +6,10 @@
 //! | is answered there | the children that failed, and other gutters that may hold the key, delete it |
 //! | is answered by the first child | the gutters delete the key if it is recorded, or if another router has set its [mark](invalidation::internal::FailoverMark) |
 //! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
+//! | fails, or may not fail over | the gutters delete the key all the same, because a pending delete can stand for the write |
 //!
-//! The client gets its reply after these deletes. A child that is down gets a pending delete.
+//! The client gets its reply after these deletes. A child that is down gets a pending delete. If a delete is neither
+//! done nor saved, the write fails.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -22,14 +24,20 @@ use servers::server::FailureReply;
 use super::FailoverRoute;
 use super::gutters::way_of;
 use crate::route::engine::own_deletes::least_done;
-use crate::route::engine::task::join_all;
 use crate::route::engine::{TaskContext, Tried};
+use crate::route::pool::held::is_done;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
 /// How long a write to a failover child waits for its key to be recorded on disk.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The reply to a write that may have left an old value where a get can read it.
+const NOT_CLEARED: Reply = Reply::Failed {
+    error: UpstreamError::NotSpooled,
+    gets: FailureReply::Error,
+};
 
 /// Whether the failure `reply` of a write has already queued a pending delete of the key for that child.
 ///
@@ -100,17 +108,12 @@ impl FailoverRoute {
         };
         if let Some(failure) = doubt.filter(|_| is_overtaken() || !matches!(request.op, Op::Set | Op::Add)) {
             // The failover children lose the key, as if they had evicted it.
-            let deleted = join_all(
-                self.gutters
-                    .delete_in(1..self.children.len(), None, &request, &cx),
-            )
-            .await;
-            let is_gone =
-                request.op == Op::Set && is_overtaken() && deleted.iter().all(Reply::settles_delete);
-            reply = match is_gone && self.are_pending_deletes_kept(&cx).await {
-                true => Reply::plain(Kind::Stored, &request),
-                false if reply.failed() => reply,
-                false => failure,
+            let cleared = self.clear(1..self.children.len(), None, &request, &cx).await;
+            reply = match cleared.is_some() && self.are_pending_deletes_kept(&cx).await {
+                false => NOT_CLEARED,
+                true if request.op == Op::Set && is_overtaken() => Reply::plain(Kind::Stored, &request),
+                true if reply.failed() => reply,
+                true => failure,
             };
         }
         self.versions.write(&request.key);
@@ -141,57 +144,90 @@ impl FailoverRoute {
             None => false,
         };
         if !self.is_marked(cx).await {
-            let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
-            return Reply::Failed { error, gets };
+            return NOT_CLEARED;
         }
         let reply = cx.ask(&self.children[child], asked).await;
-        if !is_recorded {
-            join_all(self.gutters.delete_in([child], None, request, cx)).await;
+        match is_recorded || self.clear([child], None, request, cx).await.is_some() {
+            true => reply,
+            false => NOT_CLEARED,
         }
-        reply
     }
 
-    /// Removes the old values that other children hold, after `child` has answered a write with `reply`.
-    /// `behind` lists the children that failed and have no pending delete. Returns the client's reply.
+    /// Ends a request that `child` has answered with `reply`, and returns the client's reply. It removes the old values
+    /// of a write from the other children. Of those that have failed, `forgetting` have a pending delete of the key, and
+    /// `behind` have none.
     pub(super) async fn after_write(
         &self,
         (child, reply): (usize, Reply),
-        behind: Vec<usize>,
+        (behind, forgetting): (&[usize], &[usize]),
         request: &OwnedRequest,
         cx: &TaskContext,
     ) -> Reply {
         // After "not found", too, the client must not see the item that the first child still has.
         let is_missing = reply.is_miss() || reply.kind() == Kind::NotStored && request.op != Op::Add;
-        let is_answered = is_missing || matches!(reply.kind(), Kind::Stored | Kind::Number | Kind::Touched);
-        if request.op.is_get() || child > 0 && !is_answered && request.op != Op::Delete {
+        let is_answered = is_missing || is_done(&reply);
+        // The router, or a route above this one, may acknowledge a failed write that has left a pending delete.
+        let may_count = !forgetting.is_empty() || request.op == Op::Delete;
+        let is_hidden = matches!(
+            reply,
+            Reply::Failed {
+                gets: FailureReply::NotStored,
+                ..
+            }
+        );
+        let has_failed = reply.failed();
+        if request.op.is_get() || !is_answered && !is_hidden && !may_count && (child > 0 || has_failed) {
             return reply;
         }
         let keys = cx.gutter_keys();
-        let except = (child > 0).then(|| self.gutter(child));
+        let holder = Some(child).filter(|_| !has_failed);
+        let except = holder.filter(|child| *child > 0).map(|child| self.gutter(child));
         let found = keys.find(&request.key, except);
         let may_be_held = found.is_some() || self.gutters.may_hold_any_key();
         let must_delete = |other: &usize| {
             let is_behind = behind.contains(other) && !host::without(host::Rule::FailoverDeletesAtFirstChild);
-            *other != child && (is_behind || *other > 0 && may_be_held)
+            let is_exempt = holder == Some(*other) || has_failed && forgetting.contains(other);
+            !is_exempt && (is_behind && !has_failed || *other > 0 && may_be_held)
         };
-        let deletes = self.gutters.delete_in(
-            (0..self.children.len()).filter(must_delete),
-            Some(child),
-            request,
-            cx,
-        );
-        let deleted = join_all(deletes).await;
-        let has_pending = child > 0 || deleted.iter().any(Reply::is_pending);
-        if has_pending && !self.are_pending_deletes_kept(cx).await {
-            let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
-            return Reply::Failed { error, gets };
+        let others = Vec::from_iter((0..self.children.len()).filter(must_delete));
+        if others.is_empty() && (child == 0 || has_failed) {
+            return reply;
         }
-        if deleted.iter().all(Reply::settles_delete)
-            && let Some(found) = found
+        let Some(deleted) = self.clear(others, holder, request, cx).await else {
+            return NOT_CLEARED;
+        };
+        if holder != Some(0) && !self.are_pending_deletes_kept(cx).await {
+            return NOT_CLEARED;
+        }
+        let Some(found) = found else {
+            return reply;
+        };
+        keys.deleted(&request.key, self.settings.id, except, found);
+        // A server that has returned takes deletes before its pending ones. What it finds then was no longer readable.
+        if child == 0
+            && reply.kind() == Kind::Deleted
+            && deleted.iter().all(Reply::is_miss)
+            && let Some(peek) = request.peek().map(Rc::new)
+            && cx.ask(&self.children[0], &peek).await.failed()
         {
-            keys.deleted(&request.key, self.settings.id, except, found);
+            return Reply::plain(Kind::NotFound, request);
         }
         reply
+    }
+
+    /// Deletes the key at `children`, but not where the child `spared` has it. Returns their replies if each of these
+    /// deletes is done or saved.
+    async fn clear(
+        &self,
+        children: impl IntoIterator<Item = usize>,
+        spared: Option<usize>,
+        request: &OwnedRequest,
+        cx: &TaskContext,
+    ) -> Option<Vec<Reply>> {
+        let deleted = self.gutters.delete_in(children, spared, request, cx).await;
+        let is_cleared = deleted.iter().all(Reply::settles_delete)
+            && (!deleted.iter().any(Reply::is_pending) || self.are_pending_deletes_kept(cx).await);
+        is_cleared.then_some(deleted)
     }
 
     /// Waits until the pending deletes are saved on disk and announced to other routers, as far as the settings
@@ -208,10 +244,9 @@ impl FailoverRoute {
         request: Rc<OwnedRequest>,
         cx: TaskContext,
     ) -> Reply {
-        let replies = join_all(
-            self.gutters
-                .delete_in(0..self.children.len(), None, &request, &cx),
-        )
+        let replies = (self
+            .gutters
+            .delete_in(0..self.children.len(), None, &request, &cx))
         .await;
         least_done(replies).unwrap_or_else(|| Reply::nothing(&request))
     }
@@ -327,6 +362,51 @@ mod tests {
             ),
             format!("a: {SET}\nb: {SET}\na: delete k~\n=> STORED~")
         );
+    }
+
+    #[test]
+    fn a_delete_that_may_not_fail_over_still_clears_the_gutter() {
+        for limit in [
+            r#""failover_limit": {"rate": 0, "burst": 1}"#,
+            r#""failover_policy": {"type": "InOrderPolicy", "max_tries": 2}"#,
+        ] {
+            let tree = tree(&format!(
+                r#"{{"type": "FailoverRoute", "children": "Pool|R", {limit}}}"#
+            ));
+            tree.play(SET, &[("x", &["timeout"]), ("y", &["STORED~"])]);
+            let says: [(&str, &[&str]); 3] = [("x", &["timeout"]), ("y", &["timeout"]), ("z", &["DELETED~"])];
+            let story = tree.play("delete k~", &says);
+            assert_eq!(
+                story, "x: delete k~\ny: delete k~\nz: delete k~\n=> timeout",
+                "{limit}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_delete_does_not_find_what_only_waited_for_its_pending_delete() {
+        for (peek, gutter, reply) in [
+            ("timeout", "NOT_FOUND~", "NOT_FOUND~"),
+            ("timeout", "DELETED~", "DELETED~"),
+            ("EN~", "NOT_FOUND~", "DELETED~"),
+        ] {
+            let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
+            tree.play(SET, &[("a", &["tko"]), ("b", &["STORED~"])]);
+            let story = tree.play("delete k~", &[("a", &["DELETED~", peek]), ("b", &[gutter])]);
+            assert!(story.ends_with(&format!("=> {reply}")), "{story}");
+        }
+    }
+
+    #[test]
+    fn a_write_fails_if_its_key_stays_in_a_gutter() {
+        for (gutter, reply) in [("SERVER_ERROR no~", "not_spooled"), ("timeout", "STORED~")] {
+            let tree = tree(
+                r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B", "ErrorRoute"]}"#,
+            );
+            tree.play(SET, &[("a", &["tko"]), ("b", &["STORED~"])]);
+            let story = tree.play(SET, &[("a", &["STORED~"]), ("b", &[gutter])]);
+            assert_eq!(story, format!("a: {SET}\nb: delete k~\n=> {reply}"));
+        }
     }
 
     #[test]
