@@ -61,8 +61,7 @@ pub(crate) static TABLE: HandleTable = HandleTable {
 };
 
 /// The advice for handles that choose any child.
-const WRITE_TO_ALL: &str =
-    "send the writes to all children with an AllSyncRoute, or use a pool with \"copies\"";
+const WRITE_TO_ALL: &str = "use a ReplicatedPoolRoute, or a pool with \"copies\"";
 /// The advice for handles that read a second pool, and do not write it.
 const WARM_UP_BOTH: &str = "use a WarmUpRoute with \"deletes\": \"both\"";
 

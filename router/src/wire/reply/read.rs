@@ -281,6 +281,19 @@ impl Reply {
         }
     }
 
+    /// Words the reply to an `ma` with the flag `v` as the reply to one without it.
+    pub(crate) fn without_number(self) -> Self {
+        let Some(rest) = self.bytes().and_then(|bytes| bytes.strip_prefix(b"VA ")) else {
+            return self;
+        };
+        let line = &rest[..memchr::memchr(b'\r', rest).unwrap_or(rest.len())];
+        let flags = &line[memchr::memchr(b' ', line).unwrap_or(line.len())..];
+        Self::Encoded {
+            kind: self.kind(),
+            bytes: [b"HD", flags, b"\r\n"].concat().into(),
+        }
+    }
+
     /// The client flags of an `mg` hit, if it has them.
     pub(crate) fn meta_client_flags(&self) -> Option<u32> {
         u32::try_from(self.meta_flag(b'f')?).ok()

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use protocol::Exptime;
 
-use super::worst;
+use super::pick::worst;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::route::pool::copy::{CopyRoute, past_claims};

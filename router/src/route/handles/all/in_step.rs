@@ -19,6 +19,8 @@ use cluster::transition::{CLAIM_TTL, Phase};
 use invalidation::ServerBacklog;
 use servers::server::Server;
 
+use super::agreement;
+use super::counters::number;
 use crate::route::config::check::{Checker, Pool};
 use crate::route::engine::task::join_all;
 use crate::route::engine::{
@@ -123,10 +125,15 @@ struct InStepRoute {
 
 impl InStepRoute {
     /// Sends a write to servers whose replies the client does not get. Fails if one of them may keep an old value that
-    /// a router could read.
-    async fn send(&self, sides: &[Side], request: &Rc<OwnedRequest>, cx: &TaskContext) -> Result<(), Reply> {
+    /// a router could read. Returns their replies.
+    async fn send(
+        &self,
+        sides: &[Side],
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Result<Vec<Reply>, Reply> {
         let replies = join_all(cx.ask_all(sides.iter().map(|side| &side.route), request)).await;
-        let missed = sides.iter().zip(replies).filter(|(_, reply)| reply.failed());
+        let missed = sides.iter().zip(&replies).filter(|(_, reply)| reply.failed());
         let pending = join_all(
             missed
                 .map(|(side, _)| cx.enqueue(&side.backlog, &request.key))
@@ -137,13 +144,13 @@ impl InStepRoute {
             true => Err(Reply::server_error(
                 "a server that joins or leaves does not answer: try again",
             )),
-            false => Ok(()),
+            false => Ok(replies),
         }
     }
 
     async fn delete(&self, sides: &[Side], request: &OwnedRequest, cx: &TaskContext) -> Result<(), Reply> {
         match request.delete() {
-            Some(delete) => self.send(sides, &Rc::new(delete), cx).await,
+            Some(delete) => self.send(sides, &Rc::new(delete), cx).await.map(drop),
             None => Ok(()),
         }
     }
@@ -191,12 +198,21 @@ impl InStepRoute {
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Result<Reply, Reply> {
-        match request.has_condition() {
-            // Its cas unique is that of another server.
-            true => self.delete(&self.leaving, request, cx).await?,
-            false => self.send(&self.leaving, request, cx).await?,
-        }
+        // A cas unique is that of another server, and a server that has lost the item must not begin a new one.
+        let at_leaving = match request.has_condition() {
+            true => self
+                .delete(&self.leaving, request, cx)
+                .await
+                .map(|()| Vec::new())?,
+            false => self.send(&self.leaving, &request.without_creating(), cx).await?,
+        };
         let reply = cx.ask(&self.read, request).await;
+        for (side, own) in self.leaving.chunks(1).zip(&at_leaving) {
+            let differs = is_done(own) != is_done(&reply) || number(own) != number(&reply);
+            if differs && !own.failed() && agreement::is_needed(&RequestRef::from(request)) {
+                self.delete(side, request, cx).await?;
+            }
+        }
         // While a joining server lacked the key, it may have got a copy from a server that the write had not reached.
         let lacked = reply.is_miss() || reply.kind() == Kind::NotStored && request.op != Op::Add;
         if lacked || request.op == Op::Delete && !request.has_condition() {

@@ -8,34 +8,28 @@
 //! - AllMajorityRoute: the result of more than half of the children. Without a majority, the most frequent
 //!   result, with ties going to the worse one.
 //!
-//! The first two wait until a write for [another region](super::other_region) is saved.
+//! The first two wait until a write for [another region](super::other_region) is saved. All but the first keep their
+//! children in [`agreement`] with the reply to a write.
 
-mod conditional;
+mod agreement;
+mod counters;
 pub(crate) mod fill;
 mod in_step;
+mod pick;
 
 use std::borrow::Cow;
 use std::rc::Rc;
 
 use crate::route::config::check::{Checker, Children};
-use crate::route::engine::task::{Subrequest, first, join_all};
+use crate::route::engine::task::join_all;
 use crate::route::engine::{
     Answer, Blueprint, Built, Effect, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
     ready_reply,
 };
-use crate::wire::failure::UpstreamError;
-use crate::wire::reply::{Kind, Reply, ReplyRef};
+use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
-
-/// Which child's reply the client gets when a request is sent to all children.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pick {
-    Nobodys,
-    First,
-    Worst,
-    Fastest,
-    Majority,
-}
+pub(crate) use pick::{Pick, badness, has_item, worst, worst_failure_or_first};
+use pick::{fastest, majority};
 
 /// Builds a handle that sends to all `children` and selects the reply by `pick`.
 pub(crate) fn over(pick: Pick, children: Children, checker: &mut Checker<'_>) -> Built {
@@ -53,9 +47,7 @@ pub(crate) fn over(pick: Pick, children: Children, checker: &mut Checker<'_>) ->
             Some((first, others)) => Effect::to(first).beside(Effect::each(others)),
             None => Effect::Nothing,
         },
-        Pick::Fastest | Pick::Majority => {
-            Effect::any(&children).instead("use an AllSyncRoute for the writes")
-        }
+        Pick::Fastest | Pick::Majority => Effect::any(&children).instead(super::WRITE_TO_ALL),
     };
     if pick == Pick::Worst {
         children = in_step::with_changes(children, checker, in_sync);
@@ -72,14 +64,14 @@ fn blueprint(effect: Effect, children: Vec<Blueprint>, pick: Pick) -> Blueprint 
         let children = builder.all(&children);
         Rc::new(AllRoute {
             has_other_region: children.iter().any(|child| child.is_other_region()),
-            children,
+            children: children.into(),
             pick,
         })
     })
 }
 
 struct AllRoute {
-    children: Box<[Handle]>,
+    children: Rc<[Handle]>,
     pick: Pick,
     has_other_region: bool,
 }
@@ -109,7 +101,7 @@ impl Route for AllRoute {
             }
             (_, []) => Step::Nothing,
             (_, [only]) => Step::Forward(only),
-            _ if cx.request.has_condition() => Step::Task,
+            _ if agreement::is_needed(cx.request) => Step::Task,
             (Pick::First, [first, others @ ..]) => {
                 others.iter().for_each(|other| cx.detach(other));
                 Step::Forward(first)
@@ -119,16 +111,13 @@ impl Route for AllRoute {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let has_condition = request.has_condition() && self.pick != Pick::Nobodys;
-        if self.has_other_region && !has_condition {
+        if self.pick != Pick::Nobodys && agreement::is_needed(&RequestRef::from(&request)) {
+            return Box::pin(async move { agreement::send(&self.children, self.pick, &request, &cx).await });
+        }
+        if self.has_other_region {
             return Box::pin(async move { self.with_other_regions(&request, &cx).await });
         }
-        if has_condition {
-            return Box::pin(
-                async move { conditional::send(&self.children, self.pick, &request, &cx).await },
-            );
-        }
-        let asked = cx.ask_all(&self.children, &request);
+        let asked = cx.ask_all(&*self.children, &request);
         match self.pick {
             Pick::Nobodys | Pick::First => ready_reply(Reply::nothing(&request)),
             Pick::Worst => {
@@ -164,93 +153,6 @@ impl Route for AllRoute {
 
     fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
-    }
-}
-
-/// Ranks a child's reply, with worse replies higher. A failed delete is acknowledged if a pending delete
-/// covers the server. A failure without a pending delete therefore ranks worse, so that another child's
-/// failure cannot hide it.
-pub(crate) fn badness(reply: &Reply) -> (u8, bool) {
-    (reply.severity(), reply.failed() && !reply.is_pending())
-}
-
-/// Whether a reply is a hit on a real item, and not on a claim left by a copy in progress.
-pub(crate) fn has_item(reply: ReplyRef<'_>) -> bool {
-    let is_claim = || reply.may_be_claim() && (reply.client_flags().is_some() || reply.to_reply().is_claim());
-    reply.is_hit() && !is_claim()
-}
-
-/// Returns the worst reply, or the first of them in a tie.
-pub(crate) fn worst(replies: Vec<Reply>) -> Option<Reply> {
-    replies.into_iter().reduce(|worst, reply| {
-        if badness(&reply) > badness(&worst) {
-            reply
-        } else {
-            worst
-        }
-    })
-}
-
-/// Returns the worst failure if any child failed, and otherwise the first reply.
-pub(crate) fn worst_failure_or_first(replies: Vec<Reply>) -> Option<Reply> {
-    if replies.iter().any(Reply::failed) {
-        return worst(replies);
-    }
-    replies.into_iter().next()
-}
-
-/// Returns the first good reply. The remaining requests complete in the background.
-async fn fastest(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
-    let good = |reply: &Reply| {
-        let is_claim = reply.is_hit() && !has_item(reply.as_ref());
-        !reply.failed() && !reply.is_miss() && !is_claim
-    };
-    match first(asked, good).await {
-        Ok(reply) => reply,
-        Err(replies) => {
-            let miss = replies.iter().position(Reply::is_miss);
-            let best = match miss {
-                Some(miss) => replies.into_iter().nth(miss),
-                None if request.op.is_get() => replies.into_iter().next_back(),
-                None => worst(replies),
-            };
-            best.unwrap_or_else(|| Reply::nothing(&request))
-        }
-    }
-}
-
-/// Counts how many children returned each kind of result, to find the majority.
-#[derive(Default)]
-struct Votes {
-    replies_by_kind: [usize; Kind::ALL.len()],
-    failed: [usize; UpstreamError::ALL.len()],
-}
-
-impl Votes {
-    fn of(&mut self, reply: &Reply) -> &mut usize {
-        match reply {
-            Reply::Encoded { kind, .. } => &mut self.replies_by_kind[kind.index()],
-            Reply::Failed { error, .. } => &mut self.failed[error.index()],
-        }
-    }
-}
-
-async fn majority(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
-    let majority = asked.len() / 2 + 1;
-    let mut votes = Votes::default();
-    let elected = first(asked, |reply| {
-        let votes = votes.of(reply);
-        *votes += 1;
-        *votes == majority
-    });
-    match elected.await {
-        Ok(reply) => reply,
-        Err(replies) => replies
-            .into_iter()
-            // `max_by_key` keeps the last maximum, so reverse to let the first reply win a tie.
-            .rev()
-            .max_by_key(|reply| (*votes.of(reply), badness(reply)))
-            .unwrap_or_else(|| Reply::nothing(&request)),
     }
 }
 
@@ -326,7 +228,7 @@ mod tests {
             ("STORED~", "NOT_STORED~", "timeout", "timeout"),
         ] {
             let tree = tree(r#""AllMajorityRoute|Pool|R""#);
-            let story = tree.play("add k 0 0 1~x~", &[("x", &[x]), ("y", &[y]), ("z", &[z])]);
+            let story = tree.play("set k 0 0 1~x~", &[("x", &[x]), ("y", &[y]), ("z", &[z])]);
             assert!(story.ends_with(&format!("=> {answer}")), "{story}");
         }
     }
