@@ -44,6 +44,33 @@ pub(crate) struct ConfigStatus {
     pub apply_error: Option<String>,
 }
 
+/// A client's `flush_all` whose delay is not over.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FlushOrder {
+    pub due_unix: u64,
+    /// The epoch of the configuration and the count of pending deletes when the servers got it. `None` after a restart.
+    pub state: Option<(u64, u64)>,
+}
+
+/// Passes such an order from a worker to the control loop.
+#[derive(Debug, Default)]
+pub(crate) struct DelayedFlush {
+    pub order: Mutex<Option<FlushOrder>>,
+    pub changed: tokio::sync::Notify,
+}
+
+impl DelayedFlush {
+    /// As at a server, each `flush_all` takes the place of an earlier one.
+    pub(crate) fn replace(&self, order: Option<FlushOrder>) {
+        if std::mem::replace(&mut *self.order.lock(), order)
+            .or(order)
+            .is_some()
+        {
+            self.changed.notify_one();
+        }
+    }
+}
+
 /// The progress of the current changes of servers, and what they are waiting for.
 #[derive(Debug, Clone)]
 pub(crate) struct Progress {
@@ -167,6 +194,14 @@ pub(crate) struct ChangeStatus {
     pub items_left: Mutex<BTreeMap<String, u64>>,
     /// The names of the servers that have left most recently.
     pub left: Mutex<VecDeque<String>>,
+    /// The servers that have got keys back without forgetting their old values, by name.
+    pub uncleaned: Mutex<BTreeMap<String, Uncleaned>>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Uncleaned {
+    pub unix: u64,
+    pub is_proxy: bool,
 }
 
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.
@@ -197,6 +232,7 @@ pub(crate) struct Shared {
     pub change: ChangeStatus,
     /// The server lists published to clients and other routers.
     pub server_lists: ServerLists,
+    pub delayed_flush: DelayedFlush,
     /// Resolves host names and discovery sources.
     pub names: Resolver,
     /// Deletes the keys of changed database rows. It is set if there are invalidation rules.

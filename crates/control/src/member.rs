@@ -34,19 +34,19 @@ pub fn next_with_machines(
     timers: &mut Timers,
     now: Instant,
 ) -> Decision {
-    decide(terms, view, seen, machines, timers, now).0
+    decide(terms, view, seen, (machines, &BTreeMap::new()), timers, now).0
 }
 
-/// Like [`next_with_machines`], with the cause of each delay.
+/// Like [`next_with_machines`], with the cause of each delay. The router's record also gets the entries `finds`.
 pub fn decide(
     terms: &Terms,
     view: &View,
     seen: &Observed,
-    machines: &BTreeMap<String, IpAddr>,
+    (machines, finds): (&BTreeMap<String, IpAddr>, &BTreeMap<String, String>),
     timers: &mut Timers,
     now: Instant,
 ) -> (Decision, Causes) {
-    let mut round = Round::new(terms, view, seen, machines, timers, now);
+    let mut round = Round::new(terms, view, seen, (machines, finds), timers, now);
     for doubt in &seen.doubts {
         cleaning::need(&mut round, doubt.clone());
     }
@@ -191,7 +191,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
         // server list changes from starting.
         confirmed: if seen.is_astray { 0 } else { seen.confirmed },
         on_partition: round.terms.on_partition,
-        finds: finds.collect(),
+        finds: finds.chain(round.finds.clone()).collect(),
         copies: copies.collect(),
         addresses: round.terms.addresses,
         waits: Vec::new(),

@@ -36,6 +36,8 @@ pub(crate) struct Round<'r> {
     pub view: &'r View,
     pub seen: &'r Observed,
     pub machines: &'r BTreeMap<String, IpAddr>,
+    /// Further entries for the router's own record.
+    pub finds: &'r BTreeMap<String, String>,
     pub now: Instant,
     pub decision: Decision,
     pub causes: Causes,
@@ -48,7 +50,7 @@ impl<'r> Round<'r> {
         terms: &'r Terms,
         view: &'r View,
         seen: &'r Observed,
-        machines: &'r BTreeMap<String, IpAddr>,
+        (machines, finds): (&'r BTreeMap<String, IpAddr>, &'r BTreeMap<String, String>),
         timers: &'r mut Timers,
         now: Instant,
     ) -> Self {
@@ -57,6 +59,7 @@ impl<'r> Round<'r> {
             view,
             seen,
             machines,
+            finds,
             now,
             decision: Decision::default(),
             causes: Causes::new(),

@@ -96,7 +96,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
             .into_iter()
             .collect(),
         routers_without_copies: progress.routers_without_copies,
-        unkept_promises: Some(config.promises().unkept()),
+        unkept_promises: Some(super::unkept::promises(shared, &config)),
         has_orphans_in_failover: FailoverMark::of(&shared.invalidations)
             .is_some_and(|mark| mark.is_inherited()),
         invalidations: super::pending(admin),

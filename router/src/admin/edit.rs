@@ -119,7 +119,7 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         for (before, after) in edited {
             pools.push(preview::of(&admin.shared, before, after, &latest.met).await);
         }
-        let unkept_promises = after.promises().unkept();
+        let unkept_promises = super::unkept::promises(&admin.shared, &after);
         return Ok(answer(
             StatusCode::OK,
             &build!(Preview {

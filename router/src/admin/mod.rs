@@ -19,6 +19,7 @@ mod prefix;
 mod preview;
 mod probe;
 mod typed;
+mod unkept;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -19,6 +19,7 @@ use servers::server::Address;
 use crate::route::pool::checked::{PoolView, Usage};
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::transition::Moving;
+use crate::route::tree::key_ranges::KeyRanges;
 
 /// Maximum number of hash rings that describe one server's possibly stale keys. Above it, the description is
 /// simplified and covers more keys than needed.
@@ -156,6 +157,10 @@ impl Shares {
         shares.push((pool.to_owned(), share));
     }
 
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     pub(super) fn at(&self, address: &str) -> Vec<Share> {
         let shares = self.0.get(address).into_iter().flatten();
         shares.map(|(_, share)| share.clone()).collect()
@@ -173,6 +178,8 @@ pub(super) struct StaleKeys {
     keeps: Vec<Vec<Share>>,
     /// The keys that have left one of the server's roles. They are deleted whatever `keeps` says.
     losses: Vec<Loss>,
+    /// The keys of `had` that routes have given back to the server's pool, each with the shares that are exempt.
+    regained: Vec<(KeyRanges, Vec<Share>)>,
     /// A version number that increases whenever more keys become possibly stale on this server.
     pub version: u64,
 }
@@ -184,12 +191,21 @@ impl StaleKeys {
             had,
             keeps: vec![keeps],
             losses: Vec::new(),
+            regained: Vec::new(),
             version: 0,
         }
     }
 
     pub(super) fn with_losses(self, losses: Vec<Loss>) -> Self {
         Self { losses, ..self }
+    }
+
+    /// Those of `keys` that are in the server's `shares`, and not in `exempt`.
+    pub(super) fn regained(address: &str, shares: Vec<Share>, keys: &KeyRanges, exempt: Vec<Share>) -> Self {
+        Self {
+            regained: vec![(keys.clone(), exempt)],
+            ..Self::new(address, shares.clone(), shares)
+        }
     }
 
     /// `None` if there are no losses.
@@ -200,6 +216,7 @@ impl StaleKeys {
     /// Whether a server that owns the key sets `shares` could be asked for one of its possibly stale keys.
     pub(super) fn is_due_with(&self, shares: &[Share]) -> bool {
         !self.losses.is_empty()
+            || !self.regained.is_empty()
             || !self
                 .keeps
                 .iter()
@@ -224,6 +241,11 @@ impl StaleKeys {
         }
         if self.had.len() > RINGS_MAX {
             self.had = vec![Share::Any];
+        }
+        self.regained.extend(other.regained);
+        if self.regained.len() > RINGS_MAX {
+            let keys = KeyRanges::union(self.regained.iter().map(|(keys, _)| keys));
+            self.regained = vec![(keys, Vec::new())];
         }
         self.losses.extend(other.losses);
         if self.losses.len() > 4 * RINGS_MAX {
@@ -250,7 +272,9 @@ impl StaleKeys {
 
 impl Rings for StaleKeys {
     fn is_due(&self, key: &[u8]) -> bool {
-        self.has(&self.had, key) && !self.keeps.iter().all(|keeps| self.has(keeps, key))
+        let is_regained =
+            || (self.regained.iter()).any(|(keys, exempt)| keys.has(key) && !self.has(exempt, key));
+        self.has(&self.had, key) && (!self.keeps.iter().all(|keeps| self.has(keeps, key)) || is_regained())
             || self
                 .losses
                 .iter()
@@ -263,10 +287,17 @@ impl Rings for StaleKeys {
 
     fn keeps_nothing(&self) -> bool {
         let is_all = |(had, kept): &Loss| matches!(had, Share::Any) && kept.is_empty();
-        self.keeps.iter().any(Vec::is_empty) || self.losses.iter().any(is_all)
+        let regains_all =
+            |(keys, exempt): &(KeyRanges, Vec<Share>)| *keys == KeyRanges::all() && exempt.is_empty();
+        self.keeps.iter().any(Vec::is_empty)
+            || self.losses.iter().any(is_all)
+            || self.regained.iter().any(regains_all)
     }
 
     fn due_keys(&self) -> Option<Selection> {
+        if !self.regained.is_empty() {
+            return None;
+        }
         let moved = self.keys_of(&self.had)?.without(Selection::All(self.kept()?));
         if self.losses.is_empty() {
             return Some(moved);
@@ -352,6 +383,10 @@ impl Doubts {
         self.by_address.is_empty()
     }
 
+    pub(super) fn has_regained_keys(&self) -> bool {
+        self.in_use().any(|(_, doubt, _)| !doubt.regained.is_empty())
+    }
+
     /// Returns the configured servers that may hold stale keys, each with those keys and whether clients could
     /// request one of them.
     pub(super) fn in_use(&self) -> impl Iterator<Item = (&String, &StaleKeys, bool)> {
@@ -413,6 +448,8 @@ struct SavedDoubt {
     keeps: Vec<Vec<Option<usize>>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     losses: Vec<(Option<usize>, Vec<Option<usize>>)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    regained: Vec<(KeyRanges, Vec<Option<usize>>)>,
     version: u64,
 }
 
@@ -443,6 +480,11 @@ impl From<Doubts> for SavedDoubts {
             let losses = losses.collect();
             let mut indexes = |shares: &Vec<Share>| shares.iter().map(&mut index).collect();
             let had = indexes(&doubt.had);
+            let regained = doubt
+                .regained
+                .iter()
+                .map(|(keys, exempt)| (keys.clone(), indexes(exempt)));
+            let regained = regained.collect();
             let keeps = doubt.keeps.iter().map(indexes).collect();
             let version = doubt.version;
             saved.insert(
@@ -451,6 +493,7 @@ impl From<Doubts> for SavedDoubts {
                     had,
                     keeps,
                     losses,
+                    regained,
                     version,
                 },
             );
@@ -485,6 +528,9 @@ impl From<SavedDoubts> for Doubts {
                     .losses
                     .into_iter()
                     .map(|(had, kept)| (share(had), all(kept)))
+                    .collect(),
+                regained: (doubt.regained.into_iter())
+                    .map(|(keys, exempt)| (keys, all(exempt)))
                     .collect(),
                 version: doubt.version,
             };

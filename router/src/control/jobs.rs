@@ -9,6 +9,7 @@ use std::time::Duration;
 use control::Outcome;
 use coordination::contents::Run;
 use invalidation::{Origin, Pace, Rings, SweepOrder, Swept};
+use servers::clock;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
 use servers::server::Server;
@@ -21,7 +22,7 @@ use super::doubts::StaleKeys;
 use super::machines::{Candidate, Comparison, Past};
 use super::same_server::{PROBE_MIN, Stats, expect_no_member, stats_of};
 use crate::server_lists::other_routers;
-use crate::shared::Shared;
+use crate::shared::{Shared, Uncleaned};
 
 /// How often the router checks whether a server that holds replicas has restarted or was flushed.
 const WATCH_TICK: Duration = Duration::from_millis(500);
@@ -224,7 +225,16 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
 /// Deletes the possibly stale keys that `doubt` describes from the server.
 pub(super) async fn clean(shared: &Shared, server: &Server, doubt: StaleKeys, order: SweepOrder) -> Outcome {
     let (name, emptied) = (&server.name, doubt.keeps_nothing());
-    match shared.invalidations.sweep(server, Arc::new(doubt), order).await {
+    let is_awaited = order.pace == Pace::Hurry;
+    let swept = shared.invalidations.sweep(server, Arc::new(doubt), order).await;
+    if is_awaited && matches!(swept, Swept::Proxy | Swept::Refused(_)) {
+        let (unix, is_proxy) = (clock::unix().as_secs(), swept == Swept::Proxy);
+        let config = shared.config.load();
+        let mut uncleaned = shared.change.uncleaned.lock();
+        uncleaned.retain(|name, _| config.servers().any(|(_, server)| server.name == *name));
+        uncleaned.insert(name.clone(), Uncleaned { unix, is_proxy });
+    }
+    match swept {
         Swept::Deleted(deleted) => {
             info!(server = name, deleted, emptied, "server cleaned");
             shared.change.cleaned.fetch_add(1, Relaxed);

@@ -15,6 +15,7 @@ mod entries;
 mod error;
 mod layout;
 mod order;
+mod regained;
 mod renames;
 mod same_server;
 mod watched_file;

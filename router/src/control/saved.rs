@@ -18,6 +18,7 @@ use super::doubts::Doubts;
 use super::entries::Table;
 use super::layout::Records;
 use super::machines::Machines;
+use super::regained::Bypassed;
 use crate::server_lists::PublishedList;
 
 const FILE: &str = "configurations.json";
@@ -62,6 +63,11 @@ pub(super) struct SavedRecord {
     /// Whether a release that writes only the first copy of a key has served, and the other copies are still there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_copies: bool,
+    #[serde(default, skip_serializing_if = "Bypassed::is_empty")]
+    pub bypassed: Bypassed,
+    /// When the delay of a client's `flush_all` ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flush_unix: Option<u64>,
 }
 
 impl Saved {

@@ -3,12 +3,14 @@
 
 pub(crate) mod advertised;
 pub(crate) mod other_routers;
+mod strangers;
 mod version;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coordination::records::View;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use servers::clock;
@@ -17,7 +19,8 @@ use tracing::warn;
 
 use crate::route::engine::task::join_all;
 use crate::route::tree::Config;
-use other_routers::{Differences, Line};
+use other_routers::{Differences, Line, fingerprint};
+use strangers::Strangers;
 pub(crate) use version::VersionBy;
 
 /// A server list as the router returns it for `config get cluster`.
@@ -39,6 +42,7 @@ pub(crate) struct ServerLists {
     router: String,
     /// Other routers that use the same servers but have a different server list.
     differences: Mutex<Differences>,
+    strangers: Mutex<Strangers>,
     /// The differences between routers' server lists that were already logged.
     reported: Mutex<BTreeSet<String>>,
     /// How long the server lists of routers may differ while a change is rolled out.
@@ -60,6 +64,7 @@ impl ServerLists {
                 router_id.get(..4).unwrap_or(&drawn)
             ),
             differences: Mutex::default(),
+            strangers: Mutex::new(Strangers::new(clock::unix().as_secs())),
             reported: Mutex::default(),
             rollout,
         }
@@ -116,10 +121,12 @@ impl ServerLists {
         self.others.load(Ordering::Relaxed)
     }
 
-    /// Compares the server lists of `config` with those of other routers that use the same servers.
-    pub(crate) async fn compare(&self, config: &Config, tls: &Tls) {
+    /// Compares the server lists of `config` with those of other routers that use the same servers. With a
+    /// coordinator, `cluster` has this router's name there and the records.
+    pub(crate) async fn compare(&self, config: &Config, tls: &Tls, cluster: Option<(&str, &View)>) {
         let version = self.published.lock().version;
-        let own = Line::of(config, &self.router, version, clock::unix().as_secs());
+        let process = cluster.map_or(0, |(id, _)| fingerprint(id));
+        let own = Line::of(config, (&self.router, process), version, clock::unix().as_secs());
         let places = other_routers::places(config);
         let asked = places
             .iter()
@@ -141,11 +148,22 @@ impl ServerLists {
             }
         }
         self.differences.lock().record(&own, &others, clock::now());
+        let members = cluster.map(|(_, view)| Vec::from_iter(view.routers.keys().map(|id| fingerprint(id))));
+        // A router that has not reached its coordinator knows no members.
+        if members.as_ref().is_none_or(|members| members.contains(&process)) {
+            let beside = Vec::from_iter(others.into_iter().filter(|other| !other.is_forwarded));
+            (self.strangers.lock()).record(&beside, members.as_deref(), clock::now());
+        }
         let told = BTreeSet::from_iter(self.differing(config));
         let reported = std::mem::replace(&mut *self.reported.lock(), told.clone());
         for why in told.difference(&reported) {
             warn!(why, "routers use different servers");
         }
+    }
+
+    /// Why Fresh does not hold and what to do, if routers without a common coordinator use these servers.
+    pub(crate) fn strangers(&self) -> Option<(String, &'static str)> {
+        self.strangers.lock().reason(clock::now())
     }
 
     /// Warnings about routers that have used a different server list for longer than a rollout takes.

@@ -10,6 +10,9 @@
 //!
 //! `LIST`, `POOL` and `SERVERS` are hashes of the whole server list, of a pool's name and of that pool's
 //! servers. Each router keeps the others' lines when it writes its own.
+//!
+//! Two entries look like pools, so that earlier releases keep them. `0=PROCESS` has a hash of the name under which a
+//! coordinator lists the router, or 0 without a coordinator. `1=1` says that the line came through another router.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -43,7 +46,11 @@ const SERVERS_MAX: usize = 32;
 /// stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
 
-fn fingerprint(text: &str) -> u64 {
+/// The entries of a line that are no pools.
+const PROCESS: u64 = 0;
+const FORWARDED: u64 = 1;
+
+pub(crate) fn fingerprint(text: &str) -> u64 {
     spooky64(text.as_bytes())
 }
 
@@ -51,7 +58,11 @@ fn fingerprint(text: &str) -> u64 {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
     pub router: String,
-    unix: u64,
+    pub unix: u64,
+    /// `None` in the line of an earlier release.
+    pub process: Option<u64>,
+    /// Whether the router is a client of another one, and not of the server that has the line.
+    pub is_forwarded: bool,
     /// The version and the fingerprint of the list for `config get cluster`.
     pub version: u64,
     pub list: u64,
@@ -76,11 +87,13 @@ fn servers(view: &PoolView) -> u64 {
 impl Line {
     /// Builds the line that the router named `router` writes into the item `hearth.routers`, to describe the
     /// server lists of `config`.
-    pub(crate) fn of(config: &Config, router: &str, version: u64, unix: u64) -> Self {
+    pub(crate) fn of(config: &Config, (router, process): (&str, u64), version: u64, unix: u64) -> Self {
         let pools = config.pools.iter().take(POOLS_MAX);
         Self {
             router: router.to_owned(),
             unix,
+            process: Some(process),
+            is_forwarded: false,
             version,
             list: fingerprint(&version::listed(config)),
             pools: pools
@@ -89,12 +102,14 @@ impl Line {
         }
     }
 
-    fn read(line: &str) -> Option<Self> {
+    pub(super) fn read(line: &str) -> Option<Self> {
         let hex = |text: &str| u64::from_str_radix(text, 16).ok();
         let mut words = line.split(' ');
-        Some(Self {
+        let mut line = Self {
             router: words.next()?.to_owned(),
             unix: words.next()?.parse().ok()?,
+            process: None,
+            is_forwarded: false,
             version: words.next()?.parse().ok()?,
             list: hex(words.next()?)?,
             pools: words
@@ -103,11 +118,17 @@ impl Line {
                     Some((hex(name)?, hex(servers)?))
                 })
                 .collect::<Option<_>>()?,
-        })
+        };
+        line.process = line.pools.remove(&PROCESS);
+        line.is_forwarded = line.pools.remove(&FORWARDED).is_some();
+        Some(line)
     }
 
     fn written(&self) -> String {
-        let pools = self.pools.iter();
+        let process = self.process.iter().map(|process| (&PROCESS, process));
+        let pools = process
+            .chain(self.is_forwarded.then_some((&FORWARDED, &1)))
+            .chain(&self.pools);
         let pools: String = pools
             .map(|(name, servers)| format!(" {name:x}={servers:x}"))
             .collect();
@@ -130,14 +151,20 @@ fn merged(found: &[Line], own: &Line) -> Vec<Line> {
 }
 
 /// Writes this router's line `own` into the item `hearth.routers` on a server, and returns the other routers'
-/// lines.
+/// lines. In these, `is_forwarded` means that only one of the two routers is a client of a router.
 pub(crate) async fn exchange(server: &Server, own: &Line, tls: &Tls) -> io::Result<Vec<Line>> {
     let mut connection = open(server, tls).await?;
     match exchange_over(&mut connection, own).await? {
         Some(lines) => Ok(lines),
         None => {
             say_hello(&mut connection).await?;
-            Ok(exchange_over(&mut connection, own).await?.unwrap_or_default())
+            let own = Line {
+                is_forwarded: true,
+                ..own.clone()
+            };
+            let mut lines = exchange_over(&mut connection, &own).await?.unwrap_or_default();
+            lines.iter_mut().for_each(|line| line.is_forwarded ^= true);
+            Ok(lines)
         }
     }
 }
@@ -273,16 +300,18 @@ mod tests {
         Line {
             router: router.to_owned(),
             unix,
+            process: Some(12),
+            is_forwarded: false,
             version: 7,
             list: 0xab,
-            pools: BTreeMap::from([(1, servers), (2, 20)]),
+            pools: BTreeMap::from([(3, servers), (4, 20)]),
         }
     }
 
     #[test]
     fn a_line_is_read_as_it_was_written() {
         let line = line("web-1/5f", 1_800_000_000, 10);
-        assert_eq!(line.written(), "web-1/5f 1800000000 7 ab 1=a 2=14");
+        assert_eq!(line.written(), "web-1/5f 1800000000 7 ab 0=c 3=a 4=14");
         assert_eq!(Line::read(&line.written()), Some(line));
         for text in ["", "END", "a b c d", "a 1 1 zz", "a 1 1 1 x"] {
             assert_eq!(Line::read(text), None, "{text:?}");

@@ -136,6 +136,7 @@ impl Checked {
             ejections: AtomicU64::new(0),
             change: ChangeStatus::default(),
             cluster: cluster.map(Arc::new),
+            delayed_flush: crate::shared::DelayedFlush::default(),
             names: self.names,
             database: self.database,
         });

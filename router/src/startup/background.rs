@@ -143,7 +143,12 @@ async fn compare_lists(shared: Arc<Shared>) {
     tokio::time::sleep(pause(FIRST_COMPARISON)).await;
     loop {
         let config = shared.config.load_full();
-        shared.server_lists.compare(&config, &shared.settings.tls).await;
+        let view = (shared.cluster.as_ref()).map(|cluster| Arc::clone(&cluster.view.lock()));
+        let cluster = view.as_deref().map(|view| (shared.terms.id.as_str(), view));
+        (shared
+            .server_lists
+            .compare(&config, &shared.settings.tls, cluster))
+        .await;
         // Jitter, so that routers do not always compare in the same order.
         let share = rand::random_range(0.7..1.3);
         tokio::time::sleep(pause(COMPARISON_TICK).mul_f64(share)).await;

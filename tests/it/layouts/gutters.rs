@@ -5,21 +5,12 @@ use std::time::Duration;
 use serde_json::json;
 use tests::{clock, eventually};
 
-use super::{KEYS, PATIENCE, Site, json_of, read_all, send_all, set};
+use super::{KEYS, PATIENCE, Site, json_of, read_all};
 
 fn site(more: &[&str]) -> Site {
     let route = json!({"type": "FailoverWithExptimeRoute", "normal": "PoolRoute|A", "failover": "PoolRoute|B",
         "failover_exptime": 600});
     Site::start(&route, more)
-}
-
-fn store_all(site: &Site, router: usize, value: &str) {
-    eventually(PATIENCE, "all keys are stored", || {
-        let replies = send_all(&mut site.client(router), |index| set(index, value));
-        (replies == ["STORED"; KEYS])
-            .then_some(())
-            .ok_or(replies.join(" "))
-    });
 }
 
 #[test]
@@ -28,7 +19,7 @@ fn the_values_of_a_router_that_has_crashed_do_not_return_in_the_next_outage() {
     site.hang(|| {
         // A set that times out only deletes its key. The next ones go to the failover pool.
         eventually(PATIENCE, "the failover pool has the values", || {
-            store_all(&site, 1, "old");
+            site.store_all(1, "old");
             let read = read_all(&mut site.client(0));
             (read == vec![Some("old".to_owned()); KEYS])
                 .then_some(())
@@ -36,7 +27,7 @@ fn the_values_of_a_router_that_has_crashed_do_not_return_in_the_next_outage() {
         });
     });
     site.routers.pop().expect("the second router").kill();
-    store_all(&site, 0, "new");
+    site.store_all(0, "new");
     site.servers[1].kill();
     let read = read_all(&mut site.client(0));
     assert!(read.contains(&None), "the dead server had keys");

@@ -1,5 +1,7 @@
 //! Every layout of routes keeps the promises, or says that it does not.
 
+mod delayed_flush;
+mod edits;
 mod gutters;
 mod statements;
 mod table;
@@ -33,6 +35,14 @@ fn node() -> Process {
 
 fn json_of(router: &Process, path: &str) -> Value {
     serde_json::from_str(&scrape::get(router.admin(), path).1).expect("JSON")
+}
+
+/// Each promise that `router` says it does not keep, with the reason.
+fn reasons(router: &Process) -> Vec<(String, String)> {
+    let checks = json_of(router, "/checks");
+    let text = |value: &Value| value.as_str().expect("a text").to_owned();
+    let unkept = checks["unkept_promises"].as_array().expect("a list").iter();
+    Vec::from_iter(unkept.map(|it| (text(&it["promise"]), text(&it["why"]))))
 }
 
 impl Site {
@@ -104,11 +114,18 @@ impl Site {
         self.await_calm();
     }
 
+    fn store_all(&self, router: usize, value: &str) {
+        eventually(PATIENCE, "all keys are stored", || {
+            let replies = send_all(&mut self.client(router), |index| set(index, value));
+            (replies == ["STORED"; KEYS])
+                .then_some(())
+                .ok_or(replies.join(" "))
+        });
+    }
+
     /// The promises that the routers say they do not keep.
     fn unkept(&self) -> Vec<String> {
-        let checks = json_of(&self.routers[0], "/checks");
-        let unkept = checks["unkept_promises"].as_array().expect("a list").iter();
-        Vec::from_iter(unkept.map(|it| it["promise"].as_str().expect("a name").to_owned()))
+        Vec::from_iter(reasons(&self.routers[0]).into_iter().map(|(promise, _)| promise))
     }
 }
 

@@ -1,14 +1,19 @@
 //! The router says which promises its routes and options keep.
 
 use serde_json::json;
-use tests::process::{Program, run_to_end};
+use tests::process::{Process, Program, run_to_end};
 
-use super::{Site, json_of};
+use super::{Site, json_of, reasons};
 
 /// Returns the standard output of `--check-config`, and its lines about Fresh and Warm.
 fn checked(route: &str, options: &str) -> (String, [String; 2]) {
+    let name = if route.contains("aliases") {
+        "routes"
+    } else {
+        "route"
+    };
     let pools = r#"{"A": {"servers": ["127.0.0.1:1", "127.0.0.1:2"]}, "B": {"servers": ["127.0.0.1:3"]}}"#;
-    let config = format!(r#"{{"pools": {pools}, "route": {route}}}"#);
+    let config = format!(r#"{{"pools": {pools}, "{name}": {route}}}"#);
     let mut args = vec!["--check-config", "-c", &config];
     args.extend(options.split_whitespace());
     let (code, output, errors) = run_to_end(Program::Router, &args);
@@ -24,7 +29,33 @@ fn check_config_names_each_promise_with_the_place_and_the_remedy() {
     let near = r#"{"type": "NearCacheRoute", "target": "PoolRoute|A", "ttl_ms": 1000}"#;
     let warm_up = r#"{"type": "LoggingRoute", "target": {"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B"}}"#;
     let in_cluster = format!("{state} --coordinator own --admin 127.0.0.1:4");
+    let only = |op: &str| {
+        json!({"type": "OperationSelectorRoute", "default_policy": "PoolRoute|A",
+            "operation_policies": {op: {"type": "AllSyncRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}}})
+        .to_string()
+    };
+    let gutter = r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#;
+    let regions = |own: &str, other: &str| {
+        format!(
+            r#"[{{"aliases": ["/././"], "route": {own}}}, {{"aliases": ["/other/region/"], "route": {other}}}]"#
+        )
+    };
     let cases = [
+        (
+            r#""AllSyncRoute|Pool|A""#,
+            state,
+            [r#""ReplicatedPoolRoute|A""#, "yes"],
+        ),
+        (
+            &only("set"),
+            state,
+            ["Writes that do not overlap are safe", "yes"],
+        ),
+        (&only("delete"), state, ["yes", "yes"]),
+        (&regions(gutter, plain), state, ["/other/region/", "yes"]),
+        (&regions(near, plain), state, ["/other/region/", "yes"]),
+        (&regions(gutter, gutter), state, ["yes", "yes"]),
+        (&regions(plain, r#""PoolRoute|B""#), state, ["yes", "yes"]),
         (plain, state, ["yes", "yes"]),
         (plain, "", ["no --state", "yes"]),
         (
@@ -87,5 +118,47 @@ fn a_pool_does_not_change_at_one_router_while_it_waits_for_its_record() {
     assert!(
         status == 503 && said.contains("cannot change yet"),
         "{status} {said}"
+    );
+}
+
+/// Starts a third router on the servers of `site`, and returns it when it says `fresh: no` for this reason.
+fn third_router(site: &Site, route: &str, options: &[&str], why: &str) -> Process {
+    let config = std::fs::read_to_string(site.folder.path().join("first.json")).expect("the file");
+    let config = config.replace("PoolRoute|A", route);
+    let state = site.folder.path().join("third").display().to_string();
+    let args = ["-t", "1", "-c", &config, "--state", &state];
+    let third = Process::start(Program::Router, &[&args, options].concat());
+    for router in [&site.routers[0], &third] {
+        tests::eventually(super::PATIENCE, "the router says no", || {
+            match &reasons(router)[..] {
+                [(promise, said)] if promise == "fresh" && said.contains(why) => Ok(()),
+                said => Err(format!("{said:?}")),
+            }
+        });
+    }
+    third
+}
+
+#[test]
+fn routers_without_a_common_coordinator_say_no_as_a_note() {
+    let looks_often = ["--rollout-time", "2s"];
+    let site = Site::start(&json!("PoolRoute|A"), &looks_often);
+    let third = third_router(&site, "PoolRoute|A", &looks_often, "without a common coordinator");
+    let (code, said) = crate::operator::hearth(&third, "status");
+    assert!(
+        code == 0 && said.contains("fresh: no, because the router"),
+        "{code} {said}"
+    );
+}
+
+#[test]
+fn routers_with_different_routes_say_no() {
+    let site = Site::start(&json!("PoolRoute|A"), &[]);
+    let coordinator = format!("http://{}", site.routers[0].admin());
+    third_router(
+        &site,
+        "PoolRoute|B",
+        &["--coordinator", &coordinator],
+        "different routes",
     );
 }

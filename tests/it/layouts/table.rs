@@ -5,7 +5,7 @@ use std::{sync::Mutex, thread};
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::{KEYS, PATIENCE, Site, json_of, key, read_all, send_all, set};
+use super::{KEYS, PATIENCE, Site, json_of, key, read_all, reasons, send_all, set};
 
 /// The layouts mostly wait, so several run side by side.
 const AT_ONCE: usize = 10;
@@ -160,8 +160,10 @@ impl Witness {
 
 fn keeps_its_claims(route: &Value, least: &[&str]) {
     let mut site = Site::start(route, &[]);
-    let unkept = site.unkept();
-    let claims = |promise: &str| !unkept.iter().any(|it| it == promise);
+    let mut unkept = reasons(&site.routers[0]);
+    // The witness has one write of a key under way at a time.
+    unkept.retain(|(_, why)| !why.contains("Writes that do not overlap are safe"));
+    let claims = |promise: &str| !unkept.iter().any(|(it, _)| it == promise);
     assert!(
         least.iter().all(|promise| claims(promise)),
         "it does not claim {unkept:?}"

@@ -1,13 +1,16 @@
 //! Deletes keys by pattern on all servers, also while items move between them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use servers::clock;
+use servers::server::Server;
 use tokio::time::sleep;
 
 use crate::keys::scope::{Pattern, Scope};
 use crate::ledger::{Ledger, NotSaved};
 use crate::pending::account::KeySet;
+use crate::pending::contents::Kind;
 use crate::pending::state::PATTERNS_MAX_BYTES;
 
 /// How often [`Ledger::record_matching`] records its patterns while the servers change.
@@ -75,11 +78,31 @@ impl Ledger {
     /// A router that learns of it late can still copy an item to a server that is clean already, or that has just
     /// joined. So the delete is recorded again until it has been known before, or the servers have been at rest.
     pub async fn record_matching(&self, patterns: &[Pattern]) -> Result<(), NotSaved> {
+        (self.record_everywhere(Scope::Matching(patterns.to_vec()), || self.servers())).await
+    }
+
+    /// The same for all keys. Proxies are left out, because they have passed a client's `flush_all` on.
+    #[doc(hidden)]
+    pub async fn record_flush(&self) -> Result<(), NotSaved> {
+        let caches = || {
+            let (mut servers, state) = (self.servers(), self.state.lock());
+            let kind = |server: &Server| state.find(&server.address)?.kind;
+            servers
+                .retain(|server| kind(server).is_none_or(|kind| kind.is_greeted() || kind == Kind::Silent));
+            servers
+        };
+        self.record_everywhere(Scope::All, caches).await
+    }
+
+    async fn record_everywhere(
+        &self,
+        scope: Scope,
+        servers: impl Fn() -> Vec<Arc<Server>>,
+    ) -> Result<(), NotSaved> {
         let mut was_known = false;
         loop {
             let before = self.state.lock().placement;
-            let (servers, scope) = (self.servers(), Scope::Matching(patterns.to_vec()));
-            let entries: Vec<_> = servers
+            let entries: Vec<_> = servers()
                 .iter()
                 .map(|server| self.record(server, scope.clone()))
                 .collect();

@@ -100,7 +100,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
             "failures": status.failures,
             "last_error": status.last_error,
             "apply_error": status.apply_error,
-            "unkept_promises": config.promises().unkept(),
+            "unkept_promises": super::unkept::promises(shared, &config),
         },
         "hot_keys": hot,
         "pools": config.pools.iter().map(|view| pool(view, shared, recorder)).collect::<Vec<_>>(),

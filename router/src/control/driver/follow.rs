@@ -116,7 +116,8 @@ impl Driver {
                 .get(pool)
                 .is_some_and(|known| (known.epoch..=known.epoch + 1).contains(&record.epoch))
         };
-        if self.serving.has_records() && !has_other_machines && records.iter().all(is_same) {
+        let has_news = has_other_machines || !self.told_by_others.is_empty();
+        if self.serving.has_records() && !has_news && records.iter().all(is_same) {
             self.file.is_unsaved |= before != records;
             self.seen.followed = records;
             self.show_records();
@@ -357,6 +358,7 @@ impl Driver {
             for (pool, record) in ended {
                 self.doubt_unclean(config, &pool, &record);
             }
+            self.doubt_regained(config);
             let is_changing = self.builder.all_moving().next().is_some() || !self.view.wants.is_empty();
             // After an edit while the router was down, only an earlier configuration has the tags of the list in force.
             let is_edited = self.seen.followed.iter().any(|(pool, record)| {
@@ -709,6 +711,8 @@ impl Driver {
             left_machines: self.sources.hosts.in_use.left().clone(),
             entries: self.sources.entries.known().clone(),
             has_old_copies: self.sources.has_old_copies,
+            bypassed: self.history.bypassed.clone(),
+            flush_unix: self.file.flush_unix,
         };
         let configurations = self
             .builder

@@ -3,9 +3,11 @@
 
 mod state;
 
+mod delayed_flush;
 mod old_copies;
 mod pods;
 mod refill;
+mod regained;
 mod scattered;
 mod unlisted;
 
@@ -70,6 +72,7 @@ impl Driver {
         let link = host::spawn(link.run(requested, reads, reporter));
         let (mut names, mut peers) = (self.shared.names.changes(), self.shared.invalidations.peers());
         let cluster = self.shared.cluster.clone().unwrap_or_default();
+        let shared = Arc::clone(&self.shared);
         self.names_changed();
         loop {
             self.hear_peers(peers.borrow_and_update().clone());
@@ -88,6 +91,7 @@ impl Driver {
                     self.learn_entries(entries.borrow().clone());
                 }
                 () = ledger.contents_changed() => {}
+                () = shared.delayed_flush.changed.notified() => {}
                 Some(done) = self.jobs.tasks.join_next() => {
                     self.job_ended(done);
                     // A change has a job for each server, and a round takes time for each job.
@@ -114,6 +118,7 @@ impl Driver {
     /// Runs one iteration of the control loop: decides on the next step and executes it. Returns when to run
     /// again.
     async fn round(&mut self, requests: &mpsc::UnboundedSender<Request>) -> Instant {
+        let flush_due = self.end_delayed_flush();
         self.poll_sources();
         if !self.is_bound_to_offer() {
             self.poll_hosts(clock::now());
@@ -128,11 +133,13 @@ impl Driver {
         for id in self.shared.invalidations.given_up(has_returned) {
             self.timers.give_up(&id, now);
         }
+        let mut told = self.bypassed_keys();
+        told.extend(self.tell_of_delayed_flush());
         let (mut decision, causes) = control::internal::decide(
             &self.place.terms,
             &view,
             &self.seen,
-            self.sources.hosts.in_use.published(),
+            (self.sources.hosts.in_use.published(), &told),
             &mut self.timers,
             now,
         );
@@ -166,7 +173,7 @@ impl Driver {
             TICK
         };
         let soonest = decision.wake.into_iter().chain(
-            [self.rests_until, self.serving.wake()]
+            [self.rests_until, self.serving.wake(), flush_due]
                 .into_iter()
                 .flatten()
                 .filter(|at| *at > now),

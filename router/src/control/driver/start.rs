@@ -23,11 +23,12 @@ use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
 use crate::control::machines::InUse;
 use crate::control::moved_keys::MovedKeys;
+use crate::control::regained::RouteHistory;
 use crate::control::saved::{Saved, SavedRecord};
 use crate::control::workers::Workers;
 use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
-use crate::shared::Shared;
+use crate::shared::{FlushOrder, Shared};
 
 impl Driver {
     /// Creates the driver at startup, and replaces the configuration in `shared` with one that uses the server
@@ -36,6 +37,24 @@ impl Driver {
         let mut driver = Self::fresh(shared, place, &saved);
         let cluster = driver.shared.cluster.as_ref().map(|cluster| cluster.name.clone());
         let is_edited = (saved.record.as_ref()).is_some_and(|record| record.source != driver.own.source);
+        if let Some(record) = &saved.record {
+            let last = driver
+                .builder
+                .earlier
+                .last()
+                .filter(|_| is_edited || !driver.is_alone());
+            let last = last.and_then(|last| driver.checked(last));
+            let last = last.as_ref().or((!is_edited).then_some(&driver.own.config));
+            driver.history = RouteHistory::restored(record.bypassed.clone(), last);
+            let restored = |due_unix| FlushOrder {
+                due_unix,
+                state: None,
+            };
+            driver
+                .shared
+                .delayed_flush
+                .replace(record.flush_unix.map(restored));
+        }
         match saved.record {
             Some(record) if record.cluster == cluster => driver.restore(record),
             Some(record) => driver.moved = MovedKeys::new(record.doubts),
@@ -106,6 +125,9 @@ impl Driver {
             is_confirming: false,
             serving: Serving::new(mode, clock::now()),
             moved: MovedKeys::new(Doubts::default()),
+            history: RouteHistory::default(),
+            told_by_others: Vec::new(),
+            flushes_of_others: BTreeMap::new(),
             requests: Answers::default(),
             sources: Sources {
                 leaving: BTreeMap::new(),
@@ -135,6 +157,7 @@ impl Driver {
                 is_unsaved: true,
                 error: None,
                 list: saved.published.clone().unwrap_or_default(),
+                flush_unix: None,
             },
         }
     }

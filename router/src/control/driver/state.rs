@@ -26,6 +26,7 @@ use crate::control::layout::{Layout, Placement};
 use crate::control::machines::{Compared, InUse, Inquiry, Narrowed};
 use crate::control::moved_keys::MovedKeys;
 use crate::control::order::Answer;
+use crate::control::regained::{Bypassed, RouteHistory};
 use crate::control::workers::Workers;
 use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
@@ -142,6 +143,8 @@ pub(super) struct StateFile {
     /// Why the last write has failed.
     pub error: Option<String>,
     pub list: PublishedList,
+    /// When the delay of a client's `flush_all` ends.
+    pub flush_unix: Option<u64>,
 }
 
 pub(crate) struct Driver {
@@ -169,6 +172,11 @@ pub(crate) struct Driver {
 
     pub(super) serving: Serving,
     pub(super) moved: MovedKeys<Hold>,
+    pub(super) history: RouteHistory,
+    /// What the other routers knew of earlier routes when this one joined them.
+    pub(super) told_by_others: Vec<Bypassed>,
+    /// When the delays of `flush_all` at other routers end, each with the id of its router.
+    pub(super) flushes_of_others: BTreeMap<u64, String>,
     pub(super) requests: Answers,
     pub(super) sources: Sources,
     pub(super) jobs: Jobs,

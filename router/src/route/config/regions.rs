@@ -70,7 +70,7 @@ impl Regions {
 }
 
 /// Whether a pool has `keep_routing_prefix`, perhaps by inheritance, and lists no routes as servers.
-fn keeps_prefix(definition: &Definition, name: &str) -> bool {
+pub(crate) fn keeps_prefix(definition: &Definition, name: &str) -> bool {
     let parent = |pool: &Map<String, Value>| definition.pool(pool.get("inherit")?.as_str()?);
     let line = || std::iter::successors(definition.pool(name), parent).take(DEPTH_MAX);
     let setting = |key| {

@@ -27,6 +27,11 @@ pub(crate) enum Effect<R> {
     Error,
     /// One of these gets the request, and only the key decides which. Equal rules make equal choices.
     ByKey { rule: String, choices: Vec<Self> },
+    /// The route of the longest prefix that the key has gets the request. The last route has no prefix.
+    ByPrefix { prefixes: Vec<String>, routes: Vec<R> },
+    /// The routing prefix chooses the route, and is taken off the key. So several routes can get the same key. The first
+    /// is the default route.
+    ByRoutingPrefix { names: Vec<String>, routes: Vec<R> },
     /// One effect for each of [`Op::ALL`].
     ByOp(Vec<Self>),
     /// Any of these may answer, and the client cannot rely on another one having got the request.
@@ -40,8 +45,10 @@ pub(crate) enum Effect<R> {
     Failover(Vec<R>),
     /// This gets the request too, but no client gets its reply or waits for it.
     Background(Box<Self>),
-    /// The effect concerns another key. Equal texts stand for equal changes of the key.
-    OtherKey(String, Box<Self>),
+    /// The effect concerns another key.
+    OtherKey(KeyChange, Box<Self>),
+    /// Gets may also be answered from the router's memory with this name. Only writes that pass here change it.
+    Remembers(String, Box<Self>),
     /// The effect also concerns keys that the handle makes for itself.
     WithOwnKeys(Box<Self>),
     /// Only the first parts of the key are hashed below.
@@ -50,6 +57,14 @@ pub(crate) enum Effect<R> {
     Instead(&'static str, Box<Self>),
     /// The effect breaks a promise in a way that the other variants cannot show.
     Breaks(Gap, Box<Self>),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct KeyChange {
+    /// Equal texts stand for equal changes.
+    pub text: String,
+    /// What a key gets at its beginning unless it begins so already. `None` if its beginning changes in another way.
+    pub ensures: Option<Vec<u8>>,
 }
 
 /// The first `count` parts of a key, each with the `delimiter` behind it.
@@ -120,6 +135,10 @@ impl<R: Clone> Effect<R> {
         Self::WithOwnKeys(Box::new(self))
     }
 
+    pub(crate) fn remembers(self, name: &str) -> Self {
+        Self::Remembers(name.to_owned(), Box::new(self))
+    }
+
     pub(crate) fn instead(self, advice: &'static str) -> Self {
         Self::Instead(advice, Box::new(self))
     }
@@ -137,6 +156,7 @@ impl<R: Clone> Effect<R> {
             }
             Self::Background(part)
             | Self::OtherKey(_, part)
+            | Self::Remembers(_, part)
             | Self::WithOwnKeys(part)
             | Self::HashesParts(_, part)
             | Self::Instead(_, part)
@@ -145,6 +165,8 @@ impl<R: Clone> Effect<R> {
             | Self::Server
             | Self::Pool { .. }
             | Self::Member { .. }
+            | Self::ByPrefix { .. }
+            | Self::ByRoutingPrefix { .. }
             | Self::Nothing
             | Self::Error
             | Self::InStep(_)
@@ -156,7 +178,11 @@ impl<R: Clone> Effect<R> {
     pub(crate) fn routes(&self) -> &[R] {
         match self {
             Self::To(route) | Self::Member { server: route, .. } => std::slice::from_ref(route),
-            Self::Pool { servers: routes, .. } | Self::InStep(routes) | Self::Failover(routes) => routes,
+            Self::Pool { servers: routes, .. }
+            | Self::ByPrefix { routes, .. }
+            | Self::ByRoutingPrefix { routes, .. }
+            | Self::InStep(routes)
+            | Self::Failover(routes) => routes,
             _ => &[],
         }
     }

@@ -84,7 +84,7 @@ fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<
     let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
     let effect = match last_values {
         None => Effect::to(&target),
-        Some(_) => Effect::to(&target).breaks(
+        Some(_) => Effect::to(&target).remembers(name).breaks(
             Breaks::FreshAmongRouters,
             "keeps values for serve_stale, and does not see the writes through other routers",
             "use serve_stale only for keys that may be old for that time",

@@ -11,6 +11,7 @@ use super::other_region;
 use crate::database::key_changes::Replacement;
 use crate::route::config::check::Checker;
 use crate::route::config::routing_prefix::routing_prefix;
+use crate::route::engine::effect::KeyChange;
 use crate::route::engine::{Blueprint, Built, Effect, Explanation, Handle, Route, RouteContext, Step};
 use crate::wire::request::RequestRef;
 
@@ -86,7 +87,12 @@ pub(crate) fn build(settings: ModifyKey, checker: &mut Checker<'_>) -> Built {
         let (old, new) = (change.replace.clone(), change.ensure.clone());
         changes.replacements.push(Replacement { old, new });
     }
-    let effect = Effect::OtherKey(format!("{change:?}"), Box::new(Effect::to(&target)));
+    let only_adds = change.routing_prefix.is_none() && change.replace.is_none() && !change.in_place;
+    let stated = KeyChange {
+        text: format!("{change:?}"),
+        ensures: only_adds.then(|| change.ensure.clone()),
+    };
+    let effect = Effect::OtherKey(stated, Box::new(Effect::to(&target)));
     Ok(Blueprint::new(effect, move |builder| {
         Rc::new(ModifyKeyRoute {
             target: builder.once(&target),

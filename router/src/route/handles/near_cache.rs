@@ -86,7 +86,7 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         max_bytes,
     });
     let in_use = Arc::clone(&checker.live.near_caches);
-    let effect = Effect::to(&settings.target).breaks(
+    let effect = Effect::to(&settings.target).remembers(checker.path()).breaks(
         Breaks::FreshAmongRouters,
         "does not see the writes through other routers",
         "use it only for keys that may be old for \"ttl_ms\"",

@@ -30,13 +30,9 @@ pub(crate) fn build(settings: PrefixSelector, _: &mut Checker<'_>) -> Built {
         }
         None => error::blueprint("no route for this key: no prefix matches and there is no wildcard"),
     };
-    let effect = Effect::ByKey {
-        rule: format!(
-            "prefixes {:?}",
-            Vec::from_iter(policies.iter().map(|(prefix, _)| prefix))
-        ),
-        choices: Effect::each(policies.iter().map(|(_, child)| child).chain([&wildcard])),
-    };
+    let (prefixes, mut routes): (Vec<_>, Vec<_>) = policies.iter().cloned().unzip();
+    routes.push(wildcard.clone());
+    let effect = Effect::ByPrefix { prefixes, routes };
     Ok(Blueprint::new(effect, move |builder| {
         Rc::new(PrefixSelectorRoute {
             policies: policies

@@ -3,8 +3,9 @@
 //!
 //! A `*` in the prefix is a wildcard: `/*/*/key` goes to all routes, and `/b*/*/key` to those whose region
 //! starts with b. The client gets the default route's reply if that route matches, otherwise that of the
-//! first match in the router's own region, otherwise the first match's. The others run in the background. A region
-//! may define a cluster `fallback` for clusters without a route. If the configuration defines no prefixes, keys are
+//! first match in the router's own region, otherwise the first match's. A write also waits for the other routes
+//! of the own region. The rest run in the background. A broadcast that matches none of a file's `routes` is an error. A
+//! region may define a cluster `fallback` for clusters without a route. If the configuration defines no prefixes, keys are
 //! not parsed for one by default.
 //!
 //! A request from [another region](super::other_region) has its prefix beside the key.
@@ -12,6 +13,7 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
+use ahash::AHashSet;
 use bytes::Bytes;
 use invalidation::is_routers_item;
 
@@ -24,21 +26,37 @@ use crate::route::engine::{
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
+/// Where the routing prefixes of a configuration come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Prefixes {
+    /// The file has `routes`.
+    Listed,
+    /// It has one `route`, which `--route-prefix` may name.
+    OnlyOwn,
+}
+
 /// Builds the root from the default route and the prefixed routes. Each prefix includes its slashes, as in
 /// `/a/b/`.
 pub(crate) fn blueprint(
     default: Blueprint,
     prefixed: Vec<(Vec<u8>, Blueprint)>,
+    source: Prefixes,
     defaults: &Defaults,
 ) -> Blueprint {
     let (unknown, own_prefix) = (defaults.unknown_prefix, defaults.route_prefix.clone());
     if prefixed.is_empty() && unknown == UnknownPrefix::PartOfTheKey {
         return default;
     }
-    let effect = Effect::ByKey {
-        rule: "routing prefix".to_owned(),
-        choices: Effect::each(prefixed.iter().map(|(_, route)| route).chain([&default])),
-    };
+    let (mut names, mut routes) = (vec!["no routing prefix".to_owned()], vec![default.clone()]);
+    let mut known = AHashSet::from([default.identity()]);
+    for (prefix, route) in prefixed
+        .iter()
+        .filter(|(_, route)| known.insert(route.identity()))
+    {
+        names.push(format!("the routing prefix {}", prefix.escape_ascii()));
+        routes.push(route.clone());
+    }
+    let effect = Effect::ByRoutingPrefix { names, routes };
     Blueprint::new(effect, move |builder| {
         let default = builder.once(&default);
         let prefixed = prefixed
@@ -55,7 +73,12 @@ pub(crate) fn blueprint(
             .map(|(prefix, _)| region_of(prefix).to_vec());
         let own_regions = Vec::from_iter(own_regions);
         prefixed.sort_by_key(|(prefix, _)| !own_regions.iter().any(|own| own == region_of(prefix)));
+        let near = prefixed
+            .iter()
+            .filter(|(prefix, _)| own_regions.iter().any(|own| own == region_of(prefix)));
         Rc::new(RootRoute {
+            near: near.map(|(_, route)| Rc::clone(route)).collect(),
+            source,
             default,
             prefixed,
             unknown,
@@ -67,6 +90,9 @@ struct RootRoute {
     default: Handle,
     /// The routes of the router's own region come first.
     prefixed: Box<[(Vec<u8>, Handle)]>,
+    /// The routes of the router's own region.
+    near: Box<[Handle]>,
+    source: Prefixes,
     unknown: UnknownPrefix,
 }
 
@@ -107,6 +133,17 @@ fn fits(pattern: &[u8], name: &[u8]) -> bool {
 }
 
 impl RootRoute {
+    fn is_near(&self, route: &Handle) -> bool {
+        self.near.iter().any(|near| Rc::ptr_eq(near, route))
+    }
+
+    /// Whether a key that no route has taken is meant for several routes.
+    #[inline]
+    fn is_lost_broadcast(&self, key: &[u8]) -> bool {
+        self.source == Prefixes::Listed
+            && prefix(key).is_some_and(|(.., length)| key[..length].contains(&b'*'))
+    }
+
     /// Returns the length of the key's routing prefix and the matching routes. The first route's reply goes
     /// to the client.
     fn prefixed<'r>(&'r self, key: &[u8]) -> Option<(usize, Vec<&'r Handle>)> {
@@ -158,7 +195,12 @@ impl Route for RootRoute {
             return Step::Forward(named.map_or(&self.default, |(_, route)| route));
         }
         let Some((length, routes)) = self.prefixed(cx.request.key) else {
-            return Step::Forward(&self.default);
+            return match self.is_lost_broadcast(cx.request.key) && !cx.request.is_own_delete() {
+                true => Step::Reply(Reply::server_error(
+                    "no route matches the routing prefix of the key",
+                )),
+                false => Step::Forward(&self.default),
+            };
         };
         let Some(stripped) = strip(&cx.request.owned(), length) else {
             return Step::Reply(
@@ -169,7 +211,9 @@ impl Route for RootRoute {
         if is_routers_item(&stripped.key) {
             return Step::Reply(cx.request.reserved_key());
         }
-        if routes.len() > 1 && cx.request.is_own_delete() {
+        let waits =
+            !cx.request.op.is_get() && !cx.explains && routes[1..].iter().any(|route| self.is_near(route));
+        if waits || routes.len() > 1 && cx.request.is_own_delete() {
             return Step::Task;
         }
         for other in &routes[1..] {
@@ -178,17 +222,36 @@ impl Route for RootRoute {
         Step::Rewrite(stripped, routes[0])
     }
 
-    /// Handles a delete that the router issued itself. It waits for all routes that the key's routing prefix
-    /// matches.
+    /// Handles a write for several routes. A delete that the router issued itself waits for all of them.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let ask = |(length, routes)| Some(cx.ask_all(routes, &strip(&request, length)?));
-        let asked = self.prefixed(&request.key).and_then(ask).unwrap_or_default();
-        Box::pin(async move { least_done(join_all(asked).await).unwrap_or_else(|| Reply::nothing(&request)) })
+        let (is_own, mut asked) = (RequestRef::from(&request).is_own_delete(), Vec::new());
+        let (length, routes) = self.prefixed(&request.key).unwrap_or_default();
+        for (stripped, (place, route)) in strip(&request, length)
+            .iter()
+            .cycle()
+            .zip(routes.into_iter().enumerate())
+        {
+            match is_own || place == 0 || self.is_near(route) {
+                true => asked.push(cx.ask(route, stripped)),
+                false => cx.detach(route, stripped),
+            }
+        }
+        Box::pin(async move {
+            let replies = join_all(asked).await;
+            let reply = match is_own {
+                true => least_done(replies),
+                false => replies.into_iter().next().map(|first| first.naming(&request)),
+            };
+            reply.unwrap_or_else(|| Reply::nothing(&request))
+        })
     }
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         Some(match self.prefixed(request.key) {
             Some((length, _)) => format!("routing prefix {}", request.key[..length].escape_ascii()).into(),
+            None if self.is_lost_broadcast(request.key) => {
+                "no route matches the routing prefix: an error".into()
+            }
             None => "no routing prefix: the default route".into(),
         })
     }
@@ -235,6 +298,37 @@ mod tests {
             let story = Recording::with(&config, &defaults).play("delete /*/wan/k~", &says);
             assert!(story.contains(&format!("=> {reply}~")), "{own:?}: {story}");
             assert_eq!(story.lines().count(), 3, "both regions get it: {story}");
+        }
+    }
+
+    #[test]
+    fn a_broadcast_that_matches_none_of_the_routes_is_an_error() {
+        let defaults = Defaults {
+            route_prefix: Some("/a/a/".to_owned()),
+            ..Defaults::default()
+        };
+        let listed = Recording::with(
+            &format!(r#"{{{POOLS}, "routes": {{"/a/a/": "PoolRoute|A"}}}}"#),
+            &defaults,
+        );
+        for line in ["set /*/wan/k 0 0 1~x~", "delete /b*/a/k~", "get /b/*/k~"] {
+            assert!(listed.goes(line).starts_with("SERVER_ERROR no route"), "{line}");
+        }
+        for key in ["/img/small/k", "/img/small/*", "/*/k", "*"] {
+            assert_eq!(listed.goes(&format!("delete {key}~")), "a", "{key}");
+        }
+        let plain = Recording::with(&format!(r#"{{{POOLS}, "route": "PoolRoute|A"}}"#), &defaults);
+        assert_eq!(plain.goes("delete /*/wan/k~"), "a");
+    }
+
+    #[test]
+    fn a_broadcast_write_waits_only_for_the_own_region() {
+        for (other, is_awaited) in [("/a/b/", true), ("/b/b/", false)] {
+            let routes = format!(r#"{{"/a/a/": "PoolRoute|A", "{other}": "PoolRoute|B"}}"#);
+            let tree = Recording::of(&format!(r#"{{{POOLS}, "routes": {routes}}}"#));
+            let story = tree.play("md /*/*/k k~", &[("a", &["HD kk~"]), ("b", &["NF kk~"])]);
+            assert!(story.contains("=> HD k/*/*/k~"), "{story}");
+            assert_eq!(story.ends_with("=> HD k/*/*/k~"), is_awaited, "{story}");
         }
     }
 

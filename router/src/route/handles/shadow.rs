@@ -82,6 +82,23 @@ impl Shadows {
 }
 
 impl Shadow {
+    fn effect(&self) -> Effect {
+        let select = &self.select;
+        let gets_all = self.index_range.is_none()
+            && select.keys_to_shadow.is_empty()
+            && select
+                .key_fraction_range
+                .is_none_or(|(from, to)| from.0 <= 0.0 && to.0 >= 1.0)
+            && select.requests_fraction.is_none_or(|share| share.0 >= 1.0);
+        match gets_all {
+            true => Effect::to(&self.target),
+            false => Effect::ByKey {
+                rule: "the share of a shadow".to_owned(),
+                choices: vec![Effect::to(&self.target), Effect::Nothing],
+            },
+        }
+    }
+
     fn read(given: &Value, checker: &mut Checker<'_>) -> Result<Self, ConfigError> {
         let shadow: Self = checker.read("", given)?;
         let Select {
@@ -121,7 +138,7 @@ pub(crate) fn blueprint(target: Blueprint, shadows: Vec<Shadow>) -> Blueprint {
     if shadows.is_empty() {
         return target;
     }
-    let effect = Effect::to(&target).beside(Effect::each(shadows.iter().map(|shadow| &shadow.target)));
+    let effect = Effect::to(&target).beside(shadows.iter().map(Shadow::effect).collect());
     Blueprint::new(effect, move |builder| {
         let shadows = shadows.iter().map(|shadow| {
             let target: Handle = Rc::new(Bounded {

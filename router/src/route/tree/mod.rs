@@ -2,14 +2,16 @@
 
 pub(crate) mod explain;
 mod fence;
+pub(crate) mod key_ranges;
 mod neighbours;
 mod promises;
 mod reach;
 #[cfg(test)]
 pub(crate) mod testing;
 mod usage;
+pub(crate) mod written;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -66,6 +68,8 @@ pub(crate) struct Config {
     pub advice: BTreeSet<String>,
     /// The pools that some handle takes as `Pool|NAME`.
     listed: BTreeSet<String>,
+    /// The hashes of each pool, by the indexes in the statements of its routes.
+    hashes: BTreeMap<String, Vec<String>>,
     setup: Setup,
     promises: Arc<OnceLock<Promises>>,
 }
@@ -116,6 +120,11 @@ impl Config {
             key_changes,
             ..
         } = checker;
+        let names = |rings: &Vec<Arc<KeyRing>>| rings.iter().map(|ring| ring.hash_name()).collect();
+        let hashes = rings
+            .iter()
+            .map(|(pool, rings)| (pool.clone(), names(rings)))
+            .collect();
         let mut ways = usage::of_pools(&root);
         let (regions, distant_pools) = (regions.take_from(&mut pools), regions.distant);
         let pools = pools.into_iter().map(|(name, pool)| {
@@ -152,6 +161,7 @@ impl Config {
             definition,
             key_changes,
             listed,
+            hashes,
             setup: defaults.setup,
             promises: Arc::default(),
         })
@@ -198,6 +208,11 @@ impl Config {
             }
             .promises()
         })
+    }
+
+    /// The keys that the routes keep current in each pool.
+    pub(crate) fn written(&self) -> BTreeMap<String, written::Ways> {
+        written::of_pools(&self.root, &self.hashes)
     }
 
     /// Logs a warning for each ignored setting.
@@ -293,6 +308,10 @@ struct Aliased {
 
 fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, ConfigError> {
     let routing: Routing = checker.settings(source, &["pools", "named_handles"])?;
+    let source = match routing.routes {
+        Some(_) => root::Prefixes::Listed,
+        None => root::Prefixes::OnlyOwn,
+    };
     let (default, prefixed) = match (routing.route, routing.routes) {
         (Some(route), None) => {
             let prefix = checker.defaults().route_prefix.as_ref();
@@ -316,7 +335,10 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     let fenced = fenced
         .flat_map(|pool| &pool.servers)
         .map(|server| server.address.clone());
-    let mut route = fence::blueprint(root::blueprint(default, prefixed, defaults), fenced.collect());
+    let mut route = fence::blueprint(
+        root::blueprint(default, prefixed, source, defaults),
+        fenced.collect(),
+    );
     let plain = route.clone();
     if let Some(positions) = &live.positions {
         route = read_after::max_delay(route, Arc::clone(positions));

@@ -1,14 +1,16 @@
 //! Says whether a configuration keeps the promises Fresh and Warm, and why not.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use admin_api::build;
 use admin_api::promises::Unkept;
 
 use super::neighbours::Neighbours;
-use super::reach::{self, Findings, Unreached};
+use super::reach::{self, Findings, InStep, Unreached};
 use crate::route::config::defaults::Setup;
 use crate::route::config::definition::Definition;
+use crate::route::config::regions::keeps_prefix;
 use crate::route::engine::effect::Gap;
 use crate::route::engine::{Blueprint, Breaks, Effect};
 use crate::route::pool::checked::{PoolView, Usage};
@@ -23,6 +25,8 @@ pub(crate) struct Reason {
     pub why: String,
     /// Completes "Instead, …".
     pub instead: String,
+    /// Whether it concerns only the keys whose writes overlap.
+    pub needs_overlap: bool,
 }
 
 /// A promise holds if it has no reasons.
@@ -36,6 +40,7 @@ fn reason(why: impl Into<String>, instead: &str) -> Reason {
     Reason {
         why: why.into(),
         instead: instead.to_owned(),
+        needs_overlap: false,
     }
 }
 
@@ -53,7 +58,11 @@ impl Routes<'_> {
         let Findings {
             unreached,
             read_pools,
-        } = reach::examine(self.root, self.pools, &neighbours).unwrap_or_else(|| {
+            in_step,
+        } = reach::examine(self.root, self.pools, &neighbours, |pool| {
+            keeps_prefix(self.definition, pool)
+        })
+        .unwrap_or_else(|| {
             let unknown = reason(
                 "the routes have too many ways to a server to be checked",
                 "use fewer named handles",
@@ -63,6 +72,7 @@ impl Routes<'_> {
             Findings::default()
         });
         promises.fresh.extend(unreached.into_iter().map(of_unreached));
+        promises.fresh.extend(of_in_step(in_step));
         for (label, gap) in gaps(self.root) {
             let reasons = match gap.breaks {
                 Breaks::FreshAmongRouters if !self.setup.has_coordinator => continue,
@@ -129,7 +139,7 @@ impl Routes<'_> {
                 "use \"copies\" or a FailoverRoute",
             )
         } else if view.ring().is_none() {
-            let instead = "use one PoolRoute with one hash, or write to all its servers with an AllSyncRoute";
+            let instead = "use one PoolRoute with one hash, or a ReplicatedPoolRoute";
             ("has no single placement of its keys".to_owned(), instead)
         } else if let Some(other) = neighbours.of(view).find(shares) {
             (
@@ -151,21 +161,50 @@ impl Routes<'_> {
     }
 }
 
-fn of_unreached(
-    Unreached {
-        pool,
-        label,
-        write,
-        instead,
-    }: Unreached,
-) -> Reason {
-    let (reader, write) = (label.unwrap_or_else(|| "a get".to_owned()), write.name());
-    reason(
-        format!("{reader} reads servers of pool {pool} that `{write}` does not always reach"),
-        instead.unwrap_or(
-            "send gets and all writes to the same route, or write with an AllSyncRoute to all that is read",
+fn of_unreached(unreached: Unreached) -> Reason {
+    let (reader, write) = (
+        unreached.label.as_deref().unwrap_or("a get"),
+        unreached.write.name(),
+    );
+    let reads = match &unreached.pool {
+        Some(pool) => format!("{reader} reads servers of pool {pool}"),
+        None => format!("{reader} keeps values in the router"),
+    };
+    match unreached.prefixes {
+        Some([of_get, of_write]) => reason(
+            format!(
+                "{reads} for keys with {of_get}, and `{write}` of the same keys with {of_write} does not always get there"
+            ),
+            "give both the same route, as \"aliases\" of one entry in \"routes\"",
         ),
-    )
+        None => reason(
+            format!("{reads} that `{write}` does not always reach"),
+            unreached
+                .instead
+                .unwrap_or("send gets and all writes to the same route"),
+        ),
+    }
+}
+
+/// One reason for each remedy, because mcrouter's files often name the same handle for each command.
+fn of_in_step(handles: BTreeSet<InStep>) -> impl Iterator<Item = Reason> {
+    let labels = BTreeMap::from_iter(
+        handles
+            .into_iter()
+            .rev()
+            .map(|handle| (handle.list_of, handle.label)),
+    );
+    labels.into_iter().map(|(pool, label)| Reason {
+        why: format!(
+            "{} can leave its children with different values when two writes of a key overlap. Writes that do not overlap are safe",
+            label.as_deref().unwrap_or("an AllSyncRoute")
+        ),
+        instead: match pool {
+            Some(pool) => format!("send gets and writes to \"ReplicatedPoolRoute|{pool}\""),
+            None => "put the servers into one pool, and use \"ReplicatedPoolRoute|POOL\" or \"copies\"".to_owned(),
+        },
+        needs_overlap: true,
+    })
 }
 
 /// The gaps that the handles below `root` state, each with the label of its handle.
@@ -182,7 +221,7 @@ fn gaps(root: &Blueprint) -> Vec<(&str, Gap)> {
 impl Promises {
     pub(crate) fn unkept(&self) -> Vec<Unkept> {
         let unkept = self.both().into_iter().flat_map(|(name, reasons)| {
-            reasons.iter().map(move |Reason { why, instead }| {
+            reasons.iter().map(move |Reason { why, instead, .. }| {
                 build!(Unkept {
                     promise: name.to_owned(),
                     why: why.clone(),
@@ -204,7 +243,7 @@ impl fmt::Display for Promises {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, reasons) in self.both() {
             write!(f, "{name}: {}", if reasons.is_empty() { "yes" } else { "no," })?;
-            for (place, Reason { why, instead }) in reasons.iter().take(REASONS_MAX).enumerate() {
+            for (place, Reason { why, instead, .. }) in reasons.iter().take(REASONS_MAX).enumerate() {
                 let also = if place > 0 { " Also" } else { "" };
                 write!(f, "{also} because {why}. Instead, {instead}.")?;
             }

@@ -13,6 +13,9 @@ use crate::wire::request::Op;
 /// The most places that one handle may lead to. Named handles can multiply them.
 const PLACES_MAX: usize = 20_000;
 
+/// Begins a change of the key that only concerns its hash.
+const HASHES: &str = "hashes ";
+
 /// Which servers of a pool a request for a key goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Servers {
@@ -21,6 +24,8 @@ enum Servers {
     Ring(usize),
     Member(usize),
     All,
+    /// No server, but the router's memory.
+    Memory,
 }
 
 /// Where a request may arrive.
@@ -61,9 +66,22 @@ impl Place {
 
     /// Whether some key can come to both places.
     fn meets(&self, other: &Self) -> bool {
-        let agrees = |(rule, at)| other.choices.get(rule).is_none_or(|other| other == at);
         (&self.pool, self.servers, &self.changes) == (&other.pool, other.servers, &other.changes)
-            && self.choices.iter().all(agrees)
+            && self.agrees(other)
+    }
+
+    /// Whether one key can make the choices of both places.
+    fn agrees(&self, other: &Self) -> bool {
+        (self.choices.iter()).all(|(rule, at)| other.choices.get(rule).is_none_or(|other| other == at))
+    }
+
+    /// The pool, and what has become of the key. Where these are equal, a key names the same item.
+    fn item(&self) -> Option<(&str, Vec<&Rc<str>>)> {
+        let changes = self.changes.iter().filter(|change| !change.starts_with(HASHES));
+        Some((
+            self.pool.as_deref().filter(|_| self.servers != Servers::Memory)?,
+            changes.collect(),
+        ))
     }
 }
 
@@ -199,6 +217,10 @@ struct Search<'c> {
     pools: &'c Twins<'c>,
     known: AHashMap<usize, Reach>,
     is_too_large: bool,
+    /// What the command does behind each routing prefix, with the name of that.
+    prefixed: Vec<(String, Reach)>,
+    /// The AllSyncRoutes that send the command to several places.
+    in_step: Vec<InStep>,
 }
 
 impl Search<'_> {
@@ -214,6 +236,23 @@ impl Search<'_> {
         let mut reach = self.effect(route.effect());
         if reach.possible.len().max(reach.certain.len()) > PLACES_MAX {
             (self.is_too_large, reach) = (true, Reach::default());
+        }
+        if let Effect::InStep(children) = route.effect() {
+            let leads_somewhere = |child: &&Blueprint| {
+                (self.known.get(&child.identity())).is_some_and(|reach| !reach.possible.is_empty())
+            };
+            let is_of = |pool: &&str| children.iter().all(|child| child.member_of() == Some(pool));
+            let pools = reach
+                .possible
+                .keys()
+                .filter_map(|place| Some(place.item()?.0.to_owned()));
+            if children.iter().filter(leads_somewhere).count() > 1 {
+                self.in_step.push(InStep {
+                    label: route.label().map(str::to_owned),
+                    pools: pools.collect(),
+                    list_of: children[0].member_of().filter(is_of).map(str::to_owned),
+                });
+            }
         }
         if let Some(label) = route.label().map(Rc::<str>::from) {
             for origin in reach.possible.values_mut() {
@@ -277,6 +316,18 @@ impl Search<'_> {
             Effect::Nothing if self.op == Op::Delete => Reach::default(),
             Effect::Nothing | Effect::Error => Reach::refused(),
             Effect::ByKey { rule, choices } => Reach::by_key(rule, self.effects(choices)),
+            Effect::ByPrefix { prefixes, routes } => {
+                Reach::by_key(&format!("prefixes {prefixes:?}"), self.routes(routes))
+            }
+            Effect::ByRoutingPrefix { names, routes } => {
+                let each = self.routes(routes);
+                self.prefixed = names.iter().cloned().zip(each.clone()).collect();
+                Reach::by_key("routing prefix", each)
+            }
+            Effect::Remembers(name, effect) => {
+                let memory = Reach::at(Place::at(Some(format!("memory {name}").into()), Servers::Memory));
+                Reach::all([self.effect(effect), memory])
+            }
             Effect::ByOp(effects) => self.effect(&effects[self.op.index()]),
             Effect::Any(effects) => Reach::any(self.effects(effects)),
             Effect::All(effects) => Reach::all(self.effects(effects)),
@@ -302,8 +353,8 @@ impl Search<'_> {
                 certain: BTreeSet::new(),
                 ..self.effect(effect)
             },
-            Effect::OtherKey(change, effect) => self.changed(change, effect),
-            Effect::HashesParts(parts, effect) => self.changed(&format!("{parts:?}"), effect),
+            Effect::OtherKey(change, effect) => self.changed(&change.text, effect),
+            Effect::HashesParts(parts, effect) => self.changed(&format!("{HASHES}{parts:?}"), effect),
             Effect::Instead(instead, effect) => {
                 let mut reach = self.effect(effect);
                 for origin in reach
@@ -335,14 +386,26 @@ impl Search<'_> {
     }
 }
 
-/// A pool that gets read, and that a write does not always reach.
+/// A place that gets read, and that a write does not always reach.
 #[derive(Debug)]
 pub(super) struct Unreached {
-    pub pool: String,
+    /// `None` stands for the router's memory.
+    pub pool: Option<String>,
     /// The handle that reads it.
     pub label: Option<String>,
     pub write: Op,
+    /// The routing prefixes of the get and of the write, if they differ.
+    pub prefixes: Option<[String; 2]>,
     pub instead: Option<&'static str>,
+}
+
+/// An AllSyncRoute with several children.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct InStep {
+    pub label: Option<String>,
+    pools: BTreeSet<String>,
+    /// The pool whose servers are the children.
+    pub list_of: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -350,60 +413,156 @@ pub(super) struct Findings {
     /// At most one for each handle that reads.
     pub unreached: Vec<Unreached>,
     pub read_pools: BTreeSet<String>,
+    /// The AllSyncRoutes that store values which gets read.
+    pub in_step: BTreeSet<InStep>,
 }
 
-/// `None` if the routes have too many ways to examine.
+/// What gets read and what each write does, for all keys or behind one routing prefix.
+#[derive(Default)]
+struct Commands {
+    reads: BTreeMap<Place, Origin>,
+    writes: Vec<(Op, Reach)>,
+}
+
+impl Commands {
+    fn add(&mut self, op: Op, reach: Reach) {
+        match op.is_get() {
+            true => self.reads.extend(reach.possible),
+            false => self.writes.push((op, reach)),
+        }
+    }
+
+    /// The places where a value can be stored without a failover.
+    fn direct(&self) -> impl Iterator<Item = &Place> {
+        let stores = self.writes.iter().filter(|(op, _)| *op != Op::Delete);
+        (stores.flat_map(|(_, write)| write.possible.keys())).filter(|place| !place.is_failover)
+    }
+
+    /// A failover removes only the values that a failover has stored, and none of those at `direct`.
+    fn limit_failovers(&mut self, direct: &BTreeSet<Place>) {
+        for (_, write) in &mut self.writes {
+            (write.certain)
+                .retain(|place| !place.is_failover || !direct.iter().any(|stored| stored.meets(place)));
+        }
+    }
+
+    /// Equal for routes that read and write alike.
+    fn places(&self) -> Vec<Vec<Place>> {
+        let writes = self.writes.iter().flat_map(|(_, write)| {
+            [
+                write.possible.keys().cloned().collect(),
+                write.certain.iter().cloned().collect(),
+            ]
+        });
+        writes.chain([self.reads.keys().cloned().collect()]).collect()
+    }
+}
+
+impl Findings {
+    fn add(&mut self, (read, origin): (&Place, &Origin), write: Op, prefixes: Option<[&String; 2]>) {
+        let label = origin.label.as_deref().map(str::to_owned);
+        if self.unreached.iter().all(|known| known.label != label) {
+            self.unreached.push(Unreached {
+                pool: read.item().map(|(pool, _)| pool.to_owned()),
+                label,
+                write,
+                prefixes: prefixes.map(|names| names.map(String::clone)),
+                instead: origin.instead,
+            });
+        }
+    }
+
+    /// Two routing prefixes name the same keys if one writes an item that the other reads. Its writes must then reach all
+    /// that the other reads for these keys.
+    fn compare(&mut self, mut prefixed: Vec<(String, Commands)>, keeps_prefix: impl Fn(&str) -> bool) {
+        let mut known = BTreeSet::new();
+        prefixed.retain(|(_, commands)| known.insert(commands.places()));
+        let direct = prefixed.iter().flat_map(|(_, commands)| commands.direct());
+        let direct = BTreeSet::from_iter(direct.cloned());
+        prefixed
+            .iter_mut()
+            .for_each(|(_, commands)| commands.limit_failovers(&direct));
+        let mut readers = BTreeMap::<_, BTreeSet<usize>>::new();
+        for (number, (_, commands)) in prefixed.iter().enumerate() {
+            for item in commands.reads.keys().filter_map(Place::item) {
+                readers.entry(item).or_default().insert(number);
+            }
+        }
+        readers.retain(|(pool, _), _| !keeps_prefix(pool));
+        for (writer, commands) in &prefixed {
+            // Other regions send mostly deletes.
+            let (deletes, others) = commands
+                .writes
+                .iter()
+                .partition::<Vec<_>, _>(|(op, _)| *op == Op::Delete);
+            for (op, write) in deletes.into_iter().chain(others) {
+                let written = write.possible.keys().filter(|place| !place.is_failover);
+                let met = written.filter_map(|place| Some((place, readers.get(&place.item()?)?)));
+                let met = met.flat_map(|(place, readers)| readers.iter().map(move |number| (place, *number)));
+                let met = BTreeMap::from_iter(met.map(|(place, number)| ((&place.choices, number), place)));
+                for ((_, number), written) in met {
+                    let (reader, Commands { reads, .. }) = &prefixed[number];
+                    for read in reads.iter().filter(|(read, _)| read.agrees(written)) {
+                        let mut place = read.0.clone();
+                        place.choices.extend(written.choices.clone());
+                        if !write.is_certain(&place) {
+                            self.add(read, *op, Some([reader, writer]).filter(|_| reader != writer));
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// `None` if the routes have too many ways to examine. A pool that `keeps_prefix` has an item for each routing prefix.
 pub(super) fn examine<'c>(
     root: &Blueprint,
     pools: &'c [PoolView],
     neighbours: &Neighbours<'c>,
+    keeps_prefix: impl Fn(&str) -> bool,
 ) -> Option<Findings> {
     let pools = &twins(pools, neighbours);
-    let of = |op| {
+    let others = Op::ALL
+        .into_iter()
+        .filter(|op| !op.ignores_item() && *op != Op::Touch);
+    let (mut all, mut prefixed, mut findings) = (Commands::default(), Vec::new(), Findings::default());
+    for op in [Op::Set, Op::Delete].into_iter().chain(others) {
         let mut search = Search {
             op,
             pools,
             known: AHashMap::new(),
             is_too_large: false,
+            prefixed: Vec::new(),
+            in_step: Vec::new(),
         };
-        Some(search.route(root)).filter(|_| !search.is_too_large)
-    };
-    let gets = Op::ALL.into_iter().filter(|op| op.is_get());
-    let reads = Reach::all(gets.map(of).collect::<Option<Vec<_>>>()?).possible;
-    let others = Op::ALL
-        .into_iter()
-        .filter(|op| !op.is_get() && !matches!(op, Op::Set | Op::Delete | Op::Touch));
-    let writes = [Op::Set, Op::Delete]
-        .into_iter()
-        .chain(others)
-        .map(|op| Some((op, of(op)?)));
-    let mut writes = writes.collect::<Option<Vec<_>>>()?;
-    // A failover removes only the values that a failover has stored.
-    let stores = writes
-        .iter()
-        .filter(|(op, _)| *op != Op::Delete)
-        .flat_map(|(_, write)| write.possible.keys());
-    let direct = BTreeSet::from_iter(stores.filter(|place| !place.is_failover).cloned());
-    for (_, write) in &mut writes {
-        write
-            .certain
-            .retain(|place| !place.is_failover || !direct.iter().any(|stored| stored.meets(place)));
-    }
-    let mut findings = Findings::default();
-    for (read, origin) in &reads {
-        let pool = read.pool.as_deref().unwrap_or_default().to_owned();
-        let label = origin.label.as_deref().map(str::to_owned);
-        let is_new = findings.unreached.iter().all(|known| known.label != label);
-        let missing = writes.iter().find(|(_, write)| is_new && !write.is_certain(read));
-        findings.read_pools.insert(pool.clone());
-        if let Some((write, _)) = missing {
-            findings.unreached.push(Unreached {
-                pool,
-                label,
-                write: *write,
-                instead: origin.instead,
-            });
+        all.add(op, search.route(root));
+        if search.is_too_large {
+            return None;
         }
+        for (number, (name, reach)) in search.prefixed.into_iter().enumerate() {
+            if number == prefixed.len() {
+                prefixed.push((name, Commands::default()));
+            }
+            prefixed[number].1.add(op, reach);
+        }
+        let stores = !op.is_get() && op != Op::Delete;
+        findings
+            .in_step
+            .extend(search.in_step.into_iter().filter(|_| stores));
+    }
+    all.limit_failovers(&all.direct().cloned().collect());
+    for read @ (place, _) in &all.reads {
+        findings
+            .read_pools
+            .extend(place.item().map(|(pool, _)| pool.to_owned()));
+        if let Some((write, _)) = all.writes.iter().find(|(_, write)| !write.is_certain(place)) {
+            findings.add(read, *write, None);
+        }
+    }
+    (findings.in_step).retain(|handle| !handle.pools.is_disjoint(&findings.read_pools));
+    if prefixed.len() > 1 {
+        findings.compare(prefixed, keeps_prefix);
     }
     Some(findings)
 }

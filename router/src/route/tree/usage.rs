@@ -92,10 +92,15 @@ impl Walk {
                 .iter()
                 .for_each(|parts| self.effect(effect, op, parts)),
             Effect::HashesParts(next, effect) => self.effect(effect, op, &[parts, &[*next]].concat()),
-            Effect::Background(effect) | Effect::Instead(_, effect) | Effect::Breaks(_, effect) => {
+            Effect::Background(effect)
+            | Effect::Remembers(_, effect)
+            | Effect::Instead(_, effect)
+            | Effect::Breaks(_, effect) => {
                 self.effect(effect, op, parts);
             }
             Effect::To(_)
+            | Effect::ByPrefix { .. }
+            | Effect::ByRoutingPrefix { .. }
             | Effect::InStep(_)
             | Effect::Failover(_)
             | Effect::Server

@@ -19,7 +19,7 @@ use crate::route::engine::{
     Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, walk,
 };
 use crate::route::pool::fixed;
-use crate::shared::Shared;
+use crate::shared::{FlushOrder, Shared};
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
@@ -85,6 +85,11 @@ impl Core {
             return self.flush_own_keys(id, request, due, to);
         }
         self.sessions.tally.follower.flush(flush.delay, self.now);
+        let state = Some((self.config.epoch, self.shared.invalidations.enqueued()));
+        let order = due.map(|due_unix| FlushOrder { due_unix, state });
+        self.shared.delayed_flush.replace(order);
+        // A proxy passes the command on.
+        (self.shared.change.uncleaned.lock()).retain(|_, server| !server.is_proxy || due.is_some());
         // Invalidate the values cached in the router now, and again when the last server has flushed.
         self.calls.worker.flushes.fetch_add(1, Ordering::AcqRel);
         if let Some(due) = due {

@@ -183,6 +183,11 @@ impl KeyRing {
         (self.kind, self.checksum.1, &self.parts) == (other.kind, other.checksum.1, &other.parts)
     }
 
+    /// Equal for rings with the same hash function and settings.
+    pub(crate) fn hash_name(&self) -> String {
+        format!("{:?} {:x}", self.kind, self.checksum.1)
+    }
+
     fn topology(&self) -> Topology {
         let servers = self.servers.iter();
         Topology::new(

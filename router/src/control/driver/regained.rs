@@ -1,0 +1,73 @@
+//! Puts the keys in doubt that pools [regain by a switch of routes](crate::control::regained).
+
+use std::collections::BTreeMap;
+
+use tracing::warn;
+
+use super::state::Driver;
+use crate::control::doubts::{Shares, StaleKeys};
+use crate::control::regained::{Bypassed, KeysOfPools};
+use crate::route::tree::Config;
+
+/// The name under which a router tells its cluster of the keys that routes have bypassed, and the longest such text.
+const TOLD_AS: &str = "keys that routes have bypassed";
+const TOLD_MAX_BYTES: usize = 4096;
+
+impl Driver {
+    /// Call this before the workers get `config`.
+    pub(super) fn doubt_regained(&mut self, config: &Config) {
+        let regained = self.history.advance(config);
+        self.doubt_keys(config, &regained);
+        for other in std::mem::take(&mut self.told_by_others) {
+            let news = self.history.learn(&other);
+            self.doubt_keys(config, &news);
+        }
+    }
+
+    fn doubt_keys(&mut self, config: &Config, regained: &KeysOfPools) {
+        for (view, keys) in regained
+            .iter()
+            .filter_map(|(pool, keys)| Some((config.pool(pool)?, keys)))
+        {
+            let pool = &view.pool.name;
+            warn!(
+                pool,
+                "the routes give this pool keys back: deleting their old values there"
+            );
+            let own = Shares::of([view], |pool| self.builder.moving(self.layout.record_of(pool)?));
+            // Another pool on the same servers may hold the current values.
+            let others = config.pools.iter().filter(|other| {
+                let name = &other.pool.name;
+                !regained.contains_key(name) && self.history.keeps_current(name, keys)
+            });
+            let others = Shares::of(others, |_| None);
+            for address in own.addresses() {
+                let doubt = StaleKeys::regained(address, own.at(address), keys, others.at(address));
+                self.moved.doubt(doubt);
+            }
+        }
+    }
+
+    /// Keeps what the routers with the same routes know, for a router that joins them.
+    pub(super) fn hear_of_bypassed_keys(&mut self) {
+        let identity = self.layout.identity();
+        let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
+        let alike =
+            serving.filter(|router| router.routes.as_ref().is_some_and(|routes| routes.is(&identity)));
+        let told =
+            alike.filter_map(|router| serde_json::from_str::<Bypassed>(router.finds.get(TOLD_AS)?).ok());
+        self.told_by_others = told.filter(|told| *told != self.history.bypassed).collect();
+    }
+
+    /// What this router adds to its record at the coordinator.
+    pub(super) fn bypassed_keys(&mut self) -> BTreeMap<String, String> {
+        let bypassed = &mut self.history.bypassed;
+        if !bypassed.regained.is_empty() && !self.moved.doubts().has_regained_keys() {
+            bypassed.regained.clear();
+            self.file.is_unsaved = true;
+        }
+        let text = (!bypassed.is_empty()).then(|| serde_json::to_string(bypassed).ok());
+        let text = text.flatten().filter(|text| text.len() <= TOLD_MAX_BYTES);
+        text.map(|text| (TOLD_AS.to_owned(), text)).into_iter().collect()
+    }
+}
