@@ -127,11 +127,19 @@ impl Commands {
         }
     }
 
-    /// Checks the replies, and returns the situations that excuse wrong ones.
-    pub(super) fn check(&self, plan: &Plan) -> Vec<Situation> {
+    /// Checks the replies, and returns the situations that excuse wrong ones. The routes may not keep the promise Warm.
+    pub(super) fn check(&self, plan: &Plan, is_warm: bool) -> Vec<Situation> {
+        let (situations, mut allowances) = (self.world.situations.borrow(), allowances(plan));
+        if !is_warm && plan.has(|what| matches!(what, What::List { .. } | What::SecondList { .. })) {
+            allowances.faults = Faults::LoseItems;
+        }
         let mut excuses = Vec::new();
-        for wrong in self.workload.borrow().check(allowances(plan)) {
-            match self.world.situations.borrow().between(wrong.since, wrong.at) {
+        let is_mirrored = |key: &str| situations.takes_all_sync(key);
+        for wrong in self.workload.borrow().check_with_mirrors(allowances, is_mirrored) {
+            let overlap = wrong
+                .follows_overlap_in_mirrors()
+                .then_some(Situation::OverlapInAllSync);
+            match overlap.or_else(|| situations.between(wrong.since, wrong.at)) {
                 Some(situation) => excuses.push(situation),
                 None => self.world.fail(Broken::WrongReply, wrong.to_string()),
             }
@@ -146,7 +154,8 @@ fn allowances(plan: &Plan) -> Allowances {
     let ends_router = plan.has(|what| matches!(what, What::Restart(Process::Router(_), ..)));
     Allowances {
         has_copies: plan.cluster.has_copies() || changes_copies,
-        moves_items: changes_copies || plan.has(|what| matches!(what, What::List { .. })),
+        moves_items: changes_copies
+            || plan.has(|what| matches!(what, What::List { .. } | What::SecondList { .. })),
         faults: match plan.cluster.weather {
             Weather::Calm | Weather::Popular => Faults::None,
             Weather::Rolling | Weather::ReplicaAway => Faults::KeepItems,

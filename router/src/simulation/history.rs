@@ -22,7 +22,7 @@ pub(super) struct Moment {
 
 #[derive(Debug, Clone)]
 pub(super) struct Write {
-    key: String,
+    pub key: String,
     command: &'static str,
     pub router: usize,
     pub began: Moment,

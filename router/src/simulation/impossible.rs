@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use super::history::OldRead;
-use super::layouts;
 use super::plan::{Cluster, Extra};
 use super::router::NEAR_CACHE_TTL;
+use crate::route::engine::Handle;
+use crate::route::tree::explain;
+use crate::wire::request::Op;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
@@ -30,23 +32,33 @@ pub(super) enum Situation {
     OverlapInAllSync,
 }
 
-/// The periods in which outdated reads were unavoidable, each with its cause, start and end.
-#[derive(Debug, Default)]
-pub(super) struct Situations(Vec<(Situation, Duration, Duration)>);
+#[derive(Default)]
+pub(super) struct Situations {
+    /// The periods in which outdated reads were unavoidable, each with its cause, start and end.
+    periods: Vec<(Situation, Duration, Duration)>,
+    /// The routes, if they are a tree.
+    pub tree: Option<Handle>,
+}
 
 impl Situations {
+    /// Whether the writes of `key` can take an `AllSyncRoute`.
+    pub(super) fn takes_all_sync(&self, key: &str) -> bool {
+        let way = |root| explain::plan_in(root, Op::Set, key.as_bytes());
+        (self.tree.as_ref()).is_some_and(|root| way(root).text().contains("AllSyncRoute"))
+    }
+
     pub(super) fn note(&mut self, situation: Situation, from: Duration, until: Duration) {
-        self.0.push((situation, from, until));
+        self.periods.push((situation, from, until));
     }
 
     pub(super) fn include(&self, situation: Situation) -> bool {
-        self.0.iter().any(|(noted, ..)| *noted == situation)
+        self.periods.iter().any(|(noted, ..)| *noted == situation)
     }
 
     /// Returns a situation that lay at least partly between two times.
     pub(super) fn between(&self, since: Duration, at: Duration) -> Option<Situation> {
         let overlapping = self
-            .0
+            .periods
             .iter()
             .find(|(_, from, until)| since <= *until && at >= *from);
         overlapping.map(|(situation, ..)| *situation)
@@ -65,9 +77,8 @@ impl Situations {
         {
             return Some(Situation::NearCacheOfAnotherRouter);
         }
-        let has_all_sync = |luck| layouts::routes(luck).to_string().contains("AllSyncRoute");
         let overlaps = (old.value.answered).is_none_or(|answered| answered > old.newer.began);
-        if overlaps && cluster.layout.is_some_and(has_all_sync) {
+        if overlaps && self.takes_all_sync(&old.value.key) {
             return Some(Situation::OverlapInAllSync);
         }
         let covers = |(situation, from, until): &&(_, Duration, Duration)| {
@@ -77,6 +88,6 @@ impl Situations {
             };
             written <= *until && old.began.time >= *from
         };
-        self.0.iter().find(covers).map(|(situation, ..)| *situation)
+        self.periods.iter().find(covers).map(|(situation, ..)| *situation)
     }
 }

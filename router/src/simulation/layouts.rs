@@ -28,8 +28,6 @@ impl Plan {
             has_second_pool: true,
             ..*cluster
         };
-        // Only a pool promises that every command answers as one server would.
-        self.has_commands = false;
         // A pool that no route uses has no record, so an order at one router cannot change it.
         let uses_second = cluster
             .layout

@@ -20,6 +20,7 @@ use super::load;
 use super::operator::{AT_ONCE, Operator};
 use super::plan::{Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
 use super::world::{Broken, World};
+use crate::route::tree::explain;
 
 /// A new cluster stores and finds items within this time.
 const START_MAX: Duration = Duration::from_secs(15);
@@ -60,6 +61,9 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
     let mut unpromised = Vec::new();
     if start(&world).await {
         unpromised = not_promised(&world);
+        let config = world.running(0).map(|running| running.shared.config.load_full());
+        let tree = config.filter(|_| plan.cluster.layout.is_some());
+        world.situations.borrow_mut().tree = tree.as_deref().map(explain::routes);
         let (faults, operator) = (Faults::new(&world), Operator::new(&world, &plan));
         let story = Rc::new(Story {
             world: Rc::clone(&world),
@@ -82,8 +86,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         for router in (0..routers).filter(|_| plan.cluster.weather == Weather::Calm) {
             spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
         }
-        let commands = plan
-            .has_commands
+        let commands = (plan.has_commands && !unpromised.contains(&Broken::WrongReply))
             .then(|| Commands::begin(&world, Dice(dice.roll())));
         story.faults.back_up();
         let mut events = JoinSet::new();
@@ -99,7 +102,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         read_everything(&world).await;
         if let Some(commands) = commands {
             commands.read_all().await;
-            excused.extend(commands.check(&plan));
+            excused.extend(commands.check(&plan, !unpromised.contains(&Broken::LostHit)));
         }
         if plan.has_only_trusted_contents() {
             expect_no_distrust(&world);
@@ -130,11 +133,13 @@ fn not_promised(world: &World) -> Vec<Broken> {
     };
     let (config, mut broken) = (running.shared.config.load(), Vec::new());
     let promises = config.promises();
-    if !promises.fresh.is_empty() {
-        broken.extend([Broken::OldValue, Broken::NoService]);
+    // Overlapping writes excuse only their own keys.
+    let is_fresh = promises.fresh.iter().all(|reason| reason.needs_overlap);
+    if !is_fresh {
+        broken.extend([Broken::OldValue, Broken::WrongReply, Broken::NoService]);
     }
     // A get that reads where writes do not go misses too.
-    if !promises.warm.is_empty() || !promises.fresh.is_empty() {
+    if !promises.warm.is_empty() || !is_fresh {
         broken.extend([
             Broken::LostHit,
             Broken::LostItem,

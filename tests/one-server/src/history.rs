@@ -7,7 +7,7 @@ use todc_utils::linearizability::history::{Action, History as Actions};
 use todc_utils::specifications::Specification;
 
 use crate::command::{Command, Outcome};
-use crate::model::{Allowances, Faults, Operation, State};
+use crate::model::{Allowances, Faults, Operation, Servers, State};
 
 /// How many requests before the one that does not fit are shown.
 const SHOWN_MAX: usize = 24;
@@ -73,7 +73,10 @@ pub(crate) struct History {
 
 impl History {
     /// Whether the replies up to `now` fit one server.
-    fn fits(&self, now: u64, allowances: Allowances) -> bool {
+    fn fits(&self, now: u64, mut allowances: Allowances, servers: Servers) -> bool {
+        if servers == Servers::Mirrors {
+            allowances.faults = Faults::LoseItems;
+        }
         let end = |record: &Record| {
             record
                 .certain(now, allowances.faults)
@@ -113,6 +116,7 @@ impl History {
                     matches!(command, Command::Touch(_) | Command::GetAndTouch(_))
                 }),
                 allowances,
+                servers,
             };
             actions.push((record.sent.order, number, Action::Call(operation.clone())));
             actions.push((end(record), number, Action::Response(operation)));
@@ -122,8 +126,21 @@ impl History {
         actions.is_empty() || WGLChecker::<OneServer>::is_linearizable(Actions::from_actions(actions))
     }
 
+    /// Whether two writes that were sent before `now` were under way at once. Those of one connection take turns.
+    pub(crate) fn has_overlapping_writes(&self, now: Moment) -> bool {
+        let writes = self
+            .records
+            .iter()
+            .filter(|it| it.sent < now && it.command != Command::Get);
+        let writes = Vec::from_iter(writes);
+        writes.iter().enumerate().any(|(place, later)| {
+            let is_open = |earlier: &&Record| earlier.answer.as_ref().is_none_or(|(at, _)| *at > later.sent);
+            (writes[..place].iter()).any(|earlier| earlier.connection != later.connection && is_open(earlier))
+        })
+    }
+
     /// Returns the first reply that one server could not have given.
-    pub(crate) fn first_wrong(&self, allowances: Allowances) -> Option<(Moment, usize)> {
+    pub(crate) fn first_wrong(&self, allowances: Allowances, servers: Servers) -> Option<(Moment, usize)> {
         let answers = self.records.iter().enumerate();
         let mut answers =
             Vec::from_iter(answers.filter_map(|(number, record)| Some((record.answer.as_ref()?.0, number))));
@@ -138,10 +155,10 @@ impl History {
         {
             return Some(*error);
         }
-        if self.fits(u64::MAX - 1, allowances) {
+        if self.fits(u64::MAX - 1, allowances, servers) {
             return None;
         }
-        let fitting = answers.partition_point(|(at, _)| self.fits(at.order, allowances));
+        let fitting = answers.partition_point(|(at, _)| self.fits(at.order, allowances, servers));
         answers.get(fitting).or(answers.last()).copied()
     }
 

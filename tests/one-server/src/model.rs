@@ -31,6 +31,15 @@ pub enum Faults {
     LoseItems,
 }
 
+/// What stands behind a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Servers {
+    One,
+    /// Each write goes to several servers at once. A read that overlaps it may find it done or not, and so may the next
+    /// one. A server that contradicts a reply forgets the item, so a read may miss what another server still has.
+    Mirrors,
+}
+
 /// One command for the key, with what its client saw.
 #[derive(Debug, Clone)]
 pub(crate) struct Operation {
@@ -44,6 +53,7 @@ pub(crate) struct Operation {
     pub overlaps_write: bool,
     pub overlaps_touch: bool,
     pub allowances: Allowances,
+    pub servers: Servers,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -201,7 +211,9 @@ impl Operation {
                 _ => after,
             });
         };
+        let is_mirrored = self.servers == Servers::Mirrors;
         let is_excused = match (&self.command, outcome) {
+            (Command::Get | Command::GetAndTouch(_), Outcome::Hit(_)) if is_mirrored => self.overlaps_write,
             (Command::Get, Outcome::Absent) => has_faults || may_vanish || has_copies && self.overlaps_write,
             (Command::Delete(None), Outcome::Done) => has_faults && before.is_none(),
             (Command::Store(Mode::Cas(_), _) | Command::Delete(Some(_)), Outcome::Conflict) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::command::{Command, Mode, Outcome, Request, Ttl, Unique, Value};
 use crate::history::{History, Moment, Record};
-use crate::model::Allowances;
+use crate::model::{Allowances, Servers};
 use crate::{binary, text};
 
 /// How many keys are in use at a time.
@@ -69,6 +69,14 @@ pub struct Violation {
     pub since: Duration,
     pub at: Duration,
     story: String,
+    follows_overlap_in_mirrors: bool,
+}
+
+impl Violation {
+    /// Whether the key is mirrored, and two of its writes have overlapped before the wrong reply.
+    pub const fn follows_overlap_in_mirrors(&self) -> bool {
+        self.follows_overlap_in_mirrors
+    }
 }
 
 impl fmt::Display for Violation {
@@ -282,9 +290,24 @@ impl Workload {
 
     /// Returns the first wrong reply of each key that has one.
     pub fn check(&self, allowances: Allowances) -> Vec<Violation> {
+        self.check_with_mirrors(allowances, |_| false)
+    }
+
+    /// The same if some keys are mirrored: each write goes to several servers at once, and a get reads any of them.
+    pub fn check_with_mirrors(
+        &self,
+        allowances: Allowances,
+        is_mirrored: impl Fn(&str) -> bool,
+    ) -> Vec<Violation> {
         let violation = |key: &Key| {
-            let wrong = key.history.first_wrong(allowances)?;
+            let servers = match is_mirrored(&key.name) {
+                true => Servers::Mirrors,
+                false => Servers::One,
+            };
+            let wrong = key.history.first_wrong(allowances, servers)?;
             Some(Violation {
+                follows_overlap_in_mirrors: servers == Servers::Mirrors
+                    && key.history.has_overlapping_writes(wrong.0),
                 since: key.history.records[0].sent.time,
                 at: wrong.0.time,
                 story: format!(
