@@ -105,6 +105,9 @@ impl History {
                 let is_open = (record.sent.order..u64::MAX).contains(&end(earlier));
                 earlier.connection == record.connection && is_open
             });
+            // A `gat` changes the time to live at only one of the mirrors.
+            let is_gat = |earlier: &Record| matches!(earlier.command, Command::GetAndTouch(_));
+            let follows_gat = servers == Servers::Mirrors && self.records[..number].iter().any(is_gat);
             let operation = Operation {
                 number,
                 command: record.command.clone(),
@@ -112,9 +115,8 @@ impl History {
                 connection: record.connection,
                 follows: earlier,
                 overlaps_write: overlaps(|command| *command != Command::Get),
-                overlaps_touch: overlaps(|command| {
-                    matches!(command, Command::Touch(_) | Command::GetAndTouch(_))
-                }),
+                overlaps_touch: follows_gat
+                    || overlaps(|command| matches!(command, Command::Touch(_) | Command::GetAndTouch(_))),
                 allowances,
                 servers,
             };

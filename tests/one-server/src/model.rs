@@ -162,7 +162,8 @@ impl Operation {
     /// Whether a hit shows `item`. A `cache-node` shortens a time to live by up to a tenth.
     fn shows(&self, hit: &Hit, item: &Item, is_created: bool) -> bool {
         let Value { data, flags, ttl } = &item.value;
-        let is_ttl_open = self.overlaps_touch && self.allowances.has_copies;
+        let is_ttl_open =
+            self.overlaps_touch && (self.allowances.has_copies || self.servers == Servers::Mirrors);
         let has_ttl = hit.left.filter(|_| !is_ttl_open).is_none_or(|left| match ttl {
             0 => left == -1,
             _ => (ttl * 9 / 10 - AGE_MAX..=ttl + 10).contains(&left),
@@ -212,6 +213,21 @@ impl Operation {
             });
         };
         let is_mirrored = self.servers == Servers::Mirrors;
+        match (&self.command, outcome) {
+            // One server lacks the item, and the others have taken the command.
+            (Command::Touch(_), Outcome::Absent) if is_mirrored => {
+                return Some(execute(&self.command, before.cloned()).1);
+            }
+            // These go to only one server, so the others keep the item.
+            (Command::GetAndTouch(_), Outcome::Absent) if is_mirrored => return Some(before.cloned()),
+            (Command::GetAndTouch(..0), _) if is_mirrored && self.on(outcome, before.cloned()).is_some() => {
+                return Some(before.cloned());
+            }
+            (Command::Lease, _) if is_mirrored && before.is_some() && self.on(outcome, None).is_some() => {
+                return Some(before.cloned());
+            }
+            _ => {}
+        }
         let is_excused = match (&self.command, outcome) {
             (Command::Get | Command::GetAndTouch(_), Outcome::Hit(_)) if is_mirrored => self.overlaps_write,
             (Command::Get, Outcome::Absent) => has_faults || may_vanish || has_copies && self.overlaps_write,

@@ -11,6 +11,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,7 +20,9 @@ use servers::server::FailureReply;
 use super::counters;
 use super::pick::{Pick, fastest, majority, worst};
 use crate::route::engine::task::join_all;
-use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::route::engine::{
+    Answer, Blueprint, Effect, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
 use crate::route::pool::held::is_done;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
@@ -30,6 +33,34 @@ const RACE_PAUSES_MS: [u64; 3] = [1, 2, 4];
 /// Whether the outcome of a write depends on the item, and changes its value.
 pub(super) fn is_needed(request: &RequestRef<'_>) -> bool {
     !(request.op.is_get() || request.op.ignores_item() || request.op == Op::Touch) || request.has_condition()
+}
+
+/// Whether two of `children` choose a server of the same pool, for example under two salts.
+pub(super) fn share_a_pool(children: &[Blueprint]) -> bool {
+    let mut used = BTreeSet::new();
+    children.iter().any(|child| {
+        let mut own = BTreeSet::new();
+        child.visit(&mut |_, effect| {
+            if let Effect::Pool { name, .. } = effect {
+                own.insert(name);
+            }
+        });
+        own.into_iter().any(|pool| !used.insert(pool))
+    })
+}
+
+/// Leaves out the children that lead to the same item as an earlier one. Its server would execute the write twice.
+pub(super) fn one_for_each_item(children: &[Handle], request: &Rc<OwnedRequest>) -> Rc<[Handle]> {
+    let mut known = Vec::new();
+    let is_new = |child: &&Handle| {
+        let explanation = Explanation::of(child, &request.into());
+        let places = explanation.places().iter();
+        let places = Vec::from_iter(places.map(|(server, key)| (server.address.clone(), key.clone())));
+        let is_new = places.is_empty() || !known.contains(&places);
+        known.push(places);
+        is_new
+    };
+    children.iter().filter(is_new).cloned().collect()
 }
 
 /// Sends the write to all `children`. `pick` selects which child's reply the client gets.
@@ -420,6 +451,24 @@ mod tests {
             let story = holding(["4", "4"]).play(&in_sync(), &[line]);
             assert_eq!(story.lines().count(), 3, "{story}");
         }
+    }
+
+    #[test]
+    fn a_server_behind_two_children_executes_a_write_once() {
+        let salted = |salt| {
+            format!(
+                r#"{{"type": "PoolRoute", "pool": "A", "hash": {{"hash_func": "Ch3", "salt": "{salt}"}}}}"#
+            )
+        };
+        let (one, other) = (salted("x"), salted("y"));
+        let tree = tree(&format!(
+            r#"{{"type": "AllSyncRoute", "children": [{one}, {other}]}}"#
+        ));
+        assert_eq!(outcome(&tree, &mut holding(["4", "-"]), "incr k 1~"), "5~ 5 -");
+        assert_eq!(
+            outcome(&tree, &mut holding(["-", "-"]), "add k 0 0 1~x~"),
+            "STORED~ x -"
+        );
     }
 
     #[test]

@@ -60,12 +60,14 @@ fn in_sync(children: Vec<Blueprint>) -> Blueprint {
 }
 
 fn blueprint(effect: Effect, children: Vec<Blueprint>, pick: Pick) -> Blueprint {
+    let may_coincide = agreement::share_a_pool(&children);
     Blueprint::new(effect, move |builder| {
         let children = builder.all(&children);
         Rc::new(AllRoute {
             has_other_region: children.iter().any(|child| child.is_other_region()),
             children: children.into(),
             pick,
+            may_coincide,
         })
     })
 }
@@ -74,6 +76,8 @@ struct AllRoute {
     children: Rc<[Handle]>,
     pick: Pick,
     has_other_region: bool,
+    /// Whether two children can lead to the same item.
+    may_coincide: bool,
 }
 
 impl AllRoute {
@@ -112,7 +116,11 @@ impl Route for AllRoute {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         if self.pick != Pick::Nobodys && agreement::is_needed(&RequestRef::from(&request)) {
-            return Box::pin(async move { agreement::send(&self.children, self.pick, &request, &cx).await });
+            let children = match self.may_coincide {
+                true => agreement::one_for_each_item(&self.children, &request),
+                false => Rc::clone(&self.children),
+            };
+            return Box::pin(async move { agreement::send(&children, self.pick, &request, &cx).await });
         }
         if self.has_other_region {
             return Box::pin(async move { self.with_other_regions(&request, &cx).await });
