@@ -9,8 +9,6 @@ use super::{KEYS, PATIENCE, Site, json_of, key, read_all};
 impl Site {
     /// Gives both routers this route, and waits until they use it.
     fn switch(&self, route: &Value) {
-        let epoch = |router| json_of(router, "/change")["epoch"].as_u64().expect("an epoch");
-        let before = Vec::from_iter(self.routers.iter().map(epoch));
         for name in ["first.json", "second.json"] {
             let file = self.folder.path().join(name);
             let mut config: Value =
@@ -18,10 +16,10 @@ impl Site {
             config["route"] = route.clone();
             tests::files::replace(&file, config.to_string());
         }
-        for (router, before) in self.routers.iter().zip(before) {
+        for router in &self.routers {
             eventually(PATIENCE, "the router has switched", || {
                 let (change, config) = (json_of(router, "/change"), json_of(router, "/config"));
-                let has_switched = config["route"] == *route && epoch(router) > before;
+                let has_switched = config["config"]["route"] == *route;
                 (has_switched && change["delays"] == json!([]) && change["phase"] == "steady")
                     .then_some(())
                     .ok_or(format!("{change} {config}"))

@@ -115,7 +115,9 @@ impl Route for AllRoute {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        if self.pick != Pick::Nobodys && agreement::is_needed(&RequestRef::from(&request)) {
+        // Another region holds other items, and gets only a purge.
+        let is_purge = self.has_other_region && !request.has_condition();
+        if self.pick != Pick::Nobodys && !is_purge && agreement::is_needed(&RequestRef::from(&request)) {
             let children = match self.may_coincide {
                 true => agreement::one_for_each_item(&self.children, &request),
                 false => Rc::clone(&self.children),
