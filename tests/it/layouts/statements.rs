@@ -144,11 +144,12 @@ fn routers_without_a_common_coordinator_say_no_as_a_note() {
     let looks_often = ["--rollout-time", "2s"];
     let site = Site::start(&json!("PoolRoute|A"), &looks_often);
     let third = third_router(&site, "PoolRoute|A", &looks_often, "without a common coordinator");
-    let (code, said) = crate::operator::hearth(&third, "status");
-    assert!(
-        code == 0 && said.contains("fresh: no, because the router"),
-        "{code} {said}"
-    );
+    tests::eventually(super::PATIENCE, "status has the note, and no problem", || {
+        let (code, said) = crate::operator::hearth(&third, "status");
+        (code == 0 && said.contains("fresh: no, because the router"))
+            .then_some(())
+            .ok_or(said)
+    });
 }
 
 #[test]
