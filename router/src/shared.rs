@@ -20,6 +20,7 @@ use servers::health::eject::Ejected;
 use tokio::sync::watch;
 
 use crate::counters::Registry;
+use crate::counters::pools::Pools;
 use crate::database::{Connect, Database};
 use crate::route::config::live_state::LiveState;
 use crate::route::pool::transition::MovingCounters;
@@ -177,6 +178,7 @@ pub(crate) struct Shared {
     /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,
+    pub pool_sums: Mutex<Pools>,
     /// The users that may log in. `None` if no login is required.
     pub users: Option<Users>,
     /// The configuration in use.

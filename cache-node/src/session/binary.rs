@@ -10,6 +10,7 @@ use protocol::{Exptime, Key, RequestLimits};
 use tracing::{Level, enabled, trace, warn};
 
 use super::observe::{Action, report, too_large};
+use super::stream::StreamRequest;
 use super::{Next, ServeOutcome, ServeState};
 use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
 use crate::stats;
@@ -193,6 +194,9 @@ impl BinarySession {
             }
             Command::Noop => encode::done(out, tag, 0),
             Command::Version => encode::text(out, tag, Reply::Ok, cx.node.config.version.as_bytes()),
+            Command::Stats { group: b"sizes" } => {
+                return Some(Next::ReplyStream(StreamRequest::BinarySizes(tag)));
+            }
             Command::Stats { group } => statistics(cx, tag, group, out),
             Command::Quit => {
                 if !tag.is_quiet() {

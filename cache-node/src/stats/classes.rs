@@ -60,7 +60,6 @@ pub(super) fn slabs(node: &Node, out: &mut BytesMut) {
             .line("total_chunks", store.items)
             .line("used_chunks", store.items)
             .zeros("free_chunks free_chunks_end")
-            .line("mem_requested", store.item_bytes)
             .line("get_hits", totals.get_hits)
             .line("cmd_set", totals.cmd_set)
             .line("delete_hits", totals.delete_hits)

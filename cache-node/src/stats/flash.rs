@@ -1,19 +1,17 @@
 //! Flash tier statistics under the names of memcached's extstore, so that existing tools can read them.
 
-use bytes::BytesMut;
-
 use super::lines::Lines;
 use crate::drives::Drives;
 
 /// The flash tier's write unit in bytes. Statistics report it as an extstore page.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// Writes the flash tier's statistics, for both `stats` and `stats extstore`.
-pub(super) fn flash(flash: &Drives, out: &mut BytesMut) {
+/// Writes the flash tier's part of the plain `stats`.
+pub(super) fn general(flash: &Drives, lines: &mut Lines<'_>) {
     let figures = flash.figures();
     let pages = figures.size_bytes / PAGE_BYTES;
     let used = figures.used_bytes.div_ceil(PAGE_BYTES).min(pages);
-    Lines::new(out)
+    lines
         .line("get_extstore", figures.reads)
         .line("get_aborted_extstore", figures.reads_refused + figures.reads_late)
         .zeros("get_oom_extstore recache_from_extstore")
@@ -40,7 +38,14 @@ pub(super) fn flash(flash: &Drives, out: &mut BytesMut) {
             figures.used_bytes.saturating_sub(figures.live_bytes),
         )
         .line("extstore_limit_maxbytes", figures.size_bytes)
-        .line("extstore_io_queue", figures.reads_waiting)
+        .line("extstore_io_queue", figures.reads_waiting);
+    own(flash, lines);
+}
+
+/// Writes the statistics that memcached lacks. They are also the reply to `stats extstore`.
+pub(super) fn own(flash: &Drives, lines: &mut Lines<'_>) {
+    let figures = flash.figures();
+    lines
         .line("hearth_flash_items_refused", figures.refused)
         .line("hearth_flash_write_errors", figures.write_errors)
         .line("hearth_flash_memory_bytes", figures.memory_bytes);

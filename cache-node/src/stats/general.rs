@@ -12,12 +12,24 @@ use crate::cpu::cpu_times;
 use crate::node::Node;
 use crate::store::StoreCounters;
 
-/// Writes the reply to a plain `stats` command, in memcached's order.
+/// The longest reply, without its `END`. collectd reads 4,096 bytes, and needs a zero byte behind them.
+const PLAIN_MAX_BYTES: usize = 4095 - "END\r\n".len();
+
+/// Writes the reply to a plain `stats` command. If large figures make it too long, it lacks the names that are always 0.
 pub(super) fn general(node: &Node, out: &mut BytesMut) {
+    let start = out.len();
+    write(node, Lines::new(out));
+    if out.len() - start > PLAIN_MAX_BYTES {
+        out.truncate(start);
+        write(node, Lines::new(out).without_zeros());
+    }
+}
+
+/// Writes the statistics in memcached's order.
+fn write(node: &Node, mut lines: Lines<'_>) {
     let totals = node.totals_since_reset();
     let ever = node.totals();
     let store = node.store.counters();
-    let mut lines = Lines::new(out);
     process(node, &mut lines);
     traffic(node, &totals, &store, &mut lines);
     background_work(node, &store, &mut lines);
@@ -32,7 +44,7 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
         }
     }
     if let Some(flash) = &node.flash {
-        super::flash::flash(flash, lines.out());
+        super::flash::general(flash, &mut lines);
     }
     // The following statistics are specific to Hearth and do not exist in memcached.
     if let Some(run) = node.identity.savers.last() {
@@ -135,6 +147,7 @@ fn items(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
         .line("bytes", store.item_bytes)
         .line("curr_items", node.items())
         .line("total_items", store.items_stored)
+        // memcached has it only in `stats slabs`. Routers read it here, also those of earlier releases.
         .line("total_malloced", store.used_bytes)
         .zeros("slab_global_page_pool");
     fields!(lines, store; expired_unfetched evicted_unfetched);

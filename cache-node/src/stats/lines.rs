@@ -17,26 +17,26 @@ pub(super) struct Lines<'o> {
     out: &'o mut BytesMut,
     /// The prefix of each name, such as `items:1:`, `1:` or a connection id.
     prefix: String,
+    has_zeros: bool,
 }
 
 impl<'o> Lines<'o> {
     pub(super) fn new(out: &'o mut BytesMut) -> Self {
-        Self {
-            out,
-            prefix: String::new(),
-        }
+        Self::with_prefix(out, "")
     }
 
     pub(super) fn with_prefix(out: &'o mut BytesMut, prefix: impl Display) -> Self {
         Self {
             out,
             prefix: prefix.to_string(),
+            has_zeros: true,
         }
     }
 
-    /// Returns the reply buffer, so that other code can append to it directly.
-    pub(super) fn out(&mut self) -> &mut BytesMut {
-        self.out
+    /// Makes [`Self::zeros`] write nothing.
+    pub(super) const fn without_zeros(mut self) -> Self {
+        self.has_zeros = false;
+        self
     }
 
     pub(super) fn line(&mut self, name: &str, value: impl Display) -> &mut Self {
@@ -55,8 +55,10 @@ impl<'o> Lines<'o> {
 
     /// Writes zero for each space-separated name. Used for memcached fields that do not apply here.
     pub(super) fn zeros(&mut self, names: &str) -> &mut Self {
-        for name in names.split(' ') {
-            self.line(name, 0);
+        if self.has_zeros {
+            for name in names.split(' ') {
+                self.line(name, 0);
+            }
         }
         self
     }

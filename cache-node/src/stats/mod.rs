@@ -27,7 +27,7 @@ pub(crate) fn group(node: &Node, name: &[u8], out: &mut BytesMut) -> bool {
         b"forecast" => forecast::forecast(node, out),
         b"extstore" => {
             if let Some(tier) = &node.flash {
-                flash::flash(tier, out);
+                flash::own(tier, &mut lines::Lines::new(out));
             }
         }
         _unknown => return false,

@@ -6,7 +6,10 @@ pub(crate) mod closed;
 pub(crate) mod hot_keys;
 pub(crate) mod large_keys;
 pub(crate) mod misses;
+pub(crate) mod of_servers;
+pub(crate) mod pools;
 pub(crate) mod prefixes;
+pub(crate) mod recent;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -15,8 +18,10 @@ use std::sync::{Arc, OnceLock};
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use large_keys::{Carried, LargeKeys};
 use misses::MissLog;
+use of_servers::OfServers;
 use parking_lot::Mutex;
 use prefixes::{ByPrefix, Prefixes};
+use recent::{Average, Rates};
 use servers::health::ServerState;
 use servers::health::eject::Seen;
 use servers::server::Server;
@@ -73,18 +78,25 @@ impl ByOp {
     }
 }
 
-/// Latency histograms by request class.
+/// The latency of one connection: histograms by request class, and averages with the windows of mcrouter.
 #[derive(Debug, Default)]
-pub(crate) struct ByFamily([Histogram; LatencyClass::ALL.len()]);
+pub(crate) struct ByFamily {
+    histograms: [Histogram; LatencyClass::ALL.len()],
+    pub recent: Average<16>,
+    /// All connections of a worker share it.
+    of_worker: Arc<Average<64>>,
+}
 
 impl ByFamily {
     #[inline]
     pub(crate) fn record(&self, family: LatencyClass, micros: u64) {
-        self.0[family.index()].record(micros);
+        self.histograms[family.index()].record(micros);
+        self.recent.record(micros);
+        self.of_worker.record(micros);
     }
 
     pub(crate) fn get(&self, family: LatencyClass) -> &Histogram {
-        &self.0[family.index()]
+        &self.histograms[family.index()]
     }
 }
 
@@ -282,8 +294,12 @@ pub(crate) struct Registry {
     /// It is set if the router has an admin server, which finds the reasons.
     pub misses: OnceLock<MissLog>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
-    /// The errors of the connections that were forgotten.
-    former_errors: ByError,
+    /// The errors and failures of the connections that were forgotten.
+    former: ServerCounters,
+    /// The recent reply time of each worker's servers, by the number of the worker.
+    durations: Mutex<BTreeMap<usize, Arc<Average<64>>>>,
+    pub rates: Mutex<Rates>,
+    pub of_servers: Mutex<OfServers>,
     /// The sums of the workers' counters at the last `stats reset`.
     at_reset: Mutex<WorkerCounters>,
 }
@@ -359,7 +375,9 @@ impl Registry {
         if let Some(found) = known.iter().find(|counted| counted.is(worker, lane, destination)) {
             return Arc::clone(&found.counters);
         }
-        let counters = Arc::new(ServerCounters::default());
+        let mut counters = ServerCounters::default();
+        counters.latency.of_worker = Arc::clone(self.durations.lock().entry(worker).or_default());
+        let counters = Arc::new(counters);
         known.push(ConnectionCounters {
             worker,
             lane,
@@ -392,8 +410,10 @@ impl Registry {
         let mut destinations = self.destinations.lock();
         if let Some(known) = destinations.get_mut(&destination.name) {
             for gone in known.extract_if(.., |counted| counted.is(worker, lane, destination)) {
-                let errors = self.former_errors.0.iter().zip(&gone.counters.errors.0);
+                let errors = self.former.errors.0.iter().zip(&gone.counters.errors.0);
                 errors.for_each(|(sum, count)| sum.add(count.get()));
+                self.former.failures.add(gone.counters.failures.get());
+                self.former.tkos.add(gone.counters.tkos.get());
             }
             if known.is_empty() {
                 destinations.remove(&destination.name);
@@ -401,14 +421,19 @@ impl Registry {
         }
     }
 
-    /// How often a request has failed with `error` at any server, also at one that has left.
-    pub(crate) fn errors_at_servers(&self, error: UpstreamError) -> u64 {
+    /// The sum of `errors`, `failures` or `tkos` over all servers, also those that have left.
+    pub(crate) fn failures_at_servers(&self, of: impl Fn(&ServerCounters) -> u64) -> u64 {
         let destinations = self.destinations.lock();
         let counts = destinations
             .values()
             .flatten()
-            .map(|counted| counted.counters.errors.get(error));
-        counts.sum::<u64>() + self.former_errors.get(error)
+            .map(|counted| of(&counted.counters));
+        counts.sum::<u64>() + of(&self.former)
+    }
+
+    /// The reply time of the servers in microseconds, over about the last 64 requests of each worker.
+    pub(crate) fn recent_duration_us(&self) -> u64 {
+        Average::mean(self.durations.lock().values().map(Arc::as_ref))
     }
 
     /// Returns the sum of one counter over all workers.

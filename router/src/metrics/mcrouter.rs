@@ -6,27 +6,24 @@ use service::metrics;
 
 use super::by::By;
 use crate::counters::ConnectionCounters;
+use crate::counters::recent::Rated;
 use crate::shared::Shared;
 use crate::stats;
+use crate::stats::results::Figures;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
-use crate::wire::request::Op;
 
 pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>) {
-    let up = shared.settings.started.elapsed().as_secs_f64().max(1.0);
-    let commands = Op::ALL.map(|op| (op.name(), shared.registry.sum(|worker| worker.requests.get(op))));
-    let results = Kind::ALL.map(|kind| {
-        (
-            kind.name(),
-            shared.registry.sum(|worker| worker.replies.get(kind)),
-        )
-    });
-    let (failed, requests) = (
-        stats::results::failed(&shared.registry),
-        stats::results::requests(&shared.registry),
-    );
+    let Figures {
+        commands,
+        replies: results,
+        failed,
+        requests,
+        failovers,
+    } = Figures::read(shared);
     let results = [&results[..], &failed].concat();
-    let rate = |&(name, count): &(&'static str, u64)| (name, count as f64 / up);
+    let total = |&(name, rated): &(&'static str, Rated)| (name, rated.count);
+    let rate = |&(name, rated): &(&'static str, Rated)| (name, rated.per_second);
     let is = |wanted: &[ServerState], name: &str| wanted.contains(&shared.registry.state(name));
     let count = |wanted: &[ServerState]| servers.groups.iter().filter(|(name, _)| is(wanted, name)).count();
     let only = |wanted: ServerState| {
@@ -45,32 +42,32 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
     metrics! { page;
         gauge "mcrouter_up" = 1, "Always 1 while the router runs";
         gauge "mcrouter_clients" = shared.registry.sum(|worker| worker.connections_open.get()), "Open client connections";
-        counter "mcrouter_command_count" by "cmd" = commands, "Requests of clients, by command";
-        gauge "mcrouter_commands" by "cmd" = commands.map(|(name, count)| (name, count as f64 / up)),
-            "Requests of clients per second, by command. Average since the start";
-        counter "mcrouter_result_count" by "reply" = results.iter().copied(),
+        counter "mcrouter_command_count" by "cmd" = commands.iter().map(total), "Requests of clients, by command";
+        gauge "mcrouter_commands" by "cmd" = commands.iter().map(rate),
+            "Requests of clients per second, by command. Average of the last 4 minutes";
+        counter "mcrouter_result_count" by "reply" = results.iter().map(total),
             "Replies to clients by result, and requests that have failed at a server. The result `error` is the sum of all errors";
         gauge "mcrouter_results" by "reply" = results.iter().map(rate),
-            "Replies and failed requests per second, by result. Average since the start";
-        counter "mcrouter_result_all_count" by "reply" = failed, "Requests that have failed at a server, by result";
+            "Replies and failed requests per second, by result. Average of the last 4 minutes";
+        counter "mcrouter_result_all_count" by "reply" = failed.iter().map(total), "Requests that have failed at a server, by result";
         gauge "mcrouter_result_all" by "reply" = failed.iter().map(rate),
-            "Requests per second that have failed at a server, by result. Average since the start";
-        counter "mcrouter_request_count" by "type" = requests,
+            "Requests per second that have failed at a server, by result. Average of the last 4 minutes";
+        counter "mcrouter_request_count" by "type" = requests.iter().map(total),
             "Requests of clients that were sent on, that were answered, and that have ended in success or in an error";
         gauge "mcrouter_request" by "type" = requests.iter().map(rate),
-            "Requests of clients per second that were sent on, answered, successful or failed. Average since the start";
+            "Requests of clients per second that were sent on, answered, successful or failed. Average of the last 4 minutes";
         counter "mcrouter_asynclog_requests" = shared.invalidations.enqueued(),
             "Deletes that a server missed. The router sends them when the server is back";
-        counter "mcrouter_result_failover" by "reply" =
-            [("all", shared.registry.sum(|worker| worker.failovers.get()))], "Requests that were sent to another server after an error";
+        counter "mcrouter_result_failover" by "reply" = failovers.iter().map(total),
+            "Requests that were sent to another server after an error";
         gauge "mcrouter_servers" by "state" = [
             ("new", count(&[ServerState::New])),
             ("up", count(&[ServerState::Up])),
             ("closed", count(&[ServerState::Closed])),
             ("down", count(&[ServerState::SoftTko, ServerState::HardTko])),
         ], "Servers, by state";
-        gauge "mcrouter_duration_us" = stats::totals(&all).quantile(0.5),
-            "Median reply time of all servers since the start";
+        gauge "mcrouter_duration_us" = shared.registry.recent_duration_us(),
+            "Reply time of all servers. Moving average of about 64 requests of each thread";
         gauge "mcrouter_proxy_reqs_processing" = all.iter().map(|c| c.counters.inflight()).sum::<u64>(),
             "Requests that wait for a server's reply";
         gauge "mcrouter_proxy_reqs_waiting" = shared.registry.sum(|worker| worker.suspended_requests.get()),
@@ -102,8 +99,8 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         gauge "mcrouter_server_memcached_remote_error_count" by "server" =
             servers.sum(|c| c.counters.replies.get(Kind::ServerError)), "Errors returned by this server";
         gauge "mcrouter_server_duration_us" by "server" =
-            servers.groups.iter().map(|(name, counted)| (*name, stats::totals(counted).mean())),
-            "Average reply time since the start";
+            servers.groups.iter().map(|(name, counted)| (*name, stats::recent_duration_us(counted))),
+            "Reply time of this server. Moving average of about 16 requests of each connection";
         gauge "mcrouter_server_memcached_soft_tko" by "server" = only(ServerState::SoftTko), "1 while the server is marked down after timeouts";
         gauge "mcrouter_server_memcached_hard_tko" by "server" = only(ServerState::HardTko),
             "1 while the server is marked down because it refuses connections";

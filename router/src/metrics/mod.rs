@@ -72,10 +72,10 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
         label: "server",
         groups: servers.collect(),
     };
-    pools::pools(&mut page, shared, &destinations);
+    let with_zones = pools::pools(&mut page, shared, &destinations);
     servers::servers(&mut page, shared, &servers);
     invalidations::invalidations(&mut page, shared);
-    copies::copies(&mut page, shared);
+    copies::copies(&mut page, shared, &with_zones);
     regions::regions(&mut page, shared);
     cluster::cluster(&mut page, shared);
     database::database(&mut page, shared);

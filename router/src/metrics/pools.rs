@@ -5,54 +5,70 @@ use service::exposition::Exposition;
 use service::metrics;
 
 use super::Destinations;
-use super::by::By;
 use super::latency::histogram;
-use crate::counters::ConnectionCounters;
-use crate::route::pool::checked::PoolView;
+use crate::counters::pools::{Member, PoolSums};
 use crate::shared::Shared;
-use crate::stats;
+use crate::stats::zones::{has_zones, members};
 use crate::wire::reply::Kind;
 use crate::wire::request::LatencyClass;
 
-pub(super) fn pools(page: &mut Exposition, shared: &Shared, destinations: &Destinations) {
+/// Returns the sums of the pools that have zones.
+pub(super) fn pools(
+    page: &mut Exposition,
+    shared: &Shared,
+    destinations: &Destinations,
+) -> Vec<(String, PoolSums)> {
     let config = shared.config.load();
-    let of_each = config
-        .pools
-        .iter()
-        .map(|view| (view.pool.name.as_str(), of_pool(view, destinations)));
-    let pools = By {
-        label: "pool",
-        groups: of_each.collect(),
+    let of_each = config.pools.iter();
+    let of_each =
+        Vec::from_iter(of_each.map(|view| (view.pool.name.as_str(), members(view, &config, destinations))));
+    let inflight = |members: &[Member]| {
+        members
+            .iter()
+            .map(|(counters, _)| counters.inflight())
+            .sum::<u64>()
     };
+    let inflight = Vec::from_iter(of_each.iter().map(|(pool, members)| (*pool, inflight(members))));
+    let pools = shared.pool_sums.lock().read(of_each);
+    let each = |of: fn(&PoolSums) -> u64| pools.iter().map(move |(pool, sums)| (*pool, of(sums)));
     metrics! { page;
-        counter "router_pool_requests_total" by "pool" = pools.sum(|c| c.counters.requests.get()),
-            "Requests for the servers of a pool";
-        gauge "router_pool_inflight" by "pool" = pools.sum(|c| c.counters.inflight()),
-            "Requests that wait for a reply of the pool's servers";
-        counter "router_pool_errors_total" by "pool" = pools.sum(|c| c.counters.errors.total()),
+        counter "router_pool_requests_total" by "pool" = each(|sums| sums.requests), "Requests for the servers of a pool";
+        gauge "router_pool_inflight" by "pool" = inflight, "Requests that wait for a reply of the pool's servers";
+        counter "router_pool_errors_total" by "pool" = each(|sums| sums.errors),
             "Requests that the servers of a pool did not answer";
     }
-    pools.split(
-        page,
-        (
-            "router_pool_replies_total",
-            "Replies of a pool's servers, by kind",
-        ),
-        ("reply", &Kind::ALL, Kind::name),
-        |c, kind| c.counters.replies.get(kind),
+    page.metric(
+        "router_pool_replies_total",
+        "counter",
+        "Replies of a pool's servers, by kind",
     );
+    for kind in Kind::ALL {
+        for (pool, sums) in &pools {
+            page.record(
+                &[("pool", pool), ("reply", kind.name())],
+                sums.replies[kind.index()],
+            );
+        }
+    }
     page.metric(
         "router_pool_reply_seconds",
         "histogram",
         "Time from a request to the reply of the pool's server, by command. It includes the time in the queue",
     );
-    for (pool, counted) in &pools.groups {
+    for (pool, sums) in &pools {
         for family in LatencyClass::ALL {
             let labels = [("pool", *pool), ("op", family.name())];
-            let totals = stats::totals_of(counted, family);
-            histogram(page, "router_pool_reply_seconds", &labels, &totals);
+            histogram(
+                page,
+                "router_pool_reply_seconds",
+                &labels,
+                &sums.latency[family.index()],
+            );
         }
     }
+    let zoned = pools.into_iter().zip(config.pools.iter());
+    let zoned = zoned.filter(|(_, view)| has_zones(view, &config));
+    zoned.map(|((pool, sums), _)| (pool.to_owned(), sums)).collect()
 }
 
 /// Adds the number of servers that each pool needs. NaN stands for a pool without an estimate.
@@ -62,12 +78,4 @@ pub(crate) fn servers_needed(page: &mut Exposition, pools: &[(String, f64)]) {
         gauge "router_pool_servers_needed" by "pool" = needed,
             "Fewest servers with at most 5 % more misses than twice the pool's memory would have. It rises at once, and falls after --scale-down-after. NaN unless the pool is sharded and its servers are cache-nodes with --admin";
     }
-}
-
-fn of_pool<'a>(view: &PoolView, destinations: &'a Destinations) -> Vec<&'a ConnectionCounters> {
-    destinations
-        .iter()
-        .flat_map(|(_, counted)| counted)
-        .filter(|counted| view.pool.servers.contains(&counted.destination))
-        .collect()
 }

@@ -125,6 +125,7 @@ impl Checked {
             terms: terms.clone(),
             live: self.live,
             registry: Arc::default(),
+            pool_sums: Mutex::default(),
             users: self.users,
             config: ArcSwap::from_pointee(config),
             status: Mutex::new(self.status),

@@ -15,7 +15,9 @@ use tracing::warn;
 use super::running::{Signals, Stop};
 use crate::admin::{self, Admin};
 use crate::control::{ConfigFile, Control, Driver};
+use crate::counters::recent::SAMPLE_EVERY;
 use crate::shared::Shared;
+use crate::stats::results::Figures;
 use crate::worker::common::Common;
 
 /// The background thread's inputs.
@@ -88,6 +90,7 @@ impl Background {
         if self.shared.cluster.is_none() {
             host::spawn(compare_lists(Arc::clone(&self.shared)));
         }
+        host::spawn(sample_rates(Arc::clone(&self.shared)));
         if let Some(pause) = self.config_poll {
             host::spawn(watch_files(control.clone(), pause.max(POLL_MIN)));
         }
@@ -147,6 +150,13 @@ async fn compare_lists(shared: Arc<Shared>) {
         // Jitter, so that routers do not always compare in the same order.
         let share = rand::random_range(0.7..1.3);
         tokio::time::sleep(pause(COMPARISON_TICK).mul_f64(share)).await;
+    }
+}
+
+async fn sample_rates(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(SAMPLE_EVERY).await;
+        Figures::read(&shared);
     }
 }
 

@@ -12,6 +12,7 @@ use servers::health::ServerState;
 use service::histogram::Totals;
 
 use crate::args::FlushPolicy;
+use crate::counters::recent::Average;
 use crate::counters::{ConnectionCounters, ServerCounters, WORKER_COUNTERS, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -19,6 +20,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
 use process::Process;
+use results::Figures;
 
 /// The `stats` fields that are summed over all servers.
 pub(crate) const OF_SERVERS: [&str; 8] = [
@@ -32,7 +34,7 @@ pub(crate) const OF_SERVERS: [&str; 8] = [
     "evicted_unfetched",
 ];
 
-type Stats = Vec<(String, String)>;
+pub(crate) type Stats = Vec<(String, String)>;
 
 /// Appends `name = value` pairs to a list of statistics.
 macro_rules! tell {
@@ -46,7 +48,7 @@ fn seconds(time: Duration) -> String {
     format!("{}.{:06}", time.as_secs(), time.subsec_micros())
 }
 
-/// Builds the reply to the plain `stats` command.
+/// Builds the reply to the plain `stats` command. The fields [`OF_SERVERS`] are still 0.
 pub(crate) fn general(shared: &Shared) -> Stats {
     let mut stats = Vec::new();
     let process = Process::read();
@@ -93,26 +95,48 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     let failed = shared.registry.since_reset(|worker| worker.failures.total());
     tell! { stats; "result_error_count" = refusals.iter().sum::<u64>() + failed; }
     stats.extend(errors(shared));
-    for_exporter(&mut stats, shared);
+    // It comes last, because a reply that is too long is cut at the end.
+    if let Some(error) = &shared.status.lock().last_error {
+        tell! { stats; "config_last_error" = error.replace(['\r', '\n'], " "); }
+    }
     stats
 }
 
-/// Adds the results and requests that mcrouter_exporter reads, unless `stats` has a figure of that name.
-#[expect(clippy::cast_precision_loss, reason = "a rate")]
-fn for_exporter(stats: &mut Stats, shared: &Shared) {
-    let seconds = shared.settings.started.elapsed().as_secs_f64().max(1.0);
-    let failed = results::failed(&shared.registry).into_iter();
-    let failed =
-        failed.flat_map(|(result, count)| ["", "_all"].map(|all| (format!("result_{result}{all}"), count)));
-    let requests =
-        results::requests(&shared.registry).map(|(kind, count)| (format!("request_{kind}"), count));
-    for (name, count) in failed.chain(requests) {
-        let counter = format!("{name}_count");
-        stats.push((name, format!("{:.3}", count as f64 / seconds)));
-        if stats.iter().all(|(known, _)| *known != counter) {
-            stats.push((counter, count.to_string()));
+/// The same with all that mcrouter_exporter reads. As in mcrouter, `NAME` is a rate here, and `NAME_count` its counter.
+/// That also holds for `cmd_get`, which is a counter in memcached's group.
+pub(crate) fn for_mcrouter(shared: &Shared) -> Stats {
+    let mut stats = general(shared);
+    let figures = Figures::read(shared);
+    for (prefix, list, suffix) in [
+        ("cmd", &figures.commands, ""),
+        ("result", &figures.failed, ""),
+        ("result", &figures.failed, "_all"),
+        ("request", &figures.requests, ""),
+        ("failover", &figures.failovers, ""),
+    ] {
+        for (name, rated) in list {
+            let (rate, counter) = (
+                format!("{prefix}_{name}{suffix}"),
+                format!("{prefix}_{name}{suffix}_count"),
+            );
+            stats.retain(|(known, _)| *known != rate);
+            stats.push((rate, format!("{:.3}", rated.per_second)));
+            if stats.iter().all(|(known, _)| *known != counter) {
+                stats.push((counter, rated.count.to_string()));
+            }
         }
     }
+    stats
+}
+
+/// Builds the reply to `stats all`.
+pub(crate) fn all(shared: &Shared) -> Stats {
+    [
+        for_mcrouter(shared),
+        settings(shared),
+        servers(shared, ServerFilter::All),
+    ]
+    .concat()
 }
 
 /// Builds the reply to `stats cmd-error`: the number of failed requests for each kind of error.
@@ -151,9 +175,9 @@ fn fleet(stats: &mut Stats, shared: &Shared) {
     let states: Vec<ServerState> = states.collect();
     let count = |wanted: &[ServerState]| states.iter().filter(|state| wanted.contains(state)).count();
     let down = count(&[ServerState::SoftTko, ServerState::HardTko]);
-    let counted: Vec<&ConnectionCounters> = destinations.iter().flat_map(|(_, counted)| counted).collect();
-    let over = |of: fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
-    let inflight = over(ServerCounters::inflight);
+    let counted = destinations.iter().flat_map(|(_, counted)| counted);
+    let inflight: u64 = counted.map(|counted| counted.counters.inflight()).sum();
+    let ever = |of: fn(&ServerCounters) -> u64| shared.registry.failures_at_servers(of);
     let (leases_kept, leases_redirected) = shared.live.leases.counts();
     tell! { stats;
         "config_age" = clock::unix().as_secs().saturating_sub(status.last_success_unix);
@@ -174,24 +198,26 @@ fn fleet(stats: &mut Stats, shared: &Shared) {
         "proxy_reqs_processing" = inflight;
         "lease_tokens_kept" = leases_kept;
         "redirected_lease_set_count" = leases_redirected;
-        "duration_us" = totals(&counted).quantile(0.5);
+        "duration_us" = shared.registry.recent_duration_us();
         "proxy_backend_total" = states.len();
-        "proxy_conn_requests" = over(|c| c.requests.get());
+        "proxy_conn_requests" = shared.registry.sum(|worker| Op::ALL.map(|op| worker.requests.get(op)).iter().sum());
         "proxy_conn_oom" = 0;
         "proxy_req_active" = inflight;
         "proxy_config_reloads" = config.epoch;
         "proxy_config_reload_fails" = status.failures;
         "proxy_config_cron_runs" = 0;
         "proxy_config_cron_fails" = 0;
-        "proxy_backend_marked_bad" = down;
-        "proxy_backend_failed" = over(|c| c.tkos.get());
-        "proxy_request_failed_depth" = over(|c| c.errors.get(UpstreamError::Busy));
+        "proxy_backend_marked_bad" = ever(|server| server.tkos.get());
+        "proxy_backend_failed" = ever(|server| server.failures.get());
+        "proxy_request_failed_depth" = ever(|server| server.errors.get(UpstreamError::Busy));
         "round_robin_fallback" = 0;
         "unexpected_napi_ids" = 0;
     }
-    if let Some(error) = &status.last_error {
-        tell! { stats; "config_last_error" = error.replace(['\r', '\n'], " "); }
-    }
+}
+
+/// The reply time of one server in microseconds, over about the last 16 requests of each connection.
+pub(crate) fn recent_duration_us(counted: &[&ConnectionCounters]) -> u64 {
+    Average::mean(counted.iter().map(|counted| &counted.counters.latency.recent))
 }
 
 /// Merges the latency histograms of several server connections.
@@ -201,15 +227,6 @@ pub(crate) fn totals(counted: &[&ConnectionCounters]) -> Totals {
         for counted in counted {
             counted.counters.latency.get(family).add_to(&mut totals);
         }
-    }
-    totals
-}
-
-/// The combined latency histogram for one class of operations.
-pub(crate) fn totals_of(counted: &[&ConnectionCounters], family: LatencyClass) -> Totals {
-    let mut totals = Totals::default();
-    for counted in counted {
-        counted.counters.latency.get(family).add_to(&mut totals);
     }
     totals
 }
@@ -239,7 +256,7 @@ pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
             } else {
                 ""
             },
-            latencies.mean(),
+            recent_duration_us(&counted),
             latencies.quantile(0.99),
             state.name(),
         );

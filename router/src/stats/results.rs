@@ -1,6 +1,8 @@
-//! The failed results and the sums of requests, under the names that mcrouter_exporter reads.
+//! The requests and their results, under the names that mcrouter_exporter reads. Each has a count and a rate.
 
+use crate::counters::recent::Rated;
 use crate::counters::{Registry, WorkerCounters};
+use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::Op;
@@ -18,6 +20,49 @@ const RESULTS: [&str; 7] = [
 
 const ERROR_REPLIES: [Kind; 3] = [Kind::UnknownCommand, Kind::ClientError, Kind::ServerError];
 
+/// Figures by name.
+pub(crate) type Named = Vec<(&'static str, Rated)>;
+
+pub(crate) struct Figures {
+    pub commands: Named,
+    pub replies: Named,
+    pub failed: Named,
+    pub requests: Named,
+    pub failovers: Named,
+}
+
+impl Figures {
+    /// Reads the counters. Each reading is also a sample for later rates.
+    pub(crate) fn read(shared: &Shared) -> Self {
+        let registry = &shared.registry;
+        let commands = Op::ALL.map(|op| (op.name(), registry.sum(|worker| worker.requests.get(op))));
+        let replies = Kind::ALL.map(|kind| (kind.name(), registry.sum(|worker| worker.replies.get(kind))));
+        let failovers = [("all", registry.sum(|worker| worker.failovers.get()))];
+        let lists: [&[_]; 5] = [
+            &commands,
+            &replies,
+            &failed(registry),
+            &requests(registry),
+            &failovers,
+        ];
+        let counts = lists.into_iter().flatten().map(|(_, count)| *count);
+        let rated = registry
+            .rates
+            .lock()
+            .note(shared.settings.started.elapsed(), counts);
+        let mut rated = rated.into_iter();
+        let [commands, replies, failed, requests, failovers] =
+            lists.map(|list| list.iter().map(|(name, _)| *name).zip(&mut rated).collect());
+        Self {
+            commands,
+            replies,
+            failed,
+            requests,
+            failovers,
+        }
+    }
+}
+
 fn result_of(error: UpstreamError) -> &'static str {
     use UpstreamError::{Busy, Closed, Connect, Drained, Enqueued, Late, Timeout, Tko};
     match error {
@@ -34,11 +79,11 @@ fn error_replies(worker: &WorkerCounters) -> u64 {
 }
 
 /// The requests with each failed result. As in mcrouter, a failure at a server counts even if another one has answered.
-pub(crate) fn failed(registry: &Registry) -> [(&'static str, u64); 7] {
+fn failed(registry: &Registry) -> [(&'static str, u64); 7] {
     // Some requests fail before they have a server.
     let count = |error| {
         registry
-            .errors_at_servers(error)
+            .failures_at_servers(|server| server.errors.get(error))
             .max(registry.sum(|worker| worker.failures.get(error)))
     };
     let counts = UpstreamError::ALL.map(|error| (result_of(error), count(error)));
@@ -54,7 +99,7 @@ pub(crate) fn failed(registry: &Registry) -> [(&'static str, u64); 7] {
 }
 
 /// The requests of clients that were sent on, and those that have ended with an error, with any reply, and well.
-pub(crate) fn requests(registry: &Registry) -> [(&'static str, u64); 4] {
+fn requests(registry: &Registry) -> [(&'static str, u64); 4] {
     let sent = registry.sum(|worker| Op::ALL.map(|op| worker.requests.get(op)).iter().sum());
     let errors = registry.sum(|worker| worker.failures.total() + error_replies(worker));
     // Each key of a get counts as a request. A get that has failed may have been answered as a miss.

@@ -1,8 +1,11 @@
 //! Sums the traffic of a pool by whether it leaves the router's zone.
 
+use std::sync::Arc;
+
 use serde::Serialize;
 
-use crate::counters::Registry;
+use crate::counters::pools::{Member, PoolSums, Zone};
+use crate::counters::{ConnectionCounters, Registry};
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
@@ -13,24 +16,41 @@ pub(crate) struct Traffic {
     pub cross_zone_bytes: u64,
 }
 
+/// Whether the router and some servers of a pool have zones.
+pub(crate) fn has_zones(view: &PoolView, config: &Config) -> bool {
+    config.zone.is_some() && view.pool.zones.iter().any(Option::is_some)
+}
+
+/// The connections to the servers of a pool.
+pub(crate) fn members(
+    view: &PoolView,
+    config: &Config,
+    destinations: &[(String, Vec<ConnectionCounters>)],
+) -> Vec<Member> {
+    let member = |counted: &ConnectionCounters| {
+        let place = (view.pool.servers.iter()).position(|server| *server == counted.destination)?;
+        let zone = view.pool.zones.get(place).and_then(Option::as_ref);
+        let zone = match config.zone.as_ref().zip(zone) {
+            Some((own, zone)) if own == zone => Zone::Same,
+            Some(_) => Zone::Other,
+            None => Zone::Unknown,
+        };
+        Some((Arc::clone(&counted.counters), zone))
+    };
+    let connections = destinations.iter().flat_map(|(_, counted)| counted);
+    connections.filter_map(member).collect()
+}
+
 impl Traffic {
     /// Sums the bytes exchanged with a pool's servers inside and outside the router's zone. Returns `None`
     /// unless the router and some of those servers have zones.
     pub(crate) fn of(view: &PoolView, config: &Config, registry: &Registry) -> Option<Self> {
-        let own = config.zone.as_ref()?;
-        view.pool.zones.iter().flatten().next()?;
-        let mut traffic = Self::default();
-        for counted in registry.destinations().iter().flat_map(|(_, counted)| counted) {
-            let mut servers = view.pool.servers.iter().zip(&view.pool.zones);
-            let Some((_, Some(zone))) = servers.find(|(server, _)| **server == counted.destination) else {
-                continue;
-            };
-            let sum = match zone == own {
-                true => &mut traffic.same_zone_bytes,
-                false => &mut traffic.cross_zone_bytes,
-            };
-            *sum += counted.counters.bytes_read.get() + counted.counters.bytes_written.get();
-        }
-        Some(traffic)
+        has_zones(view, config).then(|| {
+            let sums = PoolSums::default().with(&members(view, config, &registry.destinations()));
+            Self {
+                same_zone_bytes: sums.same_zone_bytes,
+                cross_zone_bytes: sums.cross_zone_bytes,
+            }
+        })
     }
 }

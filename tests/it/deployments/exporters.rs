@@ -1,11 +1,12 @@
 //! The router provides the `stats` that prometheus/memcached_exporter and mcrouter_exporter read. The
 //! `dashboards` module tests the dashboards made for these exporters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tests::cluster::{Cluster, Layout};
 use tests::process::Program;
-use tests::scrape;
+use tests::{eventually, scrape};
 
 use crate::cli_and_metrics::EXPORTER_STATS;
 
@@ -51,6 +52,32 @@ fn exporters_of_memcached_and_mcrouter_read_a_router() {
                 "{server}: no {name} in {found}"
             );
         }
+    }
+}
+
+/// memcached_exporter 0.16 reports nothing if a series exists twice, and reports the server as down if a class lacks
+/// the counts from which it computes the sets.
+#[test]
+fn memcached_exporter_finds_each_series_of_a_class_once() {
+    let routed = Cluster::routed(
+        Layout::Sharded,
+        Program::CacheNode,
+        2,
+        &["--server-timeout", "30s"],
+    );
+    for cluster in [Cluster::single(Program::CacheNode, &[]), routed] {
+        let mut client = cluster.client();
+        client.set("k", "v");
+        let (items, slabs) = eventually(Duration::from_secs(30), "the class is listed", || {
+            let (items, slabs) = (client.stats("items"), client.stats("slabs"));
+            let is_listed = !items.is_empty() && slabs.len() > 2;
+            is_listed.then_some((items, slabs)).ok_or_else(String::new)
+        });
+        all_numbers(&items, "items:1:number items:1:age items:1:mem_requested");
+        all_numbers(&slabs, "1:cmd_set 1:cas_hits 1:cas_badval total_malloced");
+        let names = items.keys().chain(slabs.keys());
+        let series = Vec::from_iter(names.map(|name| name.trim_start_matches("items:")));
+        assert_eq!(BTreeSet::from_iter(&series).len(), series.len(), "{series:?}");
     }
 }
 

@@ -2,10 +2,12 @@
 //! tested with its real client, against a node and through a router. The `clients` module covers Rails, Dalli
 //! and the plain client libraries.
 
+mod agents;
 mod containers;
 mod exporters;
 mod kubernetes;
 mod names;
+mod statistics;
 
 use tests::{
     cluster::{Cluster, Layout},

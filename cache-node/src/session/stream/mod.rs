@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Waker};
 
 use bytes::BytesMut;
+use protocol::binary::{self, Tag};
 use protocol::encode::response as reply;
 use tokio::sync::oneshot;
 
@@ -42,6 +43,8 @@ pub(crate) enum StreamRequest {
     Prefixes,
     /// A histogram of item sizes (`stats sizes`).
     Sizes,
+    /// The same in the binary protocol.
+    BinarySizes(Tag),
     /// A stream of events that runs until the client disconnects (`watch`).
     Watch(EventKinds),
 }
@@ -124,8 +127,15 @@ impl<'n> ReplyStream<'n> {
             }
             (StreamRequest::Prefixes, _) => Ok(Self::Prefixes(None)),
             (StreamRequest::Sizes, _) => Scan::begin(node, 0)
-                .map(|walk| Self::Sizes(Sizes::new(walk)))
+                .map(|walk| Self::Sizes(Sizes::new(walk, None)))
                 .ok_or(TOO_MANY_SCANS),
+            (StreamRequest::BinarySizes(tag), _) => {
+                let walk = Scan::begin(node, 0);
+                if walk.is_none() {
+                    binary::encode::error(out, tag, binary::Status::OutOfMemory);
+                }
+                return walk.map(|walk| Self::Sizes(Sizes::new(walk, Some(tag))));
+            }
             (StreamRequest::Watch(classes), _) => match node.watchers.subscribe(classes) {
                 Some(subscription) => {
                     out.extend_from_slice(reply::OK);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use bytes::BytesMut;
+use protocol::binary::{Tag, encode};
 
 use super::{Scan, StreamProgress};
 use crate::node::Node;
@@ -18,16 +19,18 @@ const LINES_AT_ONCE: usize = 256;
 pub(crate) struct Sizes {
     walk: Scan,
     counts: BTreeMap<u32, u64>,
+    /// The request, if it came in the binary protocol.
+    binary: Option<Tag>,
 }
 
 impl Sizes {
-    pub(super) fn new(walk: Scan) -> Self {
+    pub(super) fn new(walk: Scan, binary: Option<Tag>) -> Self {
         let counts = BTreeMap::new();
-        Self { walk, counts }
+        Self { walk, counts, binary }
     }
 
     pub(super) fn go_on(&mut self, node: &Node, out: &mut BytesMut) -> StreamProgress {
-        let Self { walk, counts } = self;
+        let Self { walk, counts, binary } = self;
         let more = walk.go_on(
             node,
             counts,
@@ -40,12 +43,21 @@ impl Sizes {
             return StreamProgress::More;
         }
         for (steps, count) in std::iter::from_fn(|| counts.pop_first()).take(LINES_AT_ONCE) {
-            // Writing to memory cannot fail.
-            let _infallible = write!(
-                out,
-                "STAT {} {count}\r\n",
-                u64::from(steps) * u64::from(STEP_BYTES)
-            );
+            let size = u64::from(steps) * u64::from(STEP_BYTES);
+            match *binary {
+                Some(tag) => encode::stat(
+                    out,
+                    tag,
+                    size.to_string().as_bytes(),
+                    count.to_string().as_bytes(),
+                ),
+                // Writing to memory cannot fail.
+                None => _ = write!(out, "STAT {size} {count}\r\n"),
+            }
+        }
+        if let Some(tag) = binary.filter(|_| counts.is_empty()) {
+            encode::done(out, tag, 0);
+            return StreamProgress::Done;
         }
         StreamProgress::or_end(!counts.is_empty(), out)
     }

@@ -113,7 +113,7 @@ fn the_exporter_finds_its_fields_in_every_group_and_no_counter_below_zero() {
             " slabs",
             "1:",
             "get_hits delete_hits incr_hits decr_hits cas_hits touch_hits cas_badval cmd_set chunk_size chunks_per_page \
-             total_pages total_chunks used_chunks free_chunks free_chunks_end mem_requested",
+             total_pages total_chunks used_chunks free_chunks free_chunks_end",
         ),
         (
             " settings",
@@ -131,6 +131,18 @@ fn the_exporter_finds_its_fields_in_every_group_and_no_counter_below_zero() {
         let word = value(&stats(&mut talk, " settings"), name);
         assert!(word == "yes" || word == "no", "{name} = {word}");
     }
+}
+
+#[test]
+fn plain_stats_that_would_outgrow_4096_bytes_lack_only_names_that_are_always_zero() {
+    let usual = stats(&mut Talk::new(), "");
+    // It stands in for the lines of flash, TLS and restarts, and for large figures.
+    let mut talk = Talk::with(|config| config.version = "1".repeat(2000));
+    assert!(talk.send(b"stats\r\n").0.len() < 4096);
+    let kept = stats(&mut talk, "");
+    let is_kept = |name: &str| kept.iter().any(|(kept, _)| kept == name);
+    assert!(is_kept("evictions") && !is_kept("slabs_moved"));
+    assert!(usual.iter().all(|(name, value)| is_kept(name) || value == "0"));
 }
 
 #[test]
@@ -160,7 +172,6 @@ fn classes_appear_with_the_first_item() {
         "used_chunks",
         "free_chunks",
         "free_chunks_end",
-        "mem_requested",
         "cmd_set",
         "cas_hits",
         "cas_badval",

@@ -13,13 +13,13 @@ use servers::server::Server;
 
 use super::merged_stats;
 use super::routers::Reach;
+use super::server_stats::{Asked, ServerStats};
 use crate::net::ready::{SocketWaker, Token};
 use crate::route::engine::task::{TaskContext, join_all};
 use crate::route::engine::{Answer, Explanation, Handle, walk};
 use crate::route::engine::{Route, RouteContext, Step, Tried};
 use crate::route::handles::all::worst;
 use crate::route::pool::server;
-use crate::stats;
 use crate::upstream::ServerConnection;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ReplyTo, ServerId};
@@ -43,30 +43,29 @@ pub(super) enum Merge {
     Order,
     /// Merge the servers' statistics into one list.
     Lists,
-    /// Return the router's own statistics, with the servers' totals filled in.
-    General(Vec<(String, String)>),
 }
 
 impl Core {
     /// Whether the reply to `stats GROUP` comes from the servers.
     pub(super) fn asks_servers(&self, group: &[u8]) -> bool {
         let is_forbidden = self.settings.defaults.only_gets && merged_stats::changes_servers(group);
-        group.is_empty() || merged_stats::is_of_servers(group) && !is_forbidden
+        Asked::of(group).is_some() || merged_stats::is_of_servers(group) && !is_forbidden
     }
 
     /// Handles `stats` and the stats groups that need data from the servers.
     pub(super) fn stats_of_servers(&mut self, id: ClientId, group: &[u8], to: ReplyTo) {
-        let merge = if group.is_empty() {
-            Merge::General(stats::general(&self.shared))
-        } else {
-            Merge::Lists
-        };
         let reach = self.reach(id);
-        let servers = match merged_stats::is_slow(group) {
-            true => self.every_server_aside(reach),
-            false => self.every_server(reach),
+        let Some(asked) = Asked::of(group) else {
+            // A server may need long for the other groups, because it walks its items or connections.
+            let servers = self.every_server_aside(reach);
+            return self.ask_each(id, OwnedRequest::stats(group), (servers, Merge::Lists), to);
         };
-        self.ask_each(id, OwnedRequest::stats(group), (servers, merge), to);
+        let servers = self.connections(reach).map(|(id, upstream)| {
+            let server = &upstream.destination;
+            (server.address.to_string(), self.over(id, server, reach))
+        });
+        let route: Handle = Rc::new(ServerStats::new(asked, servers.collect(), &self.shared));
+        self.begin_for(id, &route, asked.request(), to);
     }
 
     /// Handles `cache_memlimit MB`. The limit is divided equally among the servers, so that `stats` reports
@@ -190,14 +189,12 @@ impl Core {
         to: ReplyTo,
     ) {
         let all_servers: Handle = Rc::new(EveryServer { servers, merge });
+        self.begin_for(id, &all_servers, request, to);
+    }
+
+    fn begin_for(&mut self, id: ClientId, route: &Handle, request: OwnedRequest, to: ReplyTo) {
         self.serving = matches!(to, ReplyTo::Discard).then_some(id);
-        walk::begin(
-            self,
-            &all_servers,
-            &RequestRef::from(&Rc::new(request)),
-            to,
-            false,
-        );
+        walk::begin(self, route, &RequestRef::from(&Rc::new(request)), to, false);
         self.serving = None;
     }
 }
@@ -247,8 +244,7 @@ impl Route for EveryServer {
                 replies.extend(join_all(again).await);
             }
             match &self.merge {
-                Merge::Lists => return merged_stats::merged(replies),
-                Merge::General(own) => return merged_stats::general(own.clone(), &replies),
+                Merge::Lists => return merged_stats::merged(replies, |_| None),
                 Merge::Flush(flushes) | Merge::FlushTwice(flushes) => {
                     flushes.fetch_add(1, Ordering::AcqRel);
                 }

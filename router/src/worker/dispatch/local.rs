@@ -86,13 +86,6 @@ pub(super) fn stats(core: &Core, group: &[u8]) -> Vec<u8> {
         .filter(|word| !word.is_empty())
         .collect();
     let list = match words.first().copied() {
-        Some(b"basic" | b"count" | b"ods") => stats::general(&core.shared),
-        Some(b"all" | b"detailed") => {
-            let mut all = stats::general(&core.shared);
-            all.extend(stats::settings(&core.shared));
-            all.extend(stats::servers(&core.shared, stats::ServerFilter::All));
-            all
-        }
         // `stats cmd-error` returns the error counts by kind. mcrouter leaves this group empty.
         Some(b"cmd-error") => stats::errors(&core.shared),
         // In mcrouter, `stats external` returns the statistics of an embedding program. This router has none.

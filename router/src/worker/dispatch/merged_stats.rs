@@ -5,26 +5,18 @@ use protocol::encode::response as lines;
 
 use super::listings::names_own_item;
 use crate::route::handles::all::worst;
-use crate::stats::OF_SERVERS;
+use crate::stats::{OF_SERVERS, Stats};
 use crate::wire::reply::{Kind, Reply};
 
-/// Whether a `stats` group must be collected from the servers, instead of being answered by the router.
+/// Whether a `stats` group is a list that each server makes by walking its items or connections.
 ///
 /// The group becomes a part of a line for the servers. A binary client can put any bytes into it.
 pub(super) fn is_of_servers(group: &[u8]) -> bool {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b' ';
     matches!(
         group.split(|byte| *byte == b' ').next(),
-        Some(b"items" | b"slabs" | b"sizes" | b"conns" | b"cachedump" | b"detail")
-    ) && group.iter().all(is_plain)
-}
-
-/// Whether a server may need long for a `stats` group, because it walks its items or connections.
-pub(super) fn is_slow(group: &[u8]) -> bool {
-    matches!(
-        group.split(|byte| *byte == b' ').next(),
         Some(b"sizes" | b"conns" | b"cachedump" | b"detail")
-    )
+    ) && group.iter().all(is_plain)
 }
 
 /// Whether a `stats` group changes a setting of the servers, as `stats detail on` does.
@@ -46,9 +38,8 @@ impl StatMerge {
     /// Chooses how to merge a statistic by the last part of its name, as in `items:5:age` or `1:chunk_size`.
     fn of(name: &[u8]) -> Self {
         match name.rsplit(|byte| *byte == b':').next().unwrap_or_default() {
-            b"age" | b"age_hot" | b"age_warm" | b"chunk_size" | b"chunks_per_page" | b"active_slabs" => {
-                Self::Maximum
-            }
+            b"age" | b"age_hot" | b"age_warm" | b"evicted_time" | b"chunk_size" | b"chunks_per_page"
+            | b"active_slabs" => Self::Maximum,
             _ => Self::Sum,
         }
     }
@@ -76,21 +67,33 @@ struct List {
     places: AHashMap<Vec<u8>, usize>,
 }
 
+/// The reply of a server, if it is a list.
+pub(super) fn list_in(reply: &Reply) -> Option<&[u8]> {
+    match reply {
+        Reply::Encoded {
+            kind: Kind::Ok,
+            bytes,
+        } if bytes.ends_with(lines::END) => Some(bytes),
+        _ => None,
+    }
+}
+
+/// Whether a line is the `mem_requested` of `stats slabs`, which older servers have. Newer ones have it in `stats items`,
+/// and memcached_exporter reports nothing at all if it finds both.
+fn is_misplaced(line: &[u8]) -> bool {
+    let name = line.strip_prefix(b"STAT ").unwrap_or_default();
+    let class_bytes = name.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    name[class_bytes..].starts_with(b":mem_requested ")
+}
+
 impl List {
     fn of(replies: &[Reply]) -> Option<Self> {
         let mut list = None;
-        for reply in replies {
-            if let Reply::Encoded {
-                kind: Kind::Ok,
-                bytes,
-            } = reply
-                && let Some(body) = bytes.strip_suffix(lines::END)
-            {
-                let list: &mut Self = list.get_or_insert_default();
-                let lines = body.split(|byte| *byte == b'\n');
-                let lines = lines.filter(|line| !names_own_item(line));
-                lines.for_each(|line| list.add(line.trim_ascii_end()));
-            }
+        for reply in replies.iter().filter_map(list_in) {
+            let list: &mut Self = list.get_or_insert_default();
+            let lines = reply.split(|byte| *byte == b'\n');
+            let lines = lines.filter(|line| !names_own_item(line) && !is_misplaced(line));
+            lines.for_each(|line| list.add(line.trim_ascii_end()));
         }
         list
     }
@@ -153,31 +156,57 @@ impl List {
 }
 
 /// Merges the servers' replies and skips failed servers. If no server returned a list, returns the worst
-/// reply.
-pub(super) fn merged(replies: Vec<Reply>) -> Reply {
-    let list = List::of(&replies);
-    match (list, worst(replies)) {
-        (None, Some(failure)) => failure,
-        (list, _) => list.unwrap_or_default().into_reply(),
+/// reply. `counter` gives the sums that must not fall.
+pub(super) fn merged(replies: Vec<Reply>, counter: impl Fn(&str) -> Option<u64>) -> Reply {
+    let mut list = match (List::of(&replies), worst(replies)) {
+        (None, Some(failure)) => return failure,
+        (list, _) => list.unwrap_or_default(),
+    };
+    for (name, words) in &mut list.lines {
+        let name = str::from_utf8(name)
+            .ok()
+            .and_then(|name| name.strip_prefix("STAT "));
+        if let Some(sum) = name.and_then(&counter) {
+            *words = vec![Word::Number(sum)];
+        }
     }
+    list.into_reply()
 }
 
 /// Returns the router's own statistics, with the servers' totals filled in.
-pub(super) fn general(mut own: Vec<(String, String)>, replies: &[Reply]) -> Reply {
+pub(super) fn general(mut own: Stats, replies: &[Reply], counter: impl Fn(&str) -> Option<u64>) -> Stats {
     let servers = List::of(replies).unwrap_or_default();
     for (name, value) in &mut own {
         if OF_SERVERS.contains(&name.as_str()) {
-            *value = servers.number(name).unwrap_or(0).to_string();
+            let total = counter(name).or_else(|| servers.number(name));
+            *value = total.unwrap_or(0).to_string();
         }
     }
-    Reply::Encoded {
-        kind: Kind::Ok,
-        bytes: listed(own).into(),
-    }
+    own
+}
+
+/// The longest reply to the plain `stats`. collectd reads 4,096 bytes, and needs a zero byte behind them.
+const PLAIN_MAX_BYTES: usize = 4095;
+
+/// Cuts a list to [`PLAIN_MAX_BYTES`]. Text is shortened, and a number without room is left out.
+pub(super) fn fitted(mut stats: Stats) -> Stats {
+    let mut room = PLAIN_MAX_BYTES - lines::END.len();
+    stats.retain_mut(|(name, value)| {
+        let frame = "STAT  \r\n".len() + name.len();
+        if value.parse::<f64>().is_err() {
+            value.truncate(value.floor_char_boundary(room.saturating_sub(frame)));
+        }
+        let fits = !value.is_empty() && frame + value.len() <= room;
+        if fits {
+            room -= frame + value.len();
+        }
+        fits
+    });
+    stats
 }
 
 /// Formats statistics as a `stats` reply.
-pub(super) fn listed(stats: Vec<(String, String)>) -> Vec<u8> {
+pub(super) fn listed(stats: Stats) -> Vec<u8> {
     let lines = stats
         .into_iter()
         .map(|(name, value)| format!("STAT {name} {value}\r\n"));
@@ -190,9 +219,13 @@ pub(super) fn listed(stats: Vec<(String, String)>) -> Vec<u8> {
 mod tests {
     use servers::server::FailureReply;
 
-    use super::{general, merged};
+    use super::{PLAIN_MAX_BYTES, fitted, general, listed};
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, Reply};
+
+    fn merged(replies: Vec<Reply>) -> Reply {
+        super::merged(replies, |name| (name == "1:get_hits").then_some(77))
+    }
 
     fn reply_of(text: &'static str) -> Reply {
         Reply::said(Kind::Ok, text.as_bytes())
@@ -220,6 +253,27 @@ mod tests {
             text_of(merged(vec![one, DOWN, two])),
             "STAT items:1:number 12~STAT items:1:age 90~STAT 1:chunk_size 96~STAT items:2:number 1~END~"
         );
+    }
+
+    #[test]
+    fn counters_are_the_kept_sums_and_mem_requested_stands_only_with_the_items() {
+        let slabs = reply_of("STAT 1:get_hits 5\r\nSTAT 1:mem_requested 9\r\nEND\r\n");
+        assert_eq!(text_of(merged(vec![slabs])), "STAT 1:get_hits 77~END~");
+        let items = reply_of("STAT items:1:mem_requested 9\r\nEND\r\n");
+        assert_eq!(text_of(merged(vec![items])), "STAT items:1:mem_requested 9~END~");
+    }
+
+    #[test]
+    fn a_long_list_is_cut_without_changing_a_number() {
+        let numbers = |count| (0..count).map(|place| (format!("n{place}"), u64::MAX.to_string()));
+        let error = ("error".to_owned(), "é".repeat(5000));
+        for count in 0..200 {
+            let list = fitted(numbers(count).chain([error.clone()]).collect());
+            let kept = list.iter().filter(|(name, _)| name != "error");
+            assert!(kept.clone().all(|(_, value)| value.parse() == Ok(u64::MAX)));
+            assert!(count > 100 || (kept.count(), list.len()) == (count, count + 1));
+            assert!(listed(list).len() <= PLAIN_MAX_BYTES);
+        }
     }
 
     #[test]
@@ -263,13 +317,14 @@ mod tests {
                 .to_vec()
         };
         let server = || reply_of("STAT pid 8\r\nSTAT bytes 100\r\nSTAT version 1.6.18\r\nEND\r\n");
+        let text = |replies: &[Reply]| {
+            let list = general(own(), replies, |name| (name == "evictions").then_some(3));
+            String::from_utf8_lossy(&listed(list)).replace("\r\n", "~")
+        };
         assert_eq!(
-            text_of(general(own(), &[server(), DOWN, server()])),
-            "STAT pid 7~STAT bytes 200~STAT evictions 0~END~"
+            text(&[server(), DOWN, server()]),
+            "STAT pid 7~STAT bytes 200~STAT evictions 3~END~"
         );
-        assert_eq!(
-            text_of(general(own(), &[DOWN])),
-            "STAT pid 7~STAT bytes 0~STAT evictions 0~END~"
-        );
+        assert_eq!(text(&[DOWN]), "STAT pid 7~STAT bytes 0~STAT evictions 3~END~");
     }
 }

@@ -16,6 +16,7 @@ mod protocol_detection;
 mod relay;
 pub(super) mod routers;
 mod screening;
+mod server_stats;
 
 use std::rc::Rc;
 
