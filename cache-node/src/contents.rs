@@ -13,8 +13,6 @@ use crate::store::{ScanCursor, Seconds};
 
 /// Number of items sampled for the memory report. It makes the share of a key prefix accurate to one percent.
 const ITEMS_MAX: usize = 20_000;
-/// Number of keys from which the kinds of keys are learned.
-const LEARNED_KEYS: usize = 512;
 /// Maximum number of prefixes listed. The rest are summed into one entry.
 const PREFIXES_SHOWN: usize = 10;
 /// A prefix with less than this share of the memory is not listed separately.
@@ -96,6 +94,7 @@ impl MemoryReport {
 
 /// One sampled item.
 struct Sample {
+    /// The whole key, until the kinds of keys are known.
     prefix: Box<[u8]>,
     bytes: u64,
     left: Option<u64>,
@@ -111,29 +110,22 @@ fn share(part: u64, whole: u64) -> f64 {
 fn sample_contents(node: &Node) -> Contents {
     let now: Seconds = node.store.seconds(node.now());
     let (mut samples, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
-    let kinds = kinds(node, now);
     while let Some(at) = cursor.filter(|_| samples.len() < ITEMS_MAX) {
         cursor = node.store.scan(at, now, &mut |key, item| {
             samples.push(Sample {
-                prefix: kinds.name(key).into(),
+                prefix: key.into(),
                 bytes: u64::from(item.size_bytes()),
                 left: item.expires.map(|at| u64::from(at.0.saturating_sub(now.0))),
                 is_read: item.fetched,
             });
         });
     }
-    summary(&samples)
-}
-
-/// Learns the kinds of keys from the first items of a scan.
-fn kinds(node: &Node, now: Seconds) -> Kinds {
-    let (mut keys, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
-    while let Some(at) = cursor.filter(|_| keys.len() < LEARNED_KEYS) {
-        cursor = node
-            .store
-            .scan(at, now, &mut |key, _item| keys.push(key.to_vec()));
+    let keys = samples.iter().map(|sample| &*sample.prefix);
+    let kinds = Kinds::of_keys(keys, node.config.prefix_delimiter);
+    for sample in &mut samples {
+        sample.prefix = kinds.name(&sample.prefix).into();
     }
-    Kinds::of_keys(keys.iter().map(Vec::as_slice), node.config.prefix_delimiter)
+    summary(&samples)
 }
 
 fn summary(samples: &[Sample]) -> Contents {

@@ -282,10 +282,16 @@ fn status_top_and_key_show_what_the_clients_of_other_routers_do() {
     let mut client = Client::connect(used.addr());
     client.set("hot:\x1b[2J", "value\x07");
     client.set("large:1", "x".repeat(2000));
-    let mut line = vec!["hot:\x1b[2J".to_owned(); 6];
-    line.extend(["large:1", "large:1", "none:1", "none:2"].map(str::to_owned));
+    // A kind of keys has a name only if it has many keys.
+    let others = |number| [format!("hot:{number}"), format!("large:{number}")];
+    (100..140)
+        .flat_map(others)
+        .for_each(|key| client.set(&key, "value"));
+    let mut line = vec!["hot:\x1b[2J".to_owned(); 5];
+    line.extend(["large:1", "none:1", "none:2"].map(str::to_owned));
     eventually(PATIENCE, "status and top show the traffic", || {
-        for _ in 0..200 {
+        for number in (100..140).cycle().take(200) {
+            let line = [&line[..], &others(number)].concat();
             client.try_get_all(&line).expect("a reply").expect("no error");
         }
         let text = hearth(asked, "status").1 + &hearth(asked, "top").1;

@@ -201,11 +201,15 @@ fn the_page_of_a_cluster_fits_a_phone() {
         &["--sharded", &list, "--coordinator", "own", "--state", state],
     );
     let mut client = Client::connect(router.addr());
-    let line = format!("get{}\r\n", " a-rather-long-prefix-of-keys:1".repeat(100));
+    let keys = (0..100).map(|number| format!(" a-rather-long-prefix-of-keys:{number}"));
+    let line = format!("get{}\r\n", String::from_iter(keys));
     eventually(PATIENCE, "the table of prefixes has a row", || {
         (0..10).for_each(|_| client.exchange(&line, "END\r\n"));
         let (_, cluster) = scrape::get(router.admin(), "/cluster");
-        cluster.contains("a-rather-long").then_some(()).ok_or(cluster)
+        cluster
+            .contains("\"a-rather-long-prefix-of-keys:\"")
+            .then_some(())
+            .ok_or(cluster)
     });
     browser::expect_to_fit_a_phone(router.admin());
 }

@@ -11,7 +11,7 @@ const WORD_LEN_MAX: usize = 40;
 /// The end of the part that begins at `from`, with its separator. `None` for the last part of a key.
 pub(crate) fn part_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> {
     let ends = |byte: &u8| *byte == delimiter || is_separator(*byte);
-    Some(from + key[from..].iter().position(ends)? + 1)
+    Some(from + key.get(from..)?.iter().position(ends)? + 1)
 }
 
 /// Whether a part is a number, a hash or a random text. `v2`, `oauth2` and `sha256` are words.
@@ -39,9 +39,33 @@ fn word_before_number(part: &[u8]) -> Option<usize> {
     (is_word && number.iter().all(u8::is_ascii_digit)).then_some(word.len())
 }
 
+/// Where the first e-mail address of a key may begin. That is after the last byte which addresses do not have.
+fn address_start(key: &[u8]) -> Option<usize> {
+    let is_in_domain = |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    let is_domain = |rest: &[u8]| {
+        let domain = &rest[..rest.iter().take_while(is_in_domain).count()];
+        (domain.windows(2)).any(|pair| pair[0] == b'.' && pair[1].is_ascii_alphabetic())
+    };
+    let at = (1..key.len()).find(|at| match &key[*at..] {
+        [b'@', rest @ ..] | [b'%', b'4', b'0', rest @ ..] => is_domain(rest),
+        _ => false,
+    })?;
+    let before = key[..at]
+        .iter()
+        .rposition(|byte| matches!(byte, b':' | b'/' | b'|' | b'#'));
+    Some(before.map_or(0, |place| place + 1))
+}
+
+/// The part of a key before its first e-mail address.
+pub(crate) fn without_address(key: &[u8]) -> &[u8] {
+    &key[..address_start(key).unwrap_or(key.len())]
+}
+
 /// The end of the name that begins at `from`: the next delimiter, or without one the next separator. The name ends
 /// earlier before an identifier. `None` if it would have no word.
 pub(crate) fn name_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> {
+    // One person can have many keys, so their number does not keep an address out of the names.
+    let key = Some(without_address(key)).filter(|key| key.len() > from)?;
     let (mut start, mut named) = (from, None);
     loop {
         let end = part_end(key, start, delimiter);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::parts::{name_end, part_end};
+use crate::parts::{name_end, part_end, without_address};
 
 /// Fewer different keys show no pattern.
 const KEYS_MIN: usize = 16;
@@ -80,17 +80,27 @@ impl Search<'_> {
         for key in keys {
             match (
                 name_end(key, from, self.delimiter),
-                part_end(key, from, self.delimiter),
+                part_end(without_address(key), from, self.delimiter),
             ) {
                 (Some(end), _) => named.entry(&key[..end]).or_default().push(key),
                 (None, Some(end)) => unnamed.entry(&key[..end]).or_default().push(key),
                 (None, None) => {}
             }
         }
-        let mut has_kinds = named.len() > 1 && are_few(&named, keys.len());
+        // Behind a framework's prefix, most keys can be the ids of sessions. They must not hide the kinds among the rest.
+        let is_kind = |(name, group): (&&[u8], &Vec<_>)| group.len() >= 3 && name[from].is_ascii_alphabetic();
+        let has_ids = 4 * (keys.len() - named.values().map(Vec::len).sum::<usize>()) >= keys.len();
+        let mut has_kinds =
+            named.len() > 1 && are_few(&named, keys.len()) || has_ids && named.iter().any(is_kind);
         // Identifiers with few values are versions or tenants, and the kind may follow them.
         let are_constants = unnamed.len() <= VALUES_MAX;
-        let named = named.iter().filter(|(name, group)| {
+        // Keys with and without a delimiter can have the same beginning, and names of different lengths.
+        let beginning_with = |name: &[u8]| {
+            let first = keys.partition_point(|key| *key < name);
+            &keys[first..][..keys[first..].partition_point(|key| key.starts_with(name))]
+        };
+        let named = named.keys().map(|name| (name, beginning_with(name)));
+        let named = named.filter(|(name, group)| {
             let is_known = self.known.iter().any(|stem| stem.starts_with(name));
             let percent = if is_known {
                 STILL_SHARED_PERCENT
@@ -105,7 +115,7 @@ impl Search<'_> {
         let constants = unnamed
             .iter()
             .filter(|_| are_constants)
-            .map(|group| (group, false));
+            .map(|(stem, group)| ((stem, &group[..]), false));
         for ((stem, group), is_word) in named.into_iter().chain(constants) {
             if group.len() < KEYS_MIN / 2 || depth == DEPTH_MAX {
                 continue;
@@ -113,9 +123,10 @@ impl Search<'_> {
             let has_more = self.after(group, stem.len(), depth + 1);
             // Two tenants differ, even if nothing after them does.
             let is_tenant = !is_word && from == 0 && unnamed.len() > 1;
-            let is_known =
-                is_word && self.known.iter().any(|known| **known == **stem) && self.has_one_name(group, stem);
-            if has_more || is_tenant || is_known || is_namespace(stem) && self.has_one_name(group, stem) {
+            let is_known = is_word
+                && self.known.iter().any(|known| **known == **stem)
+                && self.has_few_names(group, stem);
+            if has_more || is_tenant || is_known || is_namespace(stem) && self.has_few_names(group, stem) {
                 self.found.push((*stem).into());
                 has_kinds = true;
             }
@@ -123,12 +134,12 @@ impl Search<'_> {
         has_kinds
     }
 
-    /// Whether all `keys` go on with the same word after `stem`.
-    fn has_one_name(&self, keys: &[&[u8]], stem: &[u8]) -> bool {
-        let mut names = keys
+    /// Whether the `keys` that go on with a word after `stem` all have the same, or most have an identifier there.
+    fn has_few_names(&self, keys: &[&[u8]], stem: &[u8]) -> bool {
+        let names = keys
             .iter()
-            .map(|key| Some(&key[..name_end(key, stem.len(), self.delimiter)?]));
-        let first = names.next().flatten();
-        first.is_some() && names.all(|name| name == first)
+            .filter_map(|key| Some(&key[..name_end(key, stem.len(), self.delimiter)?]));
+        let names = Vec::from_iter(names);
+        2 * names.len() < keys.len() || names.iter().all(|name| *name == names[0])
     }
 }

@@ -162,6 +162,46 @@ fn a_popular_key_is_no_kind() {
 }
 
 #[test]
+fn no_name_shows_one_person() {
+    for (forms, expected) in [
+        (&["{w}:cart", "page:{n}"][..], " page:"),
+        (&["{w}.{w}@example.com:cart", "page:{n}"], " page:"),
+        (&["ann.lee@example.com:order:{n}", "page:{n}"], " page:"),
+        (
+            &["ann.lee@example.com:order:{n}", "ann.lee@example.com:cart:{n}"],
+            "",
+        ),
+        (
+            &[
+                "user:ann%40example.com:order:{n}",
+                "user:ann%40example.com:cart:{n}",
+            ],
+            "user:",
+        ),
+        (&["ann:cart", "ann:name", "page:{n}"], " page:"),
+    ] {
+        assert_eq!(names(forms), expected, "{forms:?}");
+    }
+}
+
+#[test]
+fn random_session_ids_do_not_hide_the_kinds_behind_a_shared_prefix() {
+    for prefix in [
+        "laravel_cache:",
+        "shop_cache_:",
+        "shop:",
+        "shop_cache_",
+        "shop-cache-",
+    ] {
+        let sessions = (0..30).map(|number| format!("{prefix}Q{{x}}z{number}"));
+        let kinds = ["user:{n}", "posts.{n}"].map(|kind| format!("{prefix}{kind}"));
+        let forms = Vec::from_iter(sessions.chain(kinds));
+        let forms = Vec::from_iter(forms.iter().map(String::as_str));
+        assert_eq!(names(&forms), format!("{prefix} {prefix}posts. {prefix}user:"));
+    }
+}
+
+#[test]
 fn a_name_is_outdated_once_its_keys_have_another() {
     let mut kinds = Kinds::new(b':');
     let mut learn = |forms: &[&str]| {

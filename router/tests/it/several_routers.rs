@@ -88,7 +88,7 @@ fn each_router_shows_the_hit_rate_of_all_clients_by_prefix() {
     let nodes = Nodes::start(2);
     let routers = two_routers(&nodes);
     let mut clients = routers.each_ref().map(|router| Client::of(router.addr()));
-    for number in 0..10 {
+    for number in 100..410 {
         eventually("a value is stored", || {
             match clients[0].set(&format!("user:{number}"), b"v") {
                 reply if reply == "STORED" => Ok(()),
@@ -105,7 +105,9 @@ fn each_router_shows_the_hit_rate_of_all_clients_by_prefix() {
     let lines = [lines.as_slice(), &["gone:2 gone:2", "gone:\"3"]];
     for round in 0..GETS {
         for (client, lines) in clients.iter_mut().zip(lines) {
-            client.send(format!("get {}\r\n", lines[round % lines.len()]).as_bytes());
+            // A kind of keys has a name only if it has many keys.
+            let line = lines[round % lines.len()].replace(':', &format!(":{}", 10 + round % 31));
+            client.send(format!("get {line}\r\n").as_bytes());
             client.values().expect("no error");
         }
     }
