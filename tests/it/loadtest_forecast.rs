@@ -175,3 +175,63 @@ fn a_proxy_is_not_taken_for_a_server_and_shares_its_values_with_it() {
         0,
     );
 }
+
+#[test]
+fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies() {
+    let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let (list, folder) = (
+        tests::cluster::server_list(&servers),
+        TempDir::new().expect("a folder"),
+    );
+    let router = Process::start(
+        Program::Router,
+        &["--sharded", &list, "--copies", "2", "--server-timeout", "30s"],
+    );
+    let (mut client, file) = (
+        Client::connect(router.addr()),
+        folder.path().join("mine.csv").display().to_string(),
+    );
+    std::thread::scope(|scope| {
+        let record = scope.spawn(|| {
+            loadtest(
+                &[&[
+                    "record", "--nodes", &list, "--rows", "3000", "--for", "5m", "-o", &file,
+                ]],
+                0,
+            )
+        });
+        // Each key misses once, is stored, and hits three times.
+        for key in (0..)
+            .map(|number| format!("user:{number}"))
+            .take_while(|_| !record.is_finished())
+        {
+            assert!(client.get(&key).is_none());
+            client.set(&key, "value");
+            (0..3).for_each(|_| drop(client.get(&key)));
+        }
+    });
+    let text = fs::read_to_string(&file).expect("the recording");
+    let share = |status| text.matches(status).count() as f64 / text.matches(",get,").count() as f64;
+    let shares = [",hit,", ",filled,"].map(share);
+    assert!(
+        (shares[0] - 0.75).abs() < 0.03 && (shares[1] - 0.25).abs() < 0.03,
+        "{shares:?}"
+    );
+    let said = loadtest(&[&["forecast", "--recording", &file, "--restart", "n2"]], 1);
+    assert!(said.contains("hold 2 copies"), "{said}");
+    let said = loadtest(
+        &[&[
+            "resize",
+            "--from",
+            "3",
+            "--to",
+            "4",
+            "--dry-run",
+            "--json",
+            "--trace",
+            &file,
+        ]],
+        0,
+    );
+    assert!(said.contains("\"copies\": 2"), "{said}");
+}

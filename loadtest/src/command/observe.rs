@@ -17,7 +17,8 @@ use super::topology::target;
 use crate::access::{Access, Endpoint};
 use crate::number::percent;
 use crate::record::about::{About, Server};
-use crate::record::{Names, Recording, prefix_of};
+use crate::record::copies::Copies;
+use crate::record::{Names, Recording, leave_out_copies, prefix_of};
 
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
@@ -30,6 +31,8 @@ const PLACED_MIN: f64 = 0.95;
 /// Maximum numbers of items and of distinct key prefixes to read when listing a server's keys.
 const LISTED_MAX: u32 = 1_000_000;
 const PREFIXES_MAX: usize = 1_000;
+/// Up to this share of the gets, the routers' own lookups may stay in the servers' counters.
+const OWN_LOOKUPS_MAX: f64 = 0.01;
 const BEHIND: &str = "Name the servers behind it instead";
 
 /// A server to observe, as named on the command line.
@@ -258,6 +261,7 @@ pub(super) struct Capture {
     /// One recording per server, in the order of `about.servers`. It is empty if the server was not watched.
     pub(super) recordings: Vec<Recording>,
     pub(super) about: About,
+    pub(super) copies: Copies,
 }
 
 /// Records the servers that `is_watched` selects, until the time limit or until one has logged its share of
@@ -307,12 +311,38 @@ pub(super) async fn take(
             ..server
         }
     });
-    let about = About {
+    let mut about = About {
         servers: described.collect(),
         hash: None,
         keep: limits.keep,
     };
-    Ok(Capture { recordings, about })
+    let copies = leave_out_copies(
+        &mut recordings,
+        about.servers.iter().all(|server| server.is_recorded),
+    );
+    count_only_clients(&mut about, &recordings);
+    Ok(Capture {
+        recordings,
+        about,
+        copies,
+    })
+}
+
+/// Takes the routers' own lookups out of the servers' counters, unless they are too few to matter.
+fn count_only_clients(about: &mut About, recordings: &[Recording]) {
+    let sum = |of: fn(&Recording) -> u64| recordings.iter().map(of).sum::<u64>() as f64 / about.keep;
+    let (gets, hits) = (sum(|one| one.gets), sum(|one| one.hits));
+    if sum(|one| one.left_out) <= OWN_LOOKUPS_MAX * gets || gets == 0.0 {
+        return;
+    }
+    let part = gets
+        / about
+            .sum(|server| if server.is_recorded { server.gets } else { 0.0 })
+            .max(1.0);
+    for server in &mut about.servers {
+        server.gets = (server.gets * part).round();
+        server.hits = (server.gets * hits / gets).round();
+    }
 }
 
 impl Capture {
@@ -331,7 +361,7 @@ impl Capture {
             .iter()
             .map(|recording| recording.sample.len())
             .sum();
-        if keys < 20 || self.recordings.len() == 1 {
+        if keys < 20 || self.recordings.len() == 1 || self.copies != Copies::One {
             return Ok(client);
         }
         let placed = |hash: HashKind| {

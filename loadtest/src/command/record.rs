@@ -13,6 +13,7 @@ use crate::access::AccessArgs;
 use crate::exit::Exit;
 use crate::number::{count, percent, whole};
 use crate::program;
+use crate::record::copies::Copies;
 use crate::record::{Recording, trace};
 
 /// The arguments of `loadtest record`.
@@ -91,7 +92,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     let hash = taken.hash(args.client);
     taken.about.hash = hash.clone().unwrap_or_default();
     let (text, rows) = trace(&taken.recordings);
-    let text = taken.about.added_to(&text);
+    let text = taken.copies.added_to(&taken.about.added_to(&text));
     crate::report::write(&args.out, &text).map_err(|error| error.to_string())?;
     let sum = |of: fn(&Recording) -> u64| taken.recordings.iter().map(of).sum::<u64>();
     let (gets, hits) = (sum(|recording| recording.gets), sum(|recording| recording.hits));
@@ -112,6 +113,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         );
     }
     told += &match hash {
+        _ if taken.copies != Copies::One => format!("the servers hold {} copies of each key\n", taken.copies),
         Ok(Some(hash)) => format!("keys are placed with {hash}\n"),
         Ok(None) if fleet.len() == 1 => String::new(),
         Ok(None) => "no known hash places the keys on these servers\n".to_owned(),
@@ -129,17 +131,24 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
             told += &format!("{name}: too old to tell of deletions, which look like gets\n");
         }
     }
+    if taken.copies == Copies::One {
+        told += &format!(
+            "size the servers: {} forecast --recording {}\n",
+            program::name(),
+            args.out.display()
+        );
+    }
     told += &format!(
-        "size the servers: {} forecast --recording {}\n",
-        program::name(),
-        args.out.display()
-    );
-    told += &format!(
-        "measure a change: {} resize --from {} --to {} --trace {}\n",
+        "measure a change: {} resize --from {} --to {} --trace {}{}\n",
         program::name(),
         fleet.len(),
         fleet.len() + 1,
-        args.out.display()
+        args.out.display(),
+        if taken.copies == Copies::Several {
+            " --copies N"
+        } else {
+            ""
+        }
     );
     Ok(told)
 }

@@ -87,7 +87,12 @@ impl Start {
     /// Returns `None` for a trace that does not say which requests found their key. Gives the rows the times to
     /// live that the recording suggests. Items of more than `value_len_max` bytes are not stored.
     pub(super) fn of(recorded: &mut Recorded, value_len_max: u32) -> Option<Self> {
-        let Recorded { trace, about, seen } = recorded;
+        let Recorded {
+            trace,
+            about,
+            copies,
+            seen,
+        } = recorded;
         seen.first()?;
         let (keys, _) = habits(trace, seen);
         for row in trace.rows.iter_mut().filter(|row| row.op == Op::Get) {
@@ -136,7 +141,7 @@ impl Start {
         // The servers counted their items at the end of the recording.
         let named = held.len() + if evicts { 0 } else { new.len() };
         let items = about.as_ref().map_or(0.0, |about| {
-            about.sum(|server| server.items) * about.share_of_keys()
+            about.sum(|server| server.items) * about.share_of_keys() / f64::from(copies.least())
         });
         let rows = trace.rows.iter().zip(&*seen);
         let unfilled = rows.clone().map(|(row, seen)| match seen.found {

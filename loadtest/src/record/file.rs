@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::about::About;
+use super::copies::Copies;
 use super::{HEADER, Seen};
 use crate::workload::trace::{Line, Op, Trace, TraceError};
 
@@ -14,6 +15,7 @@ const COMMENT_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Recorded {
     pub(crate) trace: Trace,
     pub(crate) about: Option<About>,
+    pub(crate) copies: Copies,
     /// One entry for each row. Empty for a trace from another program or an older release.
     pub(crate) seen: Vec<Seen>,
 }
@@ -67,7 +69,13 @@ impl Recorded {
             }
             seen.clear();
         }
-        Ok(Self { trace, about, seen })
+        let copies = Copies::read(&comments).ok_or_else(|| wrong("line 2 is damaged".to_owned()))?;
+        Ok(Self {
+            trace,
+            about,
+            copies,
+            seen,
+        })
     }
 }
 

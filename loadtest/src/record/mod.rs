@@ -13,13 +13,17 @@
 //! ```
 
 pub mod about;
+pub(crate) mod copies;
 pub(crate) mod file;
+mod own_work;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use cache_node::embedded::key_prefix;
 
+use self::copies::{Copies, Spread};
+use self::own_work::{Event, OwnWork, Whose};
 use crate::workload::trace::{self, Op};
 
 /// The header line of a recording. It has two columns more than other traces, for [`Seen`].
@@ -119,6 +123,8 @@ struct Row {
     /// The operation, or `None` for the server's internal lookup during a fill, which no client requested.
     op: Option<Op>,
     hit: bool,
+    /// Whether the lookup belongs to a write in a pool with copies.
+    is_in_turn: bool,
     /// Size of key and value in bytes. `None` for a miss, until a client stores the key.
     size: Option<u32>,
     ttl: Option<u32>,
@@ -131,6 +137,7 @@ struct Key {
     /// The row of the key's previous lookup, if that was a miss that is still unfilled.
     missed: Option<usize>,
     size: Option<u32>,
+    is_written: bool,
     /// The index of the key's prefix in `Recording::prefixes`.
     prefix: Option<usize>,
 }
@@ -147,6 +154,9 @@ pub struct Recording {
     prefixes: HashMap<String, usize>,
     rows: Vec<Row>,
     keys: HashMap<u64, Key, ahash::RandomState>,
+    own_work: OwnWork,
+    /// The lookups that no client has asked for, other than those inside a write.
+    pub(crate) left_out: u64,
     /// Number of gets that hit. Like `gets`, it excludes the server's internal lookups during writes.
     pub hits: u64,
     pub gets: u64,
@@ -161,6 +171,8 @@ impl Recording {
             prefixes: HashMap::new(),
             rows: Vec::new(),
             keys: HashMap::default(),
+            own_work: OwnWork::default(),
+            left_out: 0,
             hits: 0,
             gets: 0,
         }
@@ -177,7 +189,7 @@ impl Recording {
         self.rows.is_empty()
     }
 
-    /// Processes one line of `watch` output. Lines without a key are ignored.
+    /// Processes one line of `watch` output. Lines without a key are ignored, and so is the routers' own work.
     pub fn hear(&mut self, line: &str) {
         let field = |name: &str| {
             line.split(' ')
@@ -186,9 +198,28 @@ impl Recording {
         let (Some(kind), Some(text)) = (field("type"), field("key")) else {
             return;
         };
+        let event = match (kind, field("status")) {
+            ("item_get", status) => Event::Lookup {
+                is_found: status == Some("found"),
+            },
+            ("item_store", Some("stored")) => Event::Store {
+                is_empty: field("size") == Some("0"),
+            },
+            ("deleted", _) => Event::Delete,
+            _ => return,
+        };
+        let Some(at_us) = field("ts").and_then(micros) else {
+            return;
+        };
+        let whose = self.own_work.whose(&unescaped(text), event, at_us);
         let Some(name) = self.names.of(text) else {
             return;
         };
+        match whose {
+            Whose::Router => return self.left_out += u64::from(matches!(event, Event::Lookup { .. })),
+            Whose::Repair => return self.repair(name),
+            Whose::Client | Whose::ClientInTurn => {}
+        }
         if self.sample.len() < SAMPLE_KEYS && !self.keys.contains_key(&name) {
             self.sample.push(unescaped(text));
         }
@@ -198,27 +229,40 @@ impl Recording {
         let escapes = text.bytes().filter(|byte| *byte == b'%').count();
         let key_len = u32::try_from(text.len() - 2 * escapes.min(text.len() / 3)).unwrap_or(0);
         let size = number("size").map(|value_len| value_len.saturating_add(key_len));
-        match (kind, field("status")) {
-            ("item_get", status) => {
-                let Some(at_us) = field("ts").and_then(micros) else {
-                    return;
-                };
-                let size = size.filter(|_| status == Some("found"));
-                self.look_up(name, text, at_us, size);
-            }
-            ("item_store", Some("stored")) => self.write(name, Op::Set, size, number("ttl")),
-            ("deleted", _) => self.write(name, Op::Delete, size, None),
-            _ => {}
+        match event {
+            Event::Lookup { is_found } => self.look_up(name, text, (at_us, whose), size.filter(|_| is_found)),
+            Event::Store { .. } => self.write(name, Op::Set, size, number("ttl")),
+            Event::Delete => self.write(name, Op::Delete, size, None),
         }
     }
 
-    fn look_up(&mut self, key: u64, text: &str, at_us: u64, size: Option<u32>) {
+    /// Leaves out the lookup of a repair, and the miss that has caused it. The client has got another copy.
+    fn repair(&mut self, name: u64) {
+        if let Some(key) = self.keys.get(&name).copied() {
+            [Some(key.looked_up), key.missed]
+                .into_iter()
+                .flatten()
+                .for_each(|row| self.leave_out(row));
+        }
+    }
+
+    fn leave_out(&mut self, row: usize) {
+        let row = &mut self.rows[row];
+        if row.op.take() == Some(Op::Get) {
+            self.gets -= 1;
+            self.hits -= u64::from(row.hit);
+            self.left_out += 1;
+        }
+    }
+
+    fn look_up(&mut self, key: u64, text: &str, (at_us, whose): (u64, Whose), size: Option<u32>) {
         let row = self.rows.len();
         self.rows.push(Row {
             at_us,
             key,
             op: Some(Op::Get),
             hit: size.is_some(),
+            is_in_turn: whose == Whose::ClientInTurn,
             size,
             ttl: None,
         });
@@ -231,6 +275,7 @@ impl Recording {
             looked_up: row,
             missed: known.map(|known| known.looked_up).filter(is_miss),
             size: size.or(known.and_then(|known| known.size)),
+            is_written: known.is_some_and(|known| known.is_written),
             prefix,
         };
         self.keys.insert(key, key_now);
@@ -268,6 +313,7 @@ impl Recording {
             // The lookup happened before the recording began.
             return;
         };
+        key.is_written = true;
         let row = &mut self.rows[key.looked_up];
         if row.op != Some(Op::Get) {
             // The log event for this write's internal lookup was lost.
@@ -285,6 +331,50 @@ impl Recording {
             None => (row.op, row.size, row.ttl) = (Some(op), size, ttl),
         }
     }
+}
+
+/// Finds out how many servers hold each key, and leaves each request of a client at one of them. `is_whole` says that all
+/// servers were recorded.
+///
+/// A write goes to all copies, and a miss to two. They stay at the server that has had the most gets of their key. The
+/// servers' clocks may differ, so their times cannot pair them.
+pub(crate) fn leave_out_copies(recordings: &mut [Recording], is_whole: bool) -> Copies {
+    // For each key: its spread, and the most gets at one server with that server's number.
+    let mut keys: HashMap<u64, (Spread, (usize, usize)), ahash::RandomState> = HashMap::default();
+    let is_get = |row: &Row| row.op == Some(Op::Get) && !row.is_in_turn;
+    for (server, recording) in recordings.iter().enumerate() {
+        let mut gets: HashMap<u64, usize, ahash::RandomState> = HashMap::default();
+        for row in &recording.rows {
+            *gets.entry(row.key).or_default() += usize::from(is_get(row));
+        }
+        for (name, gets) in gets {
+            let (spread, home) = keys.entry(name).or_default();
+            spread.rows += gets;
+            spread.servers += 1;
+            spread.written_at += u32::from(recording.keys[&name].is_written);
+            *home = (*home).max((gets, server));
+        }
+    }
+    let has_turns = recordings.iter().any(|recording| recording.own_work.has_turns);
+    let copies = Copies::of(
+        &Vec::from_iter(keys.values().map(|(spread, _)| *spread)),
+        has_turns,
+        is_whole,
+    );
+    for (server, recording) in recordings
+        .iter_mut()
+        .enumerate()
+        .filter(|_| copies != Copies::One)
+    {
+        for number in 0..recording.rows.len() {
+            let row = &recording.rows[number];
+            let (_, (_, home)) = keys[&row.key];
+            if home != server && !(is_get(row) && row.hit) {
+                recording.leave_out(number);
+            }
+        }
+    }
+    copies
 }
 
 /// Returns the hit rates of the first and second half of the recordings, or `None` if a half has no gets.
@@ -383,7 +473,9 @@ pub fn trace(recordings: &[Recording]) -> (String, u64) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Names, Recording, halves, trace};
+    use invalidation::internal::turn_of;
+
+    use super::{Copies, Names, Recording, halves, leave_out_copies, trace};
 
     fn recorded(lines: &str) -> Recording {
         let mut recording = Recording::new(Names::keeping(1.0));
@@ -448,6 +540,55 @@ mod tests {
                 "2.000,66,get,,hit,1"
             ]
         );
+    }
+
+    #[test]
+    fn a_miss_and_its_fill_in_a_pool_with_copies_are_one_get() {
+        let names = Names::keeping(1.0);
+        let mut servers = [(); 3].map(|()| Recording::new(names.clone()));
+        for number in 0..9 {
+            let key = format!("user:{number}");
+            let turn = turn_of(key.as_bytes());
+            let get = |key: &str, status| format!("type=item_get key={key} status={status} size=5");
+            let store =
+                |key: &str, size| format!("type=item_store key={key} status=stored ttl=0 size={size}");
+            let begin = [
+                get(&key, "not_found"),
+                get(&turn, "not_found"),
+                store(&turn, 1),
+                get(&key, "not_found"),
+            ];
+            let claim = [get(&key, "not_found"), store(&key, 0)];
+            let end = [
+                get(&key, "found"),
+                store(&key, 5),
+                get(&turn, "found"),
+                format!("type=deleted key={turn}"),
+            ];
+            let later = [
+                get("hearth.debts", "found"),
+                get("k|#|hearth.misses", "found"),
+                get(&key, "found"),
+            ];
+            let (leader, follower) = (
+                [&begin[..], &end, &later].concat(),
+                [&begin[..], &claim, &end].concat(),
+            );
+            for (server, lines) in [(number % 3, leader), ((number + 1) % 3, follower)] {
+                lines
+                    .iter()
+                    .for_each(|line| servers[server].hear(&format!("ts={number}.0 {line}")));
+            }
+        }
+        assert_eq!(leave_out_copies(&mut servers, true), Copies::Exactly(2));
+        let rows = rows(&servers);
+        let count = |end| rows.iter().filter(|row| row.ends_with(end)).count();
+        assert_eq!(
+            (rows.len(), count("get,0,filled,1"), count("get,,hit,1")),
+            (18, 9, 9),
+            "{rows:?}"
+        );
+        assert_eq!(leave_out_copies(&mut servers[..1], false), Copies::Several);
     }
 
     #[test]

@@ -8,7 +8,9 @@ use super::ForecastArgs;
 use crate::command::observe::{self, Limits, Observed};
 use crate::forecast::{Capacity, Fleet, Member, Share, Traffic};
 use crate::number::{percent, whole};
+use crate::program;
 use crate::record::about::{About, Server};
+use crate::record::copies::Copies;
 use crate::record::file::Recorded;
 use crate::record::{self, Found, Seen};
 use crate::workload::trace::{Op, Trace};
@@ -52,14 +54,7 @@ pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Ev
     };
     let mut capture = observe::take(servers, |_| true, limits).await?;
     capture.has_requests()?;
-    if let [first, others @ ..] = &capture.recordings[..]
-        && others.iter().any(|other| first.shares_keys_with(other))
-    {
-        return Err(
-            "the servers have the same keys, as replicas do. Name one set of servers that has each key once"
-                .to_owned(),
-        );
-    }
+    expect_one_copy(capture.copies)?;
     capture.about.hash = capture.hash(args.client)?;
     let (text, _) = record::trace(&capture.recordings);
     Ok(Evidence {
@@ -69,6 +64,19 @@ pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Ev
         about: capture.about,
         warnings: Vec::new(),
     })
+}
+
+/// The model places each key on one server. With copies, each of its answers would be wrong.
+fn expect_one_copy(copies: Copies) -> Result<(), String> {
+    match copies {
+        Copies::One => Ok(()),
+        _ => Err(format!(
+            "the servers hold {copies} copies of each key, and a forecast can only simulate one. With copies, the restart \
+             of one server costs no hits. For a change of servers or of their memory, run `{0} record` and then \
+             `{0} resize --trace`",
+            program::name()
+        )),
+    }
 }
 
 /// Chooses the fraction of keys to record. Recording all keys of a busy fleet would reach the request limit
@@ -93,8 +101,14 @@ async fn share_to_keep(args: &ForecastArgs, servers: &[Observed]) -> Result<f64,
 pub(super) async fn recorded(
     args: &ForecastArgs,
     servers: &[Observed],
-    Recorded { trace, about, seen }: Recorded,
+    Recorded {
+        trace,
+        about,
+        copies,
+        seen,
+    }: Recorded,
 ) -> Result<Evidence, String> {
+    expect_one_copy(copies)?;
     let mut warnings = Vec::new();
     let is_complete = |about: &About| {
         let names = about.servers.iter().map(|server| &server.name);

@@ -199,8 +199,9 @@ fn a_recording_reads_the_same_when_it_is_compressed_or_saved_again() {
     ] {
         let file = folder.path().join("recording.csv");
         std::fs::write(&file, bytes).unwrap();
-        let Recorded { trace, about, seen } =
-            Recorded::open(&file, None).unwrap_or_else(|why| panic!("{form}: {why}"));
+        let Recorded {
+            trace, about, seen, ..
+        } = Recorded::open(&file, None).unwrap_or_else(|why| panic!("{form}: {why}"));
         let found: Vec<Found> = seen.iter().map(|seen| seen.found).collect();
         assert_eq!((trace.rows.len(), about), (2, Some(evidence().about)), "{form}");
         assert_eq!(found, [Found::Hit, Found::Filled], "{form}");

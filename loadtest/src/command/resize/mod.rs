@@ -36,9 +36,9 @@ pub(crate) struct ResizeArgs {
     /// Memory of each server. A number alone means MiB. Example: --memory 8MiB [default: as recorded, or room for all items]
     #[arg(short, long, value_name = "SIZE", value_parser = memory)]
     memory: Option<Bytes>,
-    /// Number of servers that hold each key. Example: --copies 2
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=8))]
-    copies: u64,
+    /// Number of servers that hold each key. Example: --copies 2 [default: as recorded, or 1]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=8))]
+    copies: Option<u64>,
     /// Compare this hash with consistent hashing, or several with each other. Example: --hash modulo [default: as recorded, or rendezvous]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     hash: Vec<HashKind>,
@@ -127,7 +127,7 @@ fn resize(args: &ResizeArgs) -> Result<Exit, Exit> {
             .map(|(hash, cost)| (hash.clone(), json!(cost)))
             .collect();
         let all = json!({
-            "from": args.from, "to": args.to, "copies": args.copies, "memory_bytes": plan.memory_bytes,
+            "from": args.from, "to": args.to, "copies": plan.copies, "memory_bytes": plan.memory_bytes,
             "program": plan.program.as_ref().map(|path| path.to_string_lossy()), "trace": plan.trace,
             "requests": plan.requests, "simulated": args.dry_run, "hash": cold[0].0, "cold": cold[0].1,
             "cold_by_hash": by_hash, "warm": warm, "notes": Vec::from_iter(difference.iter().chain(&notes)),

@@ -10,6 +10,7 @@ use crate::measure::caveat::Caveat;
 use crate::number::{bytes, count, percent, three_digits};
 use crate::program;
 use crate::record::about::About;
+use crate::record::copies::Copies;
 use crate::record::file::Recorded;
 use crate::scenario::{self, Overrides, Scenario};
 use crate::workload::trace::{Op, Trace};
@@ -52,6 +53,8 @@ pub(super) struct Plan<'a> {
     args: &'a ResizeArgs,
     pub(super) trace: String,
     pub(super) requests: u64,
+    pub(super) copies: u64,
+    recorded_copies: Copies,
     pub(super) memory_bytes: u64,
     /// The server to start instead of cache-node.
     pub(super) program: Option<PathBuf>,
@@ -62,31 +65,21 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(args: &'a ResizeArgs) -> Result<Self, String> {
-        let fewest = args.from.min(args.to);
         if args.from == args.to {
             return Err(format!(
                 "--from and --to are both {}, so no server changes",
                 args.to
             ));
         }
-        if args.copies > fewest {
-            return Err(format!(
-                "--copies {0} needs {0} or more servers in --from and in --to",
-                args.copies
-            ));
-        }
         if let Some(program) = args.program.as_ref().filter(|program| !is_installed(program)) {
             return Err(format!("--program {}: no such program", program.display()));
-        }
-        if args.copies > 1 && args.hash.iter().any(|hash| *hash != HashKind::Rendezvous) {
-            return Err("--copies places the keys by itself. Leave out --hash".to_owned());
         }
         let (path, limit) = match &args.trace {
             Some(path) => (path.as_path(), REQUESTS_MAX),
             None => (Path::new(PACKAGED_TRACE), PACKAGED_REQUESTS),
         };
         let recorded = Recorded::open(path, Some(limit)).map_err(|error| error.to_string())?;
-        let trace = &recorded.trace;
+        let (trace, copies) = (&recorded.trace, copies(args, recorded.copies)?);
         let requests = trace.rows.len() as u64;
         if requests < REQUESTS_MIN {
             return Err(format!(
@@ -109,7 +102,7 @@ impl<'a> Plan<'a> {
             recorded.about.as_ref().is_some_and(evicts) && (args.dry_run || is_installed(program))
         });
         let program = args.program.clone().or(recorded_program);
-        let items = args.copies * item_bytes(trace);
+        let items = copies * item_bytes(trace);
         let memory_bytes = args.memory.map_or_else(
             || usual_memory(args, program.is_none(), &recorded, items),
             |memory| memory.0,
@@ -129,6 +122,8 @@ impl<'a> Plan<'a> {
             args,
             trace: path.display().to_string(),
             requests,
+            copies,
+            recorded_copies: recorded.copies,
             memory_bytes,
             program,
             is_recording: !recorded.seen.is_empty(),
@@ -149,7 +144,7 @@ impl<'a> Plan<'a> {
             let recorded = self.about.as_ref().and_then(|about| about.hash);
             hashes.push(
                 recorded
-                    .filter(|_| self.args.copies == 1)
+                    .filter(|_| self.copies == 1)
                     .unwrap_or(HashKind::Rendezvous),
             );
         }
@@ -173,7 +168,7 @@ impl<'a> Plan<'a> {
     /// The scenario of one run. The change comes after three quarters of the requests.
     pub(super) fn scenario(&self, way: &Way) -> Result<Scenario, String> {
         let Way { name, hash, is_warm } = way;
-        let ResizeArgs { from, to, copies, .. } = *self.args;
+        let (from, to, copies) = (self.args.from, self.args.to, self.copies);
         let quoted = |text: &str| toml::Value::from(text).to_string();
         let program = self.program.iter();
         let program = program.map(|path| format!(", program = {}", quoted(&path.to_string_lossy())));
@@ -308,6 +303,12 @@ impl<'a> Plan<'a> {
                 self.args.from
             ));
         }
+        if self.recorded_copies != Copies::One {
+            notes.push(format!(
+                "The recorded servers hold {} copies of each key, and those of the runs hold {}.",
+                self.recorded_copies, self.copies
+            ));
+        }
         let share = about.share_of_keys();
         if share < WHOLE {
             notes.push(format!(
@@ -324,14 +325,41 @@ impl<'a> Plan<'a> {
         let is_tight = about.sum(|server| server.used) * servers as f64
             > TIGHT * about.sum(|server| server.memory + server.flash) * self.args.to as f64;
         if is_tight || about.sum(|server| server.evictions) > 0.0 {
+            let lasting = match self.recorded_copies {
+                Copies::One => format!(
+                    " For the lasting effect, run `{name} forecast --recording {}`.",
+                    self.trace
+                ),
+                _ => String::new(),
+            };
             notes.push(format!(
                 "Memory limits the hit rate of these servers, and the replay shows only the first time after the \
-                 change. For the lasting effect, run `{name} forecast --recording {}`.",
-                self.trace
+                 change.{lasting}"
             ));
         }
         notes
     }
+}
+
+/// The copies of each key in the runs: those of `--copies`, or else the recorded ones.
+fn copies(args: &ResizeArgs, recorded: Copies) -> Result<u64, String> {
+    let (copies, source) = match (args.copies, recorded) {
+        (Some(copies), _) => (copies, format!("--copies {copies}")),
+        (None, Copies::Several) => {
+            let why = "the recorded servers hold copies of each key, and the recording does not show how many. Add --copies N";
+            return Err(why.to_owned());
+        }
+        (None, copies) => (copies.least().into(), format!("a recording with {copies} copies")),
+    };
+    if copies > args.from.min(args.to) {
+        return Err(format!(
+            "{source} needs {copies} or more servers in --from and in --to"
+        ));
+    }
+    if copies > 1 && args.hash.iter().any(|hash| *hash != HashKind::Rendezvous) {
+        return Err(format!("{source} places the keys by itself. Leave out --hash"));
+    }
+    Ok(copies)
 }
 
 /// The memory of each server if the user names none: that of the recorded servers, or room for `items` bytes.

@@ -1,0 +1,86 @@
+//! How many servers of a recording hold each key.
+
+use std::fmt;
+
+/// The copies of each key. The second line of a recording has them as `copies=`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Copies {
+    #[default]
+    One,
+    Exactly(u32),
+    /// More than one. Only writes that are seen at all servers show the number.
+    Several,
+}
+
+/// Fewer keys show no pattern.
+const KEYS_MIN: usize = 5;
+
+/// What the recorded servers have seen of one key.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Spread {
+    pub(super) rows: usize,
+    pub(super) servers: u32,
+    pub(super) written_at: u32,
+}
+
+impl Copies {
+    /// `has_turns` says that a router has taken the turn of a key, and `is_whole` that all servers were recorded.
+    pub(super) fn of(keys: &[Spread], has_turns: bool, is_whole: bool) -> Self {
+        let mut written = Vec::from_iter(keys.iter().map(|key| key.written_at).filter(|at| *at > 0));
+        written.sort_unstable();
+        let reread = keys.iter().filter(|key| key.rows > 1).count();
+        let shared = keys.iter().filter(|key| key.servers > 1).count();
+        match written
+            .get(written.len() / 2)
+            .filter(|_| written.len() >= KEYS_MIN)
+        {
+            Some(1) if !has_turns => Self::One,
+            Some(copies @ 2..) if is_whole => Self::Exactly(*copies),
+            Some(_) => Self::Several,
+            // By default, 3 % of the gets go to another copy.
+            None if has_turns || shared >= KEYS_MIN.max(reread / 50) => Self::Several,
+            None => Self::One,
+        }
+    }
+
+    /// Reads the comment lines of a recording. Those of earlier releases say nothing of copies.
+    pub(super) fn read(comments: &str) -> Option<Self> {
+        let line = comments.lines().find(|line| line.starts_with("# recording "));
+        let mut fields = line.unwrap_or_default().trim_end_matches(',').split(' ');
+        match fields.find_map(|field| field.strip_prefix("copies=")) {
+            None | Some("1") => Some(Self::One),
+            Some("several") => Some(Self::Several),
+            Some(number) => number
+                .parse()
+                .ok()
+                .filter(|copies| *copies > 1)
+                .map(Self::Exactly),
+        }
+    }
+
+    /// Adds the field to the text of a recording.
+    pub(crate) fn added_to(self, recording: &str) -> String {
+        match self {
+            Self::One => recording.to_owned(),
+            copies => recording.replacen("\n# recording ", &format!("\n# recording copies={copies} "), 1),
+        }
+    }
+
+    /// The least number of copies.
+    pub(crate) const fn least(self) -> u32 {
+        match self {
+            Self::One => 1,
+            Self::Several => 2,
+            Self::Exactly(copies) => copies,
+        }
+    }
+}
+
+impl fmt::Display for Copies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Several => f.write_str("several"),
+            copies => copies.least().fmt(f),
+        }
+    }
+}
