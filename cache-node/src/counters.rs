@@ -4,6 +4,8 @@
 use miss_reason::internal::Finding;
 pub(crate) use service::counter::Counter;
 
+use crate::looks::Looks;
+
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// One worker's counters. Aligned so that two workers never share a cache line.
@@ -13,6 +15,7 @@ macro_rules! counters {
             $($(#[$doc])* pub(crate) $name: Counter,)*
             /// Estimates the misses with each [`Finding`].
             pub(crate) findings: [Counter; Finding::ALL.len()],
+            pub(crate) looks: Looks,
         }
 
         /// A snapshot of the counters, summed over all workers.
@@ -38,8 +41,6 @@ counters! {
     cmd_get,
     get_hits,
     get_misses,
-    /// Misses of keys that are outside the sample for the reasons of misses.
-    unsampled_misses,
     /// Storage commands that reached the store.
     cmd_set,
     cmd_flush,

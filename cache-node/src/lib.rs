@@ -3,6 +3,8 @@
 //! Other programs use this crate through [`embedded`] only. The modules `session` and `execute` parse and execute requests
 //! without I/O. The module `net` connects them to sockets.
 
+mod looks;
+
 mod budget;
 pub mod clock;
 mod counters;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use cluster::selection::Selector;
-use miss_reason::internal::{Cover, Finding, KeyHash, Note, Sample, State, Tick};
+use miss_reason::internal::{Cause, Cover, Finding, Futile, KeyHash, Note, Sample, State, Tick};
 use miss_reason::{Evidence, Reason, classify};
 use parking_lot::RwLock;
 
@@ -15,8 +15,6 @@ use crate::store::Seconds;
 
 /// How many deletes by prefix are remembered.
 const PREFIXES_MAX: usize = 32;
-/// One in this many misses outside the sample makes its key known, so that a popular key which nobody stores is found.
-const ABSENT_EVERY: u64 = 64;
 
 /// The node's notes about its keys, and about the commands that removed many at once.
 #[derive(Debug)]
@@ -65,30 +63,50 @@ impl MissReasons {
     /// Notes that a key has an item now.
     #[inline(always)]
     pub(crate) fn stored(&self, key: &[u8], now: Seconds, expires: Option<Seconds>) {
+        self.sample
+            .write(KeyHash::of(key), self.note_of_item(now, expires));
+    }
+
+    #[inline(always)]
+    fn note_of_item(&self, now: Seconds, expires: Option<Seconds>) -> Note {
         let expires = expires.map_or(Tick::NEVER, |at| {
             self.second(now).plus(at.0.saturating_sub(now.0))
         });
         let (at, state) = (self.tick(now), State::Stored { expires });
-        self.sample.write(KeyHash::of(key), Note { at, state });
+        Note { at, state }
     }
 
-    /// Notes that the node has not taken a value, and that its key has none.
+    /// Counts a get that was chosen at random. `held` returns the expiry of the key's item, if it has one.
+    pub(crate) fn read(&self, key: &[u8], now: Seconds, held: impl FnOnce() -> Option<Option<Seconds>>) {
+        let hash = KeyHash::of(key);
+        self.sample.count_read(hash);
+        let lacks_note = || match self.sample.read(hash) {
+            Some(note) => note.state == State::Unknown,
+            None => self.sample.cover(hash) != Cover::Outside,
+        };
+        // The second look keeps the note of a write that has come in between.
+        if lacks_note()
+            && let Some(expires) = held()
+            && lacks_note()
+        {
+            self.sample.update(hash, self.note_of_item(now, expires));
+        }
+    }
+
+    /// Notes a store that has had no effect, and has left its key without an item.
     #[cold]
-    pub(crate) fn refused(&self, key: &[u8], now: Seconds) {
-        let (at, state) = (self.tick(now), State::Absent);
+    pub(crate) fn futile(&self, key: &[u8], now: Seconds, why: Futile) {
+        let (at, state) = (self.tick(now), State::Futile(why));
         self.sample.write(KeyHash::of(key), Note { at, state });
     }
 
     /// Notes a delete. `had_item` is false if the key was missing already.
     pub(crate) fn deleted(&self, key: &[u8], now: Seconds, had_item: bool) {
         let (hash, at, state) = (KeyHash::of(key), self.tick(now), State::Deleted);
-        if had_item
-            || self
-                .sample
-                .read(hash)
-                .is_some_and(|note| note.state != State::Absent)
-        {
+        if had_item {
             self.sample.write(hash, Note { at, state });
+        } else if self.sample.read(hash).is_some() {
+            self.sample.delete(hash, at);
         }
     }
 
@@ -161,13 +179,7 @@ impl MissReasons {
         let keys = match self.sample.cover(hash) {
             Cover::Whole => 1,
             Cover::OneIn(keys) => keys,
-            Cover::Outside => {
-                counters.unsampled_misses.add(1);
-                if counters.unsampled_misses.get().is_multiple_of(ABSENT_EVERY) {
-                    self.refused(key, now);
-                }
-                return;
-            }
+            Cover::Outside => return,
         };
         let finding = self.find(key, hash, now);
         counters.findings[finding as usize].add(keys.into());
@@ -188,16 +200,20 @@ impl MissReasons {
                 _ => Finding::Expired,
             },
             State::Deleted | State::DeletedUnseen => Finding::Deleted,
-            State::Absent => Finding::Refused,
+            State::Unknown => Finding::Unknown,
+            State::Futile(why) => why.into(),
         })
     }
 }
 
 /// The reason that a node can give by itself. It knows of no restart and of no other server.
 pub(crate) fn reason(finding: Finding, evicted_items: u64) -> Reason {
-    use Finding::{Deleted, Expired, Flushed, Matched, Nothing, Refused, Vanished};
+    use Finding::{Deleted, Expired, Flushed, Matched, Nothing, Vanished};
     let evidence = Evidence::NONE
-        .with(Reason::Compulsory, matches!(finding, Nothing | Refused))
+        .with(
+            Reason::Compulsory,
+            finding == Nothing || finding.futile().is_some(),
+        )
         .with(
             Reason::Invalidated,
             matches!(finding, Deleted | Flushed | Matched),
@@ -205,6 +221,12 @@ pub(crate) fn reason(finding: Finding, evicted_items: u64) -> Reason {
         .with(Reason::Expired, finding == Expired)
         .with(Reason::Evicted, finding == Vanished && evicted_items > 0);
     classify(evidence)
+}
+
+/// What a finding says beyond its reason.
+pub(crate) fn cause(finding: Finding, is_young: bool) -> Option<Cause> {
+    let young = (finding == Finding::Nothing && is_young).then_some(Cause::YoungServer);
+    finding.futile().map(Cause::Futile).or(young)
 }
 
 /// The reasons that a node can give.

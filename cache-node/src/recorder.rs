@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use miss_reason::internal::{Finding, Tally};
+use miss_reason::internal::{Causes, Finding, Tally, add_causes, sentence};
 use miss_reason::{ByReason, Reason};
 use parking_lot::{Mutex, MutexGuard};
 use service::amount;
@@ -13,13 +13,15 @@ use tracing::warn;
 
 use crate::counters::Totals;
 use crate::latency::{Sampled, quantile, sampled};
-use crate::miss_reasons::reason;
+use crate::miss_reasons::{cause, reason};
 use crate::node::Node;
 
 /// Seconds between saves of the dashboard history. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
 /// The sentence about the main reason for misses covers this long.
 const RECENT_SECONDS: u64 = 60;
+/// For this long after its start, a node allows for items from before.
+const YOUNG_SECONDS: u64 = 3600;
 /// Number of eviction age samples kept: one hour's worth.
 const AGES_MAX: usize = 360;
 
@@ -40,10 +42,22 @@ pub(crate) struct Recorded {
     pub(crate) misses: Tally<Reason>,
     /// The workers' counts of findings that `misses` includes.
     findings: [u64; Finding::ALL.len()],
-    /// The sums of `misses` in the last minute, with their times.
-    recent: VecDeque<(u64, ByReason)>,
+    causes: Causes,
+    /// Whether the node is known to have had items before its start. It has no notes about them.
+    has_past: bool,
+    /// The sums of the last minute, oldest first.
+    recent: VecDeque<Sums>,
     before: Option<Before>,
     saved_at: u64,
+}
+
+/// The gets and misses from the start up to a time.
+#[derive(Debug, Default, Clone)]
+struct Sums {
+    at: u64,
+    gets: u64,
+    misses: ByReason,
+    causes: Causes,
 }
 
 /// The counters at the previous sample.
@@ -96,12 +110,14 @@ impl Recorder {
             (0, on_flash) => format!("{verb} with {on_flash} items on flash"),
             (items, on_flash) => format!("{verb} with {items} items in memory and {on_flash} on flash"),
         };
+        let has_past = loaded.is_some() || node.store.counters().items + on_flash > 0;
         let mut history = loaded.unwrap_or_default();
         history.mark(now, Tone::Plain, text);
         Self {
             folder,
             recorded: Mutex::new(Recorded {
                 history,
+                has_past,
                 saved_at: now,
                 ..Recorded::default()
             }),
@@ -130,8 +146,9 @@ impl Recorder {
             misses: recorded.misses(),
             deletes_by_prefix: node.miss_reasons.deletes_by_prefix(),
         };
-        recorded.recent.retain(|(at, _)| now <= at + RECENT_SECONDS);
-        recorded.recent.push_back((now, current.misses));
+        recorded.recent.retain(|sums| now <= sums.at + RECENT_SECONDS);
+        let sums = recorded.sums(node);
+        recorded.recent.push_back(sums);
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let (used, items, limit) = (
             store.used_bytes as f64,
@@ -171,7 +188,8 @@ impl Recorded {
     /// Gives a reason to each miss since the last call.
     pub(crate) fn explain_misses(&mut self, node: &Node) {
         let (total, evicted) = (node.totals().get_misses, node.store.counters().evicted);
-        let mut weights = BTreeMap::new();
+        let (mut weights, mut causes) = (BTreeMap::new(), Causes::new());
+        let is_young = node.uptime() < YOUNG_SECONDS;
         for (finding, before) in Finding::ALL.into_iter().zip(&mut self.findings) {
             let workers = node.workers.iter();
             let count = workers
@@ -179,9 +197,14 @@ impl Recorded {
                 .sum();
             #[expect(clippy::cast_precision_loss, reason = "an estimate")]
             let weight = (count - std::mem::replace(before, count)) as f64;
+            let finding = match finding {
+                Finding::Nothing if is_young && self.has_past => Finding::Unknown,
+                finding => finding,
+            };
             *weights.entry(reason(finding, evicted)).or_default() += weight;
+            causes.extend(cause(finding, is_young).map(|cause| (cause.name().to_owned(), weight)));
         }
-        self.misses.divide(total, &weights);
+        add_causes(&mut self.causes, &causes, self.misses.divide(total, &weights));
     }
 
     #[expect(clippy::cast_precision_loss, reason = "for rates and shares")]
@@ -193,10 +216,30 @@ impl Recorded {
         misses
     }
 
-    /// The misses of about the last minute.
-    pub(crate) fn recent_misses(&self) -> ByReason {
-        let (now, before) = (self.misses(), self.recent.front().map(|(_, misses)| *misses));
-        ByReason::from_fn(|reason| now[reason] - before.unwrap_or_default()[reason])
+    fn sums(&self, node: &Node) -> Sums {
+        let totals = node.totals();
+        Sums {
+            at: node.now().0,
+            gets: totals.get_hits + totals.get_misses,
+            misses: self.misses(),
+            causes: self.causes.clone(),
+        }
+    }
+
+    /// The sentence about the misses of about the last minute.
+    #[expect(clippy::cast_precision_loss, reason = "rates")]
+    pub(crate) fn sentence(&self, node: &Node) -> Option<String> {
+        let (now, before) = (self.sums(node), self.recent.front().cloned().unwrap_or_default());
+        let part = 1.0 / now.at.saturating_sub(before.at).clamp(1, RECENT_SECONDS) as f64;
+        let misses = ByReason::from_fn(|reason| (now.misses[reason] - before.misses[reason]) * part);
+        let mut causes = Causes::new();
+        add_causes(&mut causes, &now.causes, part);
+        add_causes(&mut causes, &before.causes, -part);
+        sentence(
+            &misses,
+            &causes,
+            now.gets.saturating_sub(before.gets) as f64 * part,
+        )
     }
 
     fn take(&mut self, before: &Before, now: &Before, used_bytes: f64, idle_seconds: u64) {

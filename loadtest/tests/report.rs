@@ -199,7 +199,7 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
         has_a_dip_behind_its_mark(&seen.rows, if is_comparison { 2 } else { 1 });
         assert_eq!(seen.first_screen, 3, "{}", seen.at_first);
         assert!(
-            seen.at_first.contains("Server empty or away"),
+            seen.at_first.contains("Server unavailable") && seen.at_first.contains("Lost in a restart"),
             "the reasons are open: {}",
             seen.at_first
         );

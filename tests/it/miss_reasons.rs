@@ -233,6 +233,164 @@ fn with_copies_a_delete_through_another_router_is_found_and_each_miss_counts_onc
     assert_eq!(misses.read(&users, "invalidated"), 300);
 }
 
+/// Waits until the sentence of a router or a node has these words, and returns it.
+#[track_caller]
+fn expect_sentence(process: &Process, (path, field): (&str, &str), words: &[&str]) -> String {
+    eventually(PATIENCE, "the sentence", || {
+        let sentence = page(process, path)[field].to_string();
+        let is_there = words.iter().all(|words| sentence.contains(words));
+        is_there.then(|| sentence.clone()).ok_or(sentence)
+    })
+}
+
+const SENTENCE: (&str, &str) = ("/cluster/misses", "sentence");
+
+#[test]
+fn stores_without_effect_count_as_none_and_are_named() {
+    let programs = [Program::CacheNode, Program::Memcached];
+    for program in programs.into_iter().filter(|program| program.locate().is_ok()) {
+        let server = [Process::start(program, &["-t", "1"])];
+        let router = router(&server, &["-I", "2MiB"]);
+        let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));
+        let set = |key, len, end| format!("set {key} 0 0 {len}{end}\r\n{}\r\n", "x".repeat(len));
+        let refusal = "SERVER_ERROR object too large for cache\r\n";
+        client.exchange(
+            set("k0", 1_200_000, " noreply") + &set("k1", 1_200_000, ""),
+            refusal,
+        );
+        client.exchange(set("k2", 3_000_000, ""), refusal);
+        client.exchange("set k3 0 2678400 1\r\nx\r\n", "STORED\r\n");
+        assert_eq!(misses.read(&keys("k", 4), "compulsory"), 4);
+        expect_sentence(
+            &router,
+            SENTENCE,
+            &[
+                "75 % of the misses are values that were refused as too large",
+                "30 days",
+            ],
+        );
+        if program == Program::CacheNode {
+            expect_sentence(
+                &server[0],
+                ("/status", "miss_sentence"),
+                &["too large", "30 days"],
+            );
+        }
+    }
+}
+
+#[test]
+fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
+    let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let folder = tempfile::tempdir().expect("a folder");
+    let state = ["--state", folder.path().to_str().expect("a plain path")];
+    let (mut first, users) = (router(&servers, &state), keys("user:", 100));
+    store(&first, &users);
+    eventually(PATIENCE, "both servers are in two steps of the charts", || {
+        let series = page(&first, "/history")["series"].take();
+        let steps = |one: &Value| {
+            one["memory_bytes"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_f64)
+                .count()
+        };
+        let known = series
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|one| one["kind"] == "server" && steps(one) > 1);
+        (known.count() == 2)
+            .then_some(())
+            .ok_or("too few steps".to_owned())
+    });
+    first.signal(rustix::process::Signal::TERM);
+    assert!(first.wait(PATIENCE).success());
+    for server in &mut servers {
+        server.kill();
+        *server = Process::restart_node(server.addr());
+    }
+    let second = router(&servers, &state);
+    assert_eq!(Misses::at(&second).read(&users, "unknown"), 100);
+    expect_price(&second, "restarted empty", 100);
+    assert!(!expect_sentence(&second, SENTENCE, &["restarted"]).contains("copies"));
+}
+
+#[test]
+fn the_evictions_after_a_removal_count_for_its_price() {
+    let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]));
+    let router = router(&servers, &[]);
+    let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));
+    let users = keys("user:", 380);
+    users.iter().for_each(|key| client.set(key, vec![b'x'; 45_000]));
+    assert_eq!(misses.read(&users, "evicted"), 0);
+    misses.next_round();
+    hearth(&router, "remove n2 --yes");
+    let lost = read(&router, &users);
+    assert!(lost > 0);
+    expect_price(&router, "n2 left", lost);
+}
+
+#[test]
+fn only_a_request_with_the_token_gets_whole_keys() {
+    let (server, folder) = (
+        [Process::start(Program::CacheNode, &["-t", "1"])],
+        tempfile::tempdir().expect("a folder"),
+    );
+    let [token, state] = ["token", "state"].map(|name| folder.path().join(name).display().to_string());
+    let secret = "t".repeat(32);
+    fs::write(&token, &secret).expect("written");
+    let first = router(
+        &server,
+        &["--admin-token", &token, "--coordinator", "own", "--state", &state],
+    );
+    let second = router(
+        &server,
+        &[
+            "--admin-token",
+            &token,
+            "--coordinator",
+            &format!("http://{}", first.admin()),
+        ],
+    );
+    let _both_serve = (Misses::at(&first), Misses::at(&second));
+    let line = [keys("session:", 50), vec!["session:alice".to_owned(); 50]].concat();
+    eventually(PATIENCE, "the other router's keys are shown", || {
+        (0..20).for_each(|_| _ = read(&first, &line));
+        let (whole, masked) = (
+            hearth(&second, &format!("top --admin-token {token}")),
+            hearth(&second, "top"),
+        );
+        let is_shown =
+            whole.contains("session:alice") && page(&first, "/status").to_string().contains("session:***");
+        (is_shown && masked.contains("Keys are masked"))
+            .then_some(())
+            .ok_or(whole + &masked)
+    });
+    hearth(
+        &first,
+        &format!("delete --prefix session:alice --yes --admin-token {token}"),
+    );
+    eventually(PATIENCE, "the delete is an event", || {
+        let header = format!("Authorization: Bearer {secret}\r\n");
+        let (_, misses) = scrape::request(second.admin(), "GET", "/cluster/misses", &header, "");
+        misses
+            .contains("The keys session:alice* were")
+            .then_some(())
+            .ok_or(misses)
+    });
+    let paths = "/status /traffic /cluster /history /cluster/history /misses /cluster/misses /cluster/checks /metrics";
+    for (router, path) in [&first, &second]
+        .into_iter()
+        .flat_map(|one| paths.split(' ').map(move |path| (one, path)))
+    {
+        let (status, body) = scrape::get(router.admin(), path);
+        assert!(status == 200 && !body.contains("alice"), "{path}: {body}");
+    }
+    assert_eq!(scrape::get(first.admin(), "/store?prefix=").0, 401);
+}
+
 #[test]
 fn the_charts_of_an_earlier_release_open() {
     let (server, folder) = (

@@ -8,12 +8,18 @@ use tests::scrape;
 /// console message fails the test.
 #[track_caller]
 pub(crate) fn open(admin: SocketAddr) -> Option<String> {
-    let (dom, complaints) = render(&format!("http://{admin}/"), &[])?;
+    open_at(admin, "", "hour")
+}
+
+/// Like [`open`], for an address with a `fragment`, at which the page must show the figures of `range`.
+#[track_caller]
+pub(crate) fn open_at(admin: SocketAddr, fragment: &str, range: &str) -> Option<String> {
+    let (dom, complaints) = render(&format!("http://{admin}/{fragment}"), &[])?;
     assert!(complaints.is_empty(), "{complaints:#?}");
     // Cut off the scripts, because their source contains the words that the checks search for.
     let (shown, _) = dom.split_once("<script").expect("a page with a script");
     assert!(
-        dom.contains("data-drawn=\"hour\""),
+        dom.contains(&format!("data-drawn=\"{range}\"")),
         "the charts were not drawn: {shown}"
     );
     for wrong in ["NaN", "undefined", "Infinity", "[object"] {

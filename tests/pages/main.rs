@@ -4,4 +4,5 @@
 
 mod browser;
 mod node;
+mod past;
 mod router;

@@ -49,7 +49,7 @@ pub(crate) async fn serve(
             get(async |State(admin): State<Admin>| {
                 pages::json(
                     StatusCode::OK,
-                    &page::status(&admin.node, &admin.misses().recent_misses()),
+                    &page::status(&admin.node, admin.misses().sentence(&admin.node).as_deref()),
                 )
             }),
         )

@@ -13,7 +13,8 @@ const drawStatus = (status) => {
   const name = `${status.host}${status.port ? `:${status.port}` : ""}`;
   put("name", name);
   put("about", `cache-node ${status.version}, up ${lasting(status.uptime_seconds)}, ${amount(status.connections)} ${status.connections === 1 ? "client" : "clients"}`);
-  const [tone, word] = status.is_stopping ? ["warn", "Stopping"] : status.is_accepting ? ["good", "Ready"] : ["bad", "Too many clients"];
+  const [tone, word] = status.is_stopping ? ["warn", "Stopping"] : !status.is_accepting ? ["bad", "Too many clients"]
+    : fallOfHitRate() ? ["warn", fallOfHitRate()[0]] : ["good", "Ready"];
   put("state", word);
   byId("state").className = `state ${tone}`;
   document.title = `${word} · ${name}`;

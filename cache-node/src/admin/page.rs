@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 
-use miss_reason::ByReason;
 use serde_json::{Value, json};
 use service::charts::{Page, dashboard};
 
@@ -27,7 +26,7 @@ pub(super) fn html() -> &'static str {
 }
 
 /// The node's identity and current status.
-pub(super) fn status(node: &Node, recent_misses: &ByReason) -> Value {
+pub(super) fn status(node: &Node, miss_sentence: Option<&str>) -> Value {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let port = node.config.listen.first().map(|listen| listen.address.port());
     let store = node.store.counters();
@@ -44,7 +43,7 @@ pub(super) fn status(node: &Node, recent_misses: &ByReason) -> Value {
         "memory_bytes": store.used_bytes,
         "memory_limit_bytes": node.memory_limit_bytes.load(Ordering::Relaxed),
         "evicted": store.evicted,
-        "miss_sentence": recent_misses.sentence(),
+        "miss_sentence": miss_sentence,
         "flash": flash.map(|flash| json!({"items": flash.items, "bytes": flash.used_bytes})),
     })
 }

@@ -1,5 +1,6 @@
 //! Deletes an item, marks it stale, or empties its value.
 
+use miss_reason::internal::Futile;
 use protocol::Exptime;
 
 use super::{Context, Failure, Found, Outcome, Status, assigned};
@@ -128,9 +129,9 @@ fn change(request: &Delete<'_>, expires: Option<Option<Seconds>>, old_cas: u64) 
 }
 
 /// Deletes an item whose replacement could not be stored.
-pub(crate) fn forget(cx: &Context<'_>, key: &[u8]) {
+pub(crate) fn forget(cx: &Context<'_>, key: &[u8], why: Futile) {
     let lookup = cx.store().lookup(key);
-    cx.node.miss_reasons.refused(key, cx.at);
+    cx.node.miss_reasons.futile(key, cx.at, why);
     // The result is ignored: a delete allocates no memory, so it cannot fail.
     let _deleted = cx
         .store()

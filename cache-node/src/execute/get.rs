@@ -20,6 +20,7 @@ pub(crate) fn get(cx: &Context<'_>, key: &[u8], read: Read, visit: impl FnOnce(&
         Err(failure) => return cx.failed(failure),
     };
     cx.sample(lookup, Touch::Get);
+    cx.count_reads(&[lookup]);
     if found.is_none() {
         cx.missed(key);
     }
@@ -62,7 +63,7 @@ pub(crate) fn touch(
     match done {
         Ok(done) => {
             let counter = if done.result.is_some() {
-                cx.stored(key, expires);
+                cx.stored_for(key, exptime, expires);
                 &cx.counters.touch_hits
             } else {
                 cx.node.miss_reasons.examine(key, cx.at);
@@ -130,6 +131,7 @@ pub(crate) fn lease(
     };
     if outcome.status != Status::Deferred {
         cx.sample(lookup, Touch::Get);
+        cx.count_reads(&[lookup]);
     }
     match outcome.status {
         Status::Done if request.touch.is_some() => {

@@ -11,6 +11,7 @@ mod tiers;
 use std::cell::Cell;
 
 use bytes::BytesMut;
+use miss_reason::internal::Futile;
 use protocol::{Expiry, Exptime, UnixSeconds};
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -168,6 +169,27 @@ impl Context<'_> {
         reuse.note(lookup.hash, key, touch, held, self.at);
     }
 
+    /// Counts gets, so that the popular keys keep their notes.
+    #[inline(always)]
+    pub(crate) fn count_reads(&self, lookups: &[Lookup<'_>]) {
+        if !self.counters.looks.let_pass(lookups.len()) {
+            self.look_at_one(lookups);
+        }
+    }
+
+    #[cold]
+    fn look_at_one(&self, lookups: &[Lookup<'_>]) {
+        let counters = self.counters;
+        let lookup = counters.looks.choose(lookups, self.now.0, counters.cmd_get.get());
+        let held = || {
+            (self.store()).get(lookup, self.at, Read::Peek, |item| {
+                item.filter(|item| item.flags != protocol::CLAIM_FLAGS)
+                    .map(|item| item.expires)
+            })
+        };
+        self.node.miss_reasons.read(lookup.key, self.at, held);
+    }
+
     /// Finds out why a get of `key` has missed.
     #[inline]
     pub(crate) fn missed(&self, key: &[u8]) {
@@ -178,6 +200,15 @@ impl Context<'_> {
     #[inline(always)]
     fn stored(&self, key: &[u8], expires: Option<Seconds>) {
         self.node.miss_reasons.stored(key, self.at, expires);
+    }
+
+    /// Like [`Self::stored`], for an expiry that comes from a client's `exptime`.
+    #[inline(always)]
+    fn stored_for(&self, key: &[u8], exptime: Exptime, expires: Option<Seconds>) {
+        match Futile::is_past_date(exptime.0) {
+            true => self.node.miss_reasons.futile(key, self.at, Futile::PastDate),
+            false => self.stored(key, expires),
+        }
     }
 
     /// Converts an exptime to store time. A result at or before now means already expired.

@@ -1,5 +1,6 @@
 //! Storage commands: set, add, replace, cas, append and prepend.
 
+use miss_reason::internal::Futile;
 use protocol::Exptime;
 use protocol::meta::SetMode;
 
@@ -117,7 +118,11 @@ fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> O
             let outcome = cx.failed(error);
             // A failed set deletes the old value, so that clients do not read stale data.
             if request.is_unconditional() && outcome.status != Status::Deferred {
-                forget(cx, request.key);
+                let why = match outcome.status {
+                    Status::TooLarge => Futile::TooLarge,
+                    _ => Futile::NoMemory,
+                };
+                forget(cx, request.key, why);
             }
             return outcome;
         }
@@ -133,7 +138,7 @@ fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> O
         }
         // The key's note still holds. Threads that store a popular key then do not compete for it.
         Some(found) if found.expires == expires || request.extends() => {}
-        _ => cx.stored(request.key, expires),
+        _ => cx.stored_for(request.key, request.exptime, expires),
     }
     cx.counters.cmd_set.add(1);
     if request.compare.is_some() && matches!(request.mode, SetMode::Set | SetMode::Replace) {

@@ -11,6 +11,6 @@ pub(crate) fn write(page: &mut Exposition, misses: &Tally<Reason>) {
     let counts = REASONS.map(|reason| (reason.name(), of(reason).map_or(0, |(_, count)| count)));
     metrics! { page;
         counter "cache_node_miss_reasons_total" by "reason" = counts,
-            "Misses of gets by their reason, estimated from a sample of keys. Keys from before the start count as compulsory.";
+            "Misses of gets by their reason, estimated from a sample of keys. Keys that were lost in a restart without --persist count as compulsory.";
     }
 }

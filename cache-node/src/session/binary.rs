@@ -4,6 +4,7 @@ use std::sync::Once;
 
 use bytes::BytesMut;
 use login::{Exchange, Verdict};
+use miss_reason::internal::Futile;
 use protocol::binary::{Command, Operation, Request, Session, Status as Reply, Step, Store, Tag, encode};
 use protocol::meta::SetMode;
 use protocol::{Exptime, Key, RequestLimits};
@@ -95,7 +96,7 @@ impl BinarySession {
                     cx.counters.store_too_large.add(1);
                 }
                 if let Some(key) = outdated {
-                    execute::forget(cx, key.as_bytes());
+                    execute::forget(cx, key.as_bytes(), Futile::TooLarge);
                     too_large(cx, key.as_bytes());
                 }
                 encode::error(out, tag, status);

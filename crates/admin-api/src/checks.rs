@@ -99,6 +99,8 @@ pub struct Report {
     pub errors_per_second: f64,
     /// The misses per second by reason. A router of an earlier release reports none.
     pub miss_reasons: miss_reason::ByReason,
+    /// What is known of these misses beyond their reasons, as in [`crate::misses::Misses::causes_per_second`].
+    pub miss_causes: BTreeMap<String, f64>,
     pub recent: crate::overload::Recent,
     pub unready: Option<String>,
     pub unready_code: Option<Unready>,

@@ -82,6 +82,8 @@ pub struct Cluster {
     /// The routers that use the same servers without a coordinator.
     pub unlisted_routers: usize,
     pub traffic: Traffic,
+    /// Whether the keys are masked, because the request lacked the router's admin token.
+    pub are_keys_masked: bool,
     #[serde(flatten)]
     pub more: crate::More,
 }

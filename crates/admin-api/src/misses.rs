@@ -18,6 +18,10 @@ pub struct Misses {
     pub pools: BTreeMap<String, ByReason>,
     /// The misses per second in the last minute.
     pub per_second: ByReason,
+    /// What is known of these misses beyond their reasons, such as `too_large`. The advice depends on it.
+    pub causes_per_second: BTreeMap<String, f64>,
+    /// The gets per second in the last minute.
+    pub gets_per_second: f64,
     /// Names the main reason of the last minute, and what helps. `None` without misses.
     pub sentence: Option<String>,
     /// The events of the last week, oldest first. One that several routers have seen is listed once.

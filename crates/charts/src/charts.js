@@ -18,11 +18,13 @@
      empty    the text in a chart without values. The default is "No figures yet"
      compact  true: axes, but no legend and no texts at the marks, for a chart in a card
      small    true: only the lines, for a chart in a table
+     choose   is called with two times when the reader drags over the chart, or presses Enter at two places
      group    charts with the same group name share their cursor and their switched-off lines
 
    amount(value, unit)   "98.6 %", "22,140 /s", "0.21 ms", "61.2 GiB"
    moment(at, clock)     "14:21:05", or "1 min 20 s"
    make(tag, text, name) an element with this text and class. Text stays text: use it for everything that a user named
+   reasonLine(reason)    the name, the key and the tone of the line for a reason for misses
    pageData()            the data that the program wrote into the page */
 
 const make = (tag, text, name) => {
@@ -33,6 +35,13 @@ const make = (tag, text, name) => {
 };
 
 const pageData = () => JSON.parse(document.getElementById("data").textContent);
+
+/* All pages have these words and colours for the reasons for misses, in this order. */
+const REASONS = {
+  compulsory: ["Not stored yet", 7], expired: ["Expired", 0], evicted: ["Evicted for memory", 1], invalidated: ["Deleted or flushed", 3],
+  node_cold: ["Lost in a restart", 2], remapped: ["Moved cold", 5], unavailable: ["Server unavailable", "bad"], unknown: ["Unknown", 6],
+};
+const reasonLine = (reason) => { const [name, tone] = REASONS[reason] ?? REASONS.unknown; return { name, tone, key: `reason ${reason}` }; };
 
 const grouped = (value, digits = 0) => value.toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits });
 /* Three significant digits, but all digits before the point. */
@@ -155,12 +164,14 @@ const chart = (() => {
     const legend = box.appendChild(make("div", null, "legend")), plot = box.appendChild(make("div", null, "plot"));
     const svg = part(plot, "svg", { "aria-hidden": "true" });
     const values = plot.appendChild(make("div", null, "values")), table = box.appendChild(make("div", null, "hidden-text"));
-    values.hidden = true;
+    const band = plot.appendChild(make("div", null, "band"));
+    values.hidden = band.hidden = true;
     box.classList.add("chart");
     plot.tabIndex = 0;
     /* Moving along the time axis is what a slider does, and screen readers read its value text. */
     plot.setAttribute("role", "slider");
-    let cursor = null;
+    /* `anchor` is the time at which the reader has begun to choose a span. */
+    let cursor = null, anchor = null;
 
     const keyOf = (line) => line.key ?? line.name;
     const shown = () => self.spec.series.map((line, i) => [line, i]).filter(([line]) => !group().hidden.has(keyOf(line)));
@@ -284,7 +295,7 @@ const chart = (() => {
       if (!numbers.length && !small) part(svg, "text", { x: width / 2, y: height / 2, "text-anchor": "middle" }, spec.series.length && !lines.length ? "All lines are switched off" : spec.empty || "No figures yet");
       cursor = part(svg, "line", { class: "cursor", y1: above, y2: height - below, visibility: "hidden" });
       drawTable(lines, marks);
-      plot.setAttribute("aria-label", `${spec.label}. The arrow keys read the values.`);
+      plot.setAttribute("aria-label", `${spec.label}. The arrow keys read the values.${spec.choose ? " Enter at two times chooses the span between them." : ""}`);
       plot.setAttribute("aria-valuemin", 0);
       plot.setAttribute("aria-valuemax", Math.max(0, times.length - 1));
       self.point(!values.hidden);
@@ -335,26 +346,48 @@ const chart = (() => {
       plot.setAttribute("aria-valuenow", i);
       plot.setAttribute("aria-valuetext", [time, ...told, ...lines.slice(0, most).map(([line]) => `${line.name} ${amount(line.values[i], spec.unit)}`)].join(", "));
     };
-    const goTo = (at) => { group().at = at; everywhere((one) => one.point(one === self)); };
+    const goTo = (at) => {
+      group().at = at;
+      if (at === null) anchor = null;
+      band.hidden = anchor === null;
+      if (anchor !== null) Object.assign(band.style, { left: `${self.toX(Math.min(anchor, at))}px`, width: `${Math.abs(self.toX(at) - self.toX(anchor))}px` });
+      everywhere((one) => one.point(one === self));
+    };
+    /* A shorter way than `least` pixels is a click. */
+    const endSpan = (least) => {
+      const ends = [anchor, group().at].sort((a, b) => a - b), isSpan = anchor !== null && self.toX(ends[1]) - self.toX(ends[0]) > least;
+      anchor = null;
+      goTo(isSpan ? null : group().at);
+      if (isSpan) self.spec.choose(...ends);
+    };
 
     const follow = (event) => { if (self.spec.times.length) goTo(Math.max(self.from, Math.min(self.to, self.toTime(event.clientX - plot.getBoundingClientRect().left)))); };
     plot.addEventListener("pointermove", follow);
-    plot.addEventListener("pointerdown", follow);
+    plot.addEventListener("pointerdown", (event) => {
+      follow(event);
+      if (!self.spec.choose || event.button) return;
+      anchor = group().at;
+      if (event.isTrusted) plot.setPointerCapture(event.pointerId);
+    });
+    plot.addEventListener("pointerup", () => endSpan(8));
     plot.addEventListener("pointerleave", () => goTo(null));
     plot.addEventListener("blur", () => goTo(null));
     plot.addEventListener("keydown", (event) => {
       const { times } = self.spec, by = { ArrowLeft: -1, ArrowRight: 1, ArrowDown: -1, ArrowUp: 1, PageUp: 10, PageDown: -10, Home: -Infinity, End: Infinity }[event.key];
       if (event.key === "Escape") return goTo(null);
+      if (event.key === "Enter" && anchor !== null) return endSpan(0);
+      if (event.key === "Enter" && self.spec.choose) anchor = group().at;
       if (!by || !times.length) return;
       event.preventDefault();
       const now = group().at === null ? times.length - 1 : nearestTo(times, group().at) + by;
-      goTo(times[Math.max(0, Math.min(times.length - 1, now))]);
+      goTo(Math.max(self.from, Math.min(self.to, times[Math.max(0, Math.min(times.length - 1, now))])));
     });
     new ResizeObserver(() => { if (self.spec) self.draw(); }).observe(plot);
     self.set = (spec) => {
       self.spec = { unit: "count", times: [], series: [], ...spec };
       /* The table around a small chart has its figures. */
       plot.tabIndex = spec.small ? -1 : 0;
+      box.classList.toggle("choosable", Boolean(spec.choose));
       box.classList.toggle("small", Boolean(spec.small));
       box.classList.toggle("stacked", Boolean(spec.stacked));
       box.classList.toggle("compact", Boolean(spec.compact));

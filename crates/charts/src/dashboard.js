@@ -5,7 +5,10 @@
      ready(current, hour)  is called with the newest figures, a function of kind and name, and with all figures of the hour
      path  where the figures come from. The default is "history"
      eventsPath  where the events with their prices come from, if they have any
-   sayWhy(sentence) shows the sentence about the main reason for misses */
+   sayWhy(sentence) shows the sentence about the main reason for the misses of the last minute
+   fallOfHitRate() returns a headline and its meaning if the hit rate is far below its usual level
+
+   The page's address says what is shown: `#range=day`, or `#from=…&to=…` in Unix seconds. */
 
 const byId = (id) => document.getElementById(id);
 const put = (id, text) => { byId(id).textContent = text; };
@@ -24,6 +27,21 @@ const tableOf = (head, rows, classes = []) => {
   if (head) row("th", head);
   rows.forEach((cells) => row("td", cells));
   return made;
+};
+
+/* Shows the first `most` rows of a long list, and a button for the others. `build` makes the list from rows. */
+const unfolded = new Set();
+const folded = (id, rows, build, most = 8) => {
+  const box = make("div"), button = Object.assign(make("button", null, "plain"), { type: "button", id: `fold ${id}` });
+  const isLong = rows.length > most + 2, fill = () => {
+    button.textContent = unfolded.has(id) ? "Show fewer" : `Show all ${amount(rows.length)}`;
+    button.setAttribute("aria-expanded", String(unfolded.has(id)));
+    box.replaceChildren(build(isLong && !unfolded.has(id) ? rows.slice(0, most) : rows), ...(isLong ? [button] : []));
+  };
+  button.addEventListener("click", () => { if (!unfolded.delete(id)) unfolded.add(id); fill(); button.focus(); });
+  if (document.activeElement?.id === button.id) queueMicrotask(() => button.focus({ preventScroll: true }));
+  fill();
+  return box;
 };
 
 /* "12 days", "3 h 20 min" */
@@ -52,15 +70,64 @@ const memoryTable = ({ limits_bytes: limits, hit_rates: rates, misses_per_second
 const MEMORY_NOTE = "This is an estimate from the traffic of the last hour. It is usually right within 3 points. It is too low if keys come back only after a longer time.";
 const MEMORY_UNKNOWN = "There is no estimate yet. It needs some minutes of normal traffic.";
 
-const sayWhy = (sentence) => {
-  const [, reason, help] = /^([^:]*)(.*)$/s.exec(sentence || "");
-  if (byId("why").dataset.said === String(sentence)) return;
-  byId("why").dataset.said = sentence;
-  byId("why").replaceChildren(...(sentence ? ["In the last minute, ", make("b", reason), help] : [make("span", "No read has missed in the last minute.", "dim")]));
+/* The router shows whole keys only to a request with its token. The page keeps that until its tab is closed. */
+const TOKEN = "admin token";
+const ask = async (path) => {
+  const token = sessionStorage.getItem(TOKEN), reply = await fetch(path, { headers: token ? { Authorization: `Bearer ${token}` } : {} });
+  if (!reply.ok) throw new Error(`${path}: ${reply.status}`);
+  return reply;
+};
+
+/* What the page's address asks for: a range, and a span within it or null. */
+const RANGES = { hour: 3600, day: 86400, week: 604800 };
+const addressed = () => {
+  const fields = new URLSearchParams(location.hash.slice(1)), [from, to] = ["from", "to"].map((name) => Number(fields.get(name) || NaN));
+  const range = Object.hasOwn(RANGES, fields.get("range")) ? fields.get("range") : "hour";
+  return { range, span: from > 0 && from < to && to < 1e11 ? { from, to } : null };
+};
+
+const showWhy = (start, sentence, otherwise) => {
+  const [, reason, rest] = /^([^:.]*)(.*)$/s.exec(sentence || ""), said = start + sentence;
+  if (byId("why").dataset.said === said) return;
+  byId("why").dataset.said = said;
+  byId("why").replaceChildren(...(sentence ? [start, make("b", reason), rest] : [make("span", otherwise, "dim")]));
+};
+const sayWhy = (sentence) => { if (!addressed().span) showWhy("In the last minute, ", sentence, "No read has missed in the last minute."); };
+
+/* A hit rate of fewer reads is chance. */
+const READS_MIN = 50;
+/* The hit rate of the steps `first` to `last` of a series, with its number of reads. Earlier steps are added until there are
+   enough reads, `reach` at most. The rate is null without enough. */
+const hitRateOf = (one, step, [first, last], reach = 0, least = READS_MIN) => {
+  let hits = 0, reads = 0, i = last;
+  for (; i >= 0 && (i >= first || (reads < least && i >= first - reach)); i--) {
+    hits += step * (one.hits_per_second[i] ?? 0);
+    reads += step * ((one.hits_per_second[i] ?? 0) + (one.misses_per_second[i] ?? 0));
+  }
+  return { rate: reads >= least ? hits / reads : null, reads, first: i + 1 };
+};
+/* The line of a hit rate. On a quiet site, each point includes up to five minutes before it. */
+const hitRates = (one, step) => one.hit_rate.map((rate, i) => (rate === null ? null : hitRateOf(one, step, [i, i], Math.floor(300 / step)).rate));
+const totalOf = (view) => view.series.find((one) => one.kind === "all");
+
+let fall = null;
+const fallOfHitRate = () => fall;
+/* Usual is the median of the last day, or in the first hours the upper quartile of the last hour. Far below means 10 points
+   lower, and twice as many misses. */
+const findFall = (hour, day) => {
+  const all = totalOf(hour), last = all?.hit_rate.findLastIndex((rate) => rate !== null) ?? -1;
+  if (last < hour.steps - 6) return null;
+  const now = hitRateOf(all, hour.step_seconds, [last - 1, last], 60, 4 * READS_MIN);
+  const sorted = (view, end) => (totalOf(view) ? hitRates(totalOf(view), view.step_seconds) : []).slice(0, end).filter((rate) => rate !== null).sort((a, b) => a - b);
+  const [ofDay, ofHour] = [sorted(day, -1), sorted(hour, now.first)];
+  const usual = ofDay.length >= 24 ? ofDay[ofDay.length >> 1] : ofHour.length >= 2 ? ofHour[Math.floor(.75 * ofHour.length)] : null;
+  if (now.rate === null || usual === null || usual - now.rate < Math.max(.1, 1 - usual)) return null;
+  const [low, high] = [now.rate, usual].map((rate) => `${Math.round(100 * rate)} %`);
+  return [`The hit rate has fallen to ${low}`, `The hit rate is ${low}, and is usually ${high}. “Why reads miss” below has the reasons.`];
 };
 
 const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
-  let range = "hour", timer = 0;
+  let timer = 0, showsParts = false, day = null;
   const MEASURES = {
     hits: ["Hit rate", "percent", "hit_rate"],
     requests: ["Requests", "per second", "requests_per_second"],
@@ -71,101 +138,136 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
   };
   /* Colours of the other lines: not the one that is like the green of the first line. */
   const TONES = [0, 1, 3, 4, 6, 7, 5];
-  const REASON_TONES = { compulsory: 7, expired: 0, evicted: 1, invalidated: 3, node_cold: 2, remapped: 5, unavailable: "bad", unknown: 6 };
   const NAMES = { hour: "the last hour", day: "the last day", week: "the last week" };
 
   const textOf = ({ text, times }) => (times > 1 ? `${text} (${times} times)` : text);
   const toneOf = ({ tone }) => (tone === "plain" ? "" : tone);
 
   /* The misses by reason. Only the events that have a price are marked, each with the start of its price. */
-  const drawReasons = (view, common, events) => {
-    const reasons = view.reasons.filter((one) => one.misses_per_second.some((value) => value > 0)), priced = events.filter((event) => event.price);
-    const series = reasons.map(({ reason, words, misses_per_second: values }) => ({ name: words[0].toUpperCase() + words.slice(1), key: `reason ${reason}`, values, tone: REASON_TONES[reason] ?? 4 }));
+  const drawReasons = (view, common, events, { steps, name, isSpan, withDate }) => {
+    const sumOf = (one) => one.misses_per_second.slice(steps[0], steps[1] + 1).reduce((sum, value) => sum + (value ?? 0), 0);
+    const reasons = view.reasons.filter(sumOf), priced = events.filter((event) => event.price);
+    const series = reasons.map(({ reason, misses_per_second: values }) => ({ ...reasonLine(reason), values }));
     const marks = priced.map((event) => ({ at: event.at, tone: toneOf(event), text: `${textOf(event)}: ${event.price.text.split(", ")[0].replace(/^about | so far$/g, "")}` }));
-    const empty = view.reasons[0].misses_per_second.includes(0) ? "No read has missed" : undefined;
-    chart(byId("reasons"), { ...common, label: `Misses by reason in ${NAMES[view.range]}`, unit: "per second", stacked: true, series, empty, marks: eventsPath ? marks : common.marks });
-    byId("prices").replaceChildren(...priced.slice(-4).map((event) => {
+    const isKnown = view.reasons[0].misses_per_second.slice(steps[0], steps[1] + 1).some((value) => value !== null);
+    chart(byId("reasons"), { ...common, label: `Misses by reason in ${name}`, unit: "per second", stacked: true, series, empty: isKnown ? "No read has missed" : common.empty, marks: eventsPath ? marks : common.marks });
+    /* The last four, or of a span the four that have cost most. */
+    const dearest = [...priced].reverse().sort((a, b) => (isSpan ? b.price.hits_lost - a.price.hits_lost : 0)).slice(0, 4);
+    byId("prices").replaceChildren(...priced.filter((event) => dearest.includes(event)).map((event) => {
       const line = make("li");
-      line.append(make("time", moment(event.at, true, view.range !== "hour")), ...withPrice(event));
+      line.append(make("time", moment(event.at, true, withDate)), ...withPrice(event));
       return line;
     }));
+    if (!isSpan) return;
+    const [main] = [...reasons].sort((a, b) => sumOf(b) - sumOf(a)), total = reasons.reduce((sum, one) => sum + sumOf(one), 0);
+    showWhy("In this time, ", main && `${Math.round(100 * sumOf(main) / total)} % of the misses ${main.clause}.`, isKnown ? "No read has missed in this time." : "The reasons of this time are not known.");
   };
   const withPrice = (event) => [make("span", textOf(event), toneOf(event)), ...(event.price ? [": ", make("b", event.price.text)] : [])];
 
-  const draw = (view, allEvents) => {
-    const events = allEvents ? allEvents.filter((event) => event.at >= view.first_unix) : view.marks;
-    const { first_unix: first, step_seconds: step, steps } = view;
-    /* A longer step is drawn at its middle. */
-    const shift = step > 10 ? step / 2 : 0, last = first + steps * step;
+  /* A longer step is drawn at its middle, and a step of the hour at its end. */
+  const timesOf = ({ first_unix: first, step_seconds: step, steps }) => Array.from({ length: steps }, (_, i) => first + i * step + (step > 10 ? step / 2 : 0));
+  /* The time that the charts show, and its first and last step. A span grows to whole steps. */
+  const shownOf = (view, span) => {
+    const step = view.step_seconds, times = timesOf(view), place = (at) => (at - times[0]) / step;
+    if (!span) return { steps: [0, view.steps - 1], from: view.first_unix, to: Infinity, name: NAMES[view.range], withDate: view.range !== "hour" };
+    const [first, last] = [Math.floor(place(span.from)), Math.ceil(place(span.to))], [from, to] = [first, last].map((i) => times[0] + i * step);
+    const sameDay = new Date(from * 1000).toDateString() === new Date(to * 1000).toDateString();
+    const steps = [Math.max(0, first), Math.max(-1, Math.min(view.steps - 1, last))];
+    return { steps, from, to, isSpan: true, name: `${moment(from, true, true)} to ${moment(to, true, !sameDay)}`, withDate: !sameDay };
+  };
+
+  const draw = (view, allEvents, shown) => {
+    const events = (allEvents ?? view.marks).filter((event) => event.at >= shown.from && event.at <= shown.to);
+    const { first_unix: first, step_seconds: step, steps } = view, times = timesOf(view);
     const order = { all: 0, pool: 1, server: 2 };
     const subjects = [...view.series].sort((a, b) => order[a.kind] - order[b.kind] || a.name.localeCompare(b.name, "en", { numeric: true }));
     const pools = subjects.filter((one) => one.kind === "pool").length;
-    const lines = subjects.filter((one) => one.kind !== "pool" || pools > 1);
-    const times = Array.from({ length: steps }, (_, i) => first + i * step + shift);
+    const lines = subjects.filter((one) => one.kind === "all" || (showsParts && (one.kind !== "pool" || pools > 1)));
+    byId("parts").hidden = subjects.length < 2;
+    put("parts", `${showsParts ? "Hide" : "Show"} ${pools > 1 ? "pools and servers" : "servers"}`);
     /* A program that was started a moment ago has a short time axis. */
     const known = Math.min(...lines.map((one) => one.requests_per_second.findIndex((value) => value !== null)).filter((i) => i >= 0), steps - 1);
-    const from = Math.min(times[known] - 2 * step, last - 20 * step);
     const marks = events.map((event) => ({ at: event.at, tone: toneOf(event), text: textOf(event) }));
     /* An event can be newer than the last figures. */
-    const to = Math.max(times[steps - 1], ...marks.map((mark) => mark.at));
-    const common = { times, clock: true, group: "dashboard", marks, from: Math.max(from, first), to };
-    /* Few lines are compared from the start. Of many, the servers begin switched off. */
-    const line = (one, i, values, more) => ({ name: nameOf(one), key: `${one.kind} ${one.name}`, values, tone: one.kind === "all" ? "good" : TONES[(i - 1) % 7], dashed: i > 7, off: one.kind === "server" && lines.length > 7, filled: one.kind === "all", ...more });
+    const [from, to] = shown.isSpan ? [shown.from, shown.to]
+      : [Math.max(first, Math.min(times[known] - 2 * step, first + (steps - 20) * step)), Math.max(times[steps - 1], ...marks.map((mark) => mark.at))];
+    const choose = (start, end) => { location.hash = `from=${Math.floor(start)}&to=${Math.ceil(end)}`; };
+    const common = { times, clock: true, group: "dashboard", marks, from, to, choose, empty: shown.isSpan ? "No figures for this time" : undefined };
+    const line = (one, i, values, more) => ({ name: nameOf(one), key: `${one.kind} ${one.name}`, values, tone: one.kind === "all" ? "good" : TONES[(i - 1) % 7], dashed: i > 7, filled: one.kind === "all", ...more });
     for (const [id, [title, unit, field]] of Object.entries(MEASURES)) {
-      chart(byId(id), { ...common, label: `${title} in ${NAMES[view.range]}`, unit, compact: id !== "hits", series: lines.map((one, i) => line(one, i, one[field], id === "hits" ? {} : { filled: false })) });
+      const series = lines.map((one, i) => (id === "hits" ? line(one, i, hitRates(one, step)) : line(one, i, one[field], { filled: false })));
+      const isQuiet = id === "hits" && totalOf(view)?.hit_rate.slice(shown.steps[0], shown.steps[1] + 1).some((rate) => rate !== null);
+      chart(byId(id), { ...common, label: `${title} in ${shown.name}`, unit, compact: id !== "hits", series, empty: isQuiet ? "Too few reads for a hit rate" : common.empty });
     }
     const latencies = lines.flatMap((one, i) => [
       line(one, i, one.p99_seconds, { filled: false, name: `${nameOf(one)}, p99` }),
       line(one, i, one.p50_seconds, { filled: false, name: `${nameOf(one)}, p50`, dashed: true }),
     ]);
-    chart(byId("latency"), { ...common, label: `Latency in ${NAMES[view.range]}: p99 and p50`, unit: "seconds", compact: true, series: latencies });
-    drawReasons(view, common, events);
-    const rows = events.slice(-12).reverse().map((event) => {
+    chart(byId("latency"), { ...common, label: `Latency in ${shown.name}: p99 and p50`, unit: "seconds", compact: true, series: latencies });
+    drawReasons(view, common, events, shown);
+    const rows = [...events].reverse().map((event) => {
       const what = make("span");
       what.append(...withPrice(event));
-      return [moment(event.at, true, view.range !== "hour"), what];
+      return [moment(event.at, true, shown.withDate), what];
     });
-    byId("events").replaceChildren(rows.length ? tableOf(null, rows) : make("p", `Nothing happened in ${NAMES[view.range]}.`, "dim"));
+    byId("events").replaceChildren(rows.length ? folded("events", rows, (some) => tableOf(null, some), 10) : make("p", `Nothing happened in ${shown.isSpan ? "this time" : shown.name}.`, "dim"));
   };
 
-  /* The newest figures, of the last half minute. */
+  /* The newest figures of a series, of the last half minute. On a quiet site, its hit rate covers up to ten minutes. */
+  const newest = (one, view) => (field) => {
+    const last = one[field].findLastIndex((value) => value !== null);
+    if (last < view.steps - 3) return null;
+    return field === "hit_rate" ? hitRateOf(one, view.step_seconds, [last, last], 60).rate : one[field][last];
+  };
+  const meansOf = (one, view, [first, last]) => (field) => {
+    const values = one[field].slice(first, last + 1).filter((value) => value !== null);
+    if (field === "hit_rate") return hitRateOf(one, view.step_seconds, [first, last]).rate;
+    return values.length ? values.reduce((a, b) => a + b) / values.length : null;
+  };
   const currentOf = (view) => {
-    const found = new Map(view.series.map((one) => [`${one.kind} ${one.name}`, (field) => one[field].slice(-3).findLast((value) => value !== null) ?? null]));
+    const found = new Map(view.series.map((one) => [`${one.kind} ${one.name}`, newest(one, view)]));
     return (kind, name = "") => found.get(`${kind} ${name}`) || (() => null);
   };
-  const headings = (current) => {
-    const all = current("all"), rate = all("hit_rate"), misses = all("misses_per_second");
+  const headings = (all, isSpan) => {
+    const rate = all("hit_rate"), misses = all("misses_per_second");
+    const none = misses + all("hits_per_second") > 0 ? "There are too few reads for a hit rate." : isSpan ? "No reads are known in this time." : "There are no reads at the moment.";
     put("hits-now", amount(rate, "percent"));
-    put("hits-note", rate === null ? "There are no reads at the moment." : `${amount(1 - rate, "percent")} of the reads went to the database: ${amount(misses, "per second")}`);
+    put("hits-note", rate === null ? none : `${amount(1 - rate, "percent")} of the reads went to the database: ${amount(misses, "per second")}`);
     for (const [id, [, unit, field]] of Object.entries(MEASURES)) if (id !== "hits") put(`${id}-now`, amount(all(field), unit));
     put("latency-now", amount(all("p50_seconds"), "seconds"));
     put("latency-note", all("p99_seconds") === null ? "" : `p99: ${amount(all("p99_seconds"), "seconds")}`);
   };
 
-  const load = (which) => fetch(`${path}?range=${which}`).then((reply) => { if (!reply.ok) throw new Error(`history: ${reply.status}`); return reply.json(); });
+  const load = async (which) => (await ask(`${path}?range=${which}`)).json();
+  let latest = 0;
   const refresh = async () => {
     clearTimeout(timer);
-    const wanted = range;
+    const { range, span } = addressed(), turn = ++latest;
+    byId("span").hidden = !span;
+    for (const button of byId("range").children) button.setAttribute("aria-pressed", String(!span && button.dataset.range === range));
     try {
-      const hour = await load("hour"), view = wanted === "hour" ? hour : await load(wanted);
-      const events = eventsPath && (await (await fetch(eventsPath)).json()).events;
-      if (wanted !== range) return;
-      const current = currentOf(hour);
-      headings(current);
-      draw(view, events);
+      const hour = await load("hour"), now = hour.first_unix + RANGES.hour;
+      /* A span is shown in the finest steps that still reach back to it. */
+      const wanted = !span ? range : span.from >= hour.first_unix ? "hour" : span.from >= now - RANGES.day + 300 ? "day" : "week";
+      if (wanted === "day" || !day || now > day.first_unix + RANGES.day + 60) day = await load("day");
+      const view = { hour, day }[wanted] ?? await load(wanted), events = eventsPath && (await (await ask(eventsPath)).json()).events;
+      if (turn !== latest) return;
+      const current = currentOf(hour), shown = shownOf(view, span);
+      fall = findFall(hour, day);
+      put("span-name", shown.name);
+      headings(span && totalOf(view) ? meansOf(totalOf(view), view, shown.steps) : current("all"), Boolean(span));
+      draw(view, events, shown);
       ready(current, hour);
       document.body.dataset.drawn = wanted;
     } catch (error) {
       /* The page says elsewhere that the program does not answer. */
       document.body.dataset.error = String(error);
     }
-    timer = setTimeout(refresh, 5000);
+    if (turn === latest) timer = setTimeout(refresh, 5000);
   };
-  byId("range").addEventListener("click", (event) => {
-    if (!event.target.dataset.range) return;
-    range = event.target.dataset.range;
-    for (const button of byId("range").children) button.setAttribute("aria-pressed", String(button === event.target));
-    refresh();
-  });
+  byId("range").addEventListener("click", ({ target }) => { if (target.dataset.range) location.hash = `range=${target.dataset.range}`; });
+  byId("span-end").addEventListener("click", () => { location.hash = "range=hour"; });
+  byId("parts").addEventListener("click", () => { showsParts = !showsParts; refresh(); });
+  addEventListener("hashchange", refresh);
   refresh();
 };

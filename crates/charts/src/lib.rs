@@ -144,6 +144,15 @@ mod tests {
     }
 
     #[test]
+    fn the_pages_have_the_words_of_the_commands_for_each_reason() {
+        let script = SCRIPT.to_lowercase();
+        for reason in miss_reason::Reason::ALL {
+            let entry = format!("{}: [\"{}\", ", reason.name(), reason.words());
+            assert!(script.contains(&entry), "{entry}");
+        }
+    }
+
+    #[test]
     fn nothing_in_the_data_can_end_the_element_that_contains_it() {
         let html = PAGE.html(&["</script><script>alert(1)</script><!--"]);
         assert!(!html.contains("alert(1)<") && !html.contains("<!--"), "{html}");

@@ -30,6 +30,12 @@ found.moments = [moment(80), moment(3725), moment(0)];
 const routine = (seconds) => ({ at: now - 2400 + seconds, text: "The change of servers is complete", tone: "good" });
 chart(hits, { ...all, marks: [...[-90, -60, -30].map(routine), marks[0], ...[30, 60].map(routine)], label: "Hit rate", unit: "percent", series: [{ name: "all", values: times.map(() => 1) }] });
 found.failure_has_label = [...hits.querySelectorAll("text.mark")].some((text) => text.textContent === marks[0].text);
+found.spans = [];
+chart(hits, { ...all, label: "Hit rate", series: [{ name: "all", values: times.map(() => 1) }], choose: (from, to) => found.spans.push([from, to].map((at) => Math.round(at - times.at(-1)))) });
+const { left, right } = plot.getBoundingClientRect(), point = (type, clientX) => plot.dispatchEvent(new PointerEvent(type, { clientX }));
+for (const to of [right - 2, left]) { point("pointerdown", right); point("pointermove", to); point("pointerup", to); }
+["End", "Enter", "Home", "Enter"].forEach(press);
+found.spans = found.spans.map(([from, to]) => [from === times[0] - times.at(-1), to]);
 document.body.dataset.found = JSON.stringify(found);
 "##;
 
@@ -84,6 +90,7 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         ("all", serde_json::json!(4)),
         ("failure_has_label", serde_json::json!(true)),
         ("shared_cursor", serde_json::json!("visible")),
+        ("spans", serde_json::json!([[true, 0], [true, 0]])),
         ("left", serde_json::json!("hidden")),
         (
             "amounts",

@@ -164,6 +164,27 @@ impl History {
         Some((self.marks.get(place)?, self.costs.get_mut(place)?.as_mut()?))
     }
 
+    /// The newest event with a cost that has this text, and is not older than `since`.
+    #[must_use]
+    pub fn find_mark(&self, text: &str, since: u64) -> Option<MarkId> {
+        let mut marks = self.marks.iter().zip(&self.costs);
+        let place =
+            marks.rposition(|(mark, cost)| cost.is_some() && mark.text == text && mark.at >= since)?;
+        Some(MarkId(self.dropped_marks + place as u64))
+    }
+
+    /// Each subject with the times and metrics of the hour up to the last [`record`](Self::record), oldest first.
+    pub fn last_hour(&self) -> impl Iterator<Item = (&Subject, Vec<(u64, Point)>)> {
+        let first = (self.last[0] + 1).saturating_sub(LEVELS[0].steps as u64);
+        self.series.iter().map(move |series| {
+            let times = (first..).map(|step| step * LEVELS[0].seconds);
+            (
+                &series.subject,
+                times.zip(series.steps(0, first, &self.last)).collect(),
+            )
+        })
+    }
+
     /// The events with their costs, oldest first.
     pub fn marks_with_costs(&self) -> impl Iterator<Item = (&Mark, Option<&Cost>)> {
         self.marks.iter().zip(self.costs.iter().map(Option::as_ref))

@@ -1,6 +1,7 @@
 //! The JSON view of a time range, for the status pages and `GET /history`.
 
 use miss_reason::Reason;
+use miss_reason::internal::clause;
 use serde::{Deserialize, Serialize};
 
 use crate::History;
@@ -39,6 +40,8 @@ pub struct View {
 struct OfReason {
     reason: Reason,
     words: &'static str,
+    /// What follows "80 % of the misses".
+    clause: &'static str,
     misses_per_second: Vec<Option<f64>>,
 }
 
@@ -104,6 +107,7 @@ impl View {
             OfReason {
                 reason,
                 words: reason.words(),
+                clause: clause(reason),
                 misses_per_second: (0..level.steps).map(rate).collect(),
             }
         };

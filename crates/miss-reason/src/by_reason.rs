@@ -1,4 +1,4 @@
-//! Amounts of misses by reason, and the sentence about the largest.
+//! Amounts of misses by reason.
 
 use std::collections::HashMap;
 use std::ops::{AddAssign, Index, IndexMut};
@@ -39,40 +39,6 @@ impl ByReason {
     pub fn main(&self) -> Option<(Reason, f64)> {
         let (reason, most) = self.iter().max_by(|one, other| one.1.total_cmp(&other.1))?;
         (most > 0.0).then(|| (reason, most / self.total()))
-    }
-
-    /// One sentence that names the main reason and what helps. `None` without misses.
-    #[must_use]
-    pub fn sentence(&self) -> Option<String> {
-        let (reason, share) = self.main()?;
-        // A crash causes both of these, one after the other. Apart, each could be smaller than an everyday reason.
-        let crashed = (self[Reason::Unavailable] + self[Reason::NodeCold]) / self.total();
-        if crashed > share && share < 0.5 {
-            let help = "bring the server back if it is still down, and copies help next time";
-            let percent = 100.0 * crashed;
-            return Some(format!(
-                "{percent:.0} % of the misses are keys of a server that did not answer or has restarted: {help}."
-            ));
-        }
-        let rest = match reason {
-            Reason::Compulsory => "are keys that were not stored yet: only storing them earlier helps",
-            Reason::Expired => "are items that have expired: longer times to live help",
-            Reason::Evicted => "are items that were evicted for lack of memory: more memory helps",
-            Reason::Invalidated => "are items that were deleted or flushed: fewer deletes and flushes help",
-            Reason::NodeCold => {
-                "are items that a server has lost in a restart: the cache refills by itself, and copies or --persist help next time"
-            }
-            Reason::Remapped => {
-                "are keys that moved to another server without their values: the cache refills by itself, and a warm change helps next time"
-            }
-            Reason::Unavailable => {
-                "are keys of a server that was down, overloaded or not to be read: bring the server back or relieve it, if that lasts"
-            }
-            Reason::Unknown => {
-                "have no known reason: cache-node servers can tell it, also for keys that other routers or clients write"
-            }
-        };
-        Some(format!("{:.0} % of the misses {rest}.", 100.0 * share))
     }
 }
 
@@ -119,27 +85,6 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::{ByReason, Reason};
-
-    #[test]
-    fn more_memory_is_advised_only_for_evictions() {
-        assert_eq!(ByReason::default().sentence(), None);
-        for main in Reason::ALL {
-            let misses = ByReason::from_fn(|reason| if reason == main { 21.0 } else { 1.0 });
-            let sentence = misses.sentence().unwrap();
-            assert!(sentence.starts_with("75 % "), "{sentence}");
-            assert_eq!(sentence.contains("memory"), main == Reason::Evicted, "{sentence}");
-        }
-    }
-
-    #[test]
-    fn both_halves_of_a_crash_count_together() {
-        let misses: ByReason = from_value(json!({"expired": 4, "unavailable": 3, "node_cold": 3})).unwrap();
-        let sentence = misses.sentence().unwrap();
-        assert!(
-            sentence.starts_with("60 % ") && sentence.contains("restarted"),
-            "{sentence}"
-        );
-    }
 
     #[test]
     fn amounts_survive_json_and_those_of_new_reasons_stay_in_the_sum() {

@@ -16,13 +16,16 @@ mod tally;
 mod by_reason;
 mod sample;
 
+mod sentence;
+
 pub use by_reason::ByReason;
 pub use reason::{Evidence, Reason, classify};
 
-/// The sample of keys that the router and `cache-node` keep. It can change in any release.
+/// The sample of keys that the router and `cache-node` keep, and their advice. Both can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::note::{Finding, KeyHash, Note, State, Tick};
+    pub use crate::note::{Finding, Futile, KeyHash, Note, State, Tick};
     pub use crate::sample::{Cover, PLACES, Sample};
+    pub use crate::sentence::{Cause, Causes, add_causes, clause, sentence};
     pub use crate::tally::Tally;
 }

@@ -1,11 +1,15 @@
 //! What a process remembers about one key, and the words in which a `cache-node` passes that on.
 
-/// The hash by which all processes sample the same keys. Its lowest three bits are zero, and it is never zero.
+/// The hash by which all processes sample the same keys. Its lowest four bits are always `1000`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct KeyHash(pub(crate) u64);
 
 /// The bits of a [`KeyHash`] that a table may use for something else.
-pub(crate) const SPARE_BITS: u64 = 0b111;
+pub(crate) const SPARE_BITS: u64 = 0b1111;
+/// An exptime below this, 2001 as a Unix time, was not meant as a date.
+const DATE_MIN: i64 = 1_000_000_000;
+/// The largest exptime that counts from now: 30 days.
+const RELATIVE_MAX: i64 = 30 * 86_400;
 
 /// The first 192 bits of the fraction of pi.
 const SEEDS: [u64; 3] = [
@@ -68,13 +72,19 @@ impl KeyHash {
     #[inline(always)]
     #[must_use]
     pub const fn from_bits(bits: u64) -> Self {
-        Self(bits & !SPARE_BITS | (SPARE_BITS + 1))
+        Self(bits & !SPARE_BITS | 0b1000)
     }
 
     /// The bits to send to another process.
     #[must_use]
     pub const fn bits(self) -> u64 {
         self.0
+    }
+
+    /// The hash with a finding in its spare bits.
+    #[inline(always)]
+    pub(crate) const fn with(self, finding: Finding) -> u64 {
+        self.0 & !SPARE_BITS | finding as u64
     }
 
     /// Whether the key is in the sample of one key in 2 to the power of `level`.
@@ -135,8 +145,30 @@ pub enum State {
     Deleted,
     /// The key was deleted. No store of it was seen.
     DeletedUnseen,
-    /// The key has no item: a server has refused it, or it misses and nobody stores it.
-    Absent,
+    /// The key is read often, and nothing is known of its past.
+    Unknown,
+    /// The last store of the key has had no effect.
+    Futile(Futile),
+}
+
+/// Why a store has had no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Futile {
+    /// The value was refused for its size.
+    TooLarge,
+    /// The time to live was above 30 days, which the protocol reads as a date that is long past.
+    PastDate,
+    /// The server had no memory for the value.
+    NoMemory,
+}
+
+impl Futile {
+    /// Whether a store with this exptime is [`Self::PastDate`].
+    #[inline(always)]
+    #[must_use]
+    pub const fn is_past_date(exptime: i64) -> bool {
+        exptime > RELATIVE_MAX && exptime < DATE_MIN
+    }
 }
 
 /// A key's state, and since when it has it.
@@ -149,7 +181,15 @@ pub struct Note {
 }
 
 /// The states without an expiry, by their numbers. No clock shows such a small time.
-const PLAIN_STATES: [State; 4] = [State::Absent, State::Found, State::Deleted, State::DeletedUnseen];
+const PLAIN_STATES: [State; 7] = [
+    State::Unknown,
+    State::Found,
+    State::Deleted,
+    State::DeletedUnseen,
+    State::Futile(Futile::TooLarge),
+    State::Futile(Futile::PastDate),
+    State::Futile(Futile::NoMemory),
+];
 
 impl Note {
     /// Whether the key has an item at `now`, unless a server has lost it.
@@ -158,7 +198,7 @@ impl Note {
         match self.state {
             State::Stored { expires } => now < expires,
             State::Found => true,
-            State::Deleted | State::DeletedUnseen | State::Absent => false,
+            State::Deleted | State::DeletedUnseen | State::Unknown | State::Futile(_) => false,
         }
     }
 
@@ -167,10 +207,11 @@ impl Note {
     #[must_use]
     pub fn bits(self) -> u64 {
         let state = match self.state {
-            State::Absent => 0,
+            State::Unknown => 0,
             State::Found => 1,
             State::Deleted => 2,
             State::DeletedUnseen => 3,
+            State::Futile(why) => 4 + why as u32,
             State::Stored { expires } => expires.0,
         };
         u64::from(self.at.0) << 32 | u64::from(state)
@@ -214,8 +255,8 @@ pub enum Finding {
     Nothing,
     /// The item should have been there. It was evicted, if the node has evicted any.
     Vanished,
-    /// The node could not store the item.
-    Refused,
+    /// The node does not know the key's past.
+    Unknown,
     /// The item's time to live had ended.
     Expired,
     /// `flush_all` had removed the item.
@@ -224,19 +265,49 @@ pub enum Finding {
     Matched,
     /// A client had deleted the key.
     Deleted,
+    /// See [`Futile::TooLarge`].
+    TooLarge,
+    /// See [`Futile::PastDate`].
+    PastDate,
+    /// See [`Futile::NoMemory`].
+    NoMemory,
+}
+
+impl From<Futile> for Finding {
+    fn from(why: Futile) -> Self {
+        match why {
+            Futile::TooLarge => Self::TooLarge,
+            Futile::PastDate => Self::PastDate,
+            Futile::NoMemory => Self::NoMemory,
+        }
+    }
 }
 
 impl Finding {
     /// All findings, by their numbers.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Nothing,
         Self::Vanished,
-        Self::Refused,
+        Self::Unknown,
         Self::Expired,
         Self::Flushed,
         Self::Matched,
         Self::Deleted,
+        Self::TooLarge,
+        Self::PastDate,
+        Self::NoMemory,
     ];
+
+    /// Why the key's last store has had no effect, if that is the finding.
+    #[must_use]
+    pub const fn futile(self) -> Option<Futile> {
+        match self {
+            Self::TooLarge => Some(Futile::TooLarge),
+            Self::PastDate => Some(Futile::PastDate),
+            Self::NoMemory => Some(Futile::NoMemory),
+            _ => None,
+        }
+    }
 
     /// The finding with this number. That of a later release counts as [`Self::Nothing`].
     #[must_use]

@@ -2,19 +2,24 @@
 //!
 //! The sample begins with all keys. Each time that its table is full, it goes up one *level* and keeps half of them.
 //! A few popular keys can cause many of the misses, and would then be in the sample or not by chance. So a second,
-//! small table has the keys that were written last, whatever their hash.
+//! small table has the keys that were written last and those that are read most, whatever their hash. A key's hash must
+//! never decide whether it gets there, or the keys of the first table would count too little or too much.
 //!
 //! Threads that write the same place at once can lose a note. That changes an estimate by one miss.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 
 use crate::note::{Finding, KeyHash, Note, SPARE_BITS, State, Tick};
 
 /// The places for sampled keys: 2 MiB. The table counts as full at about 80,000 keys.
 pub const PLACES: usize = 1 << 17;
-/// The places for keys that were written last: 128 KiB.
-const RECENT_PLACES: usize = 1 << 13;
+/// The slots for keys that were written last or are read most: 264 KiB.
+const SLOTS: usize = 1 << 13;
+/// A key is popular once it leads the other keys of its slot by this many counted reads. The lead has a limit, so that a
+/// key which is no longer read soon gives way.
+const LEAD_MIN: u8 = 2;
+const LEAD_MAX: u8 = 16;
 /// A key lies in one of this many places after its first.
 const WINDOW: usize = 32;
 /// The smallest sample has one key in 16 million.
@@ -41,12 +46,20 @@ impl Place {
 
     fn take(&self, hash: KeyHash, note: u64) {
         self.note.store(note, Relaxed);
-        self.key.store(hash.0, Relaxed);
+        self.key.store(hash.with(Finding::Nothing), Relaxed);
     }
 
     fn is_outdated(&self, now: Tick) -> bool {
         self.note().at.plus(REACH_SECONDS) < now
     }
+}
+
+/// Two places of the second table.
+#[derive(Debug, Default)]
+#[repr(align(32))]
+struct Slot {
+    written: Place,
+    popular: Place,
 }
 
 /// How the sample covers one key.
@@ -69,11 +82,13 @@ pub struct Sample {
     level: AtomicU32,
     grown_at: AtomicU32,
     places: Box<[Place; PLACES]>,
-    recent: Box<[Place; RECENT_PLACES]>,
+    slots: Box<[Slot; SLOTS]>,
+    /// By how many reads the popular key of each slot leads.
+    leads: Box<[AtomicU8; SLOTS]>,
 }
 
-fn table<const N: usize>() -> Box<[Place; N]> {
-    let places: Box<[Place]> = std::iter::repeat_with(Place::default).take(N).collect();
+fn table<T: Default + std::fmt::Debug, const N: usize>() -> Box<[T; N]> {
+    let places: Box<[T]> = std::iter::repeat_with(T::default).take(N).collect();
     places.try_into().expect("it has N places")
 }
 
@@ -91,7 +106,8 @@ impl Default for Sample {
             level: AtomicU32::new(0),
             grown_at: AtomicU32::new(0),
             places: table(),
-            recent: table(),
+            slots: table(),
+            leads: table(),
         }
     }
 }
@@ -109,12 +125,18 @@ impl Sample {
         let level = level.min(LEVEL_MAX);
         if self.level.fetch_max(level, Relaxed) == 0 && level > 0 {
             // Writes do not update these places at level 0.
-            self.recent.iter().for_each(|place| place.key.store(0, Relaxed));
+            for Slot { written, popular } in self.slots.iter() {
+                written.key.store(0, Relaxed);
+                let noted = self.noted(KeyHash::from_bits(popular.key.load(Relaxed)));
+                popular
+                    .note
+                    .store(noted.map_or(0, |place| place.note.load(Relaxed)), Relaxed);
+            }
         }
         self.noted_max.fetch_min(u64::MAX >> level, Relaxed);
     }
 
-    /// Replaces the note of a key.
+    /// Notes a write. Call it for all keys alike, whatever their notes say.
     #[inline(always)]
     pub fn write(&self, hash: KeyHash, note: Note) {
         let first = &self.places[home(hash) % PLACES];
@@ -127,12 +149,49 @@ impl Sample {
     #[inline(never)]
     fn write_elsewhere(&self, hash: KeyHash, note: u64) {
         if self.level() > 0 {
-            let recent = self.recent(hash);
-            match recent.has(hash) {
-                true => recent.note.store(note, Relaxed),
-                false => recent.take(hash, note),
+            let Slot { written, popular } = self.slot(hash);
+            match written.has(hash) {
+                true => written.note.store(note, Relaxed),
+                false => written.take(hash, note),
+            }
+            if popular.has(hash) {
+                popular.note.store(note, Relaxed);
             }
         }
+        self.write_sampled(hash, note);
+    }
+
+    /// Replaces the note of a key, without changing how the key is covered.
+    pub fn update(&self, hash: KeyHash, note: Note) {
+        let Slot { written, popular } = self.slot(hash);
+        for place in [written, popular].into_iter().filter(|place| place.has(hash)) {
+            place.note.store(note.bits(), Relaxed);
+        }
+        self.write_sampled(hash, note.bits());
+    }
+
+    /// Counts a read that was chosen without regard to its key. The key that is read most keeps its note.
+    #[inline]
+    pub fn count_read(&self, hash: KeyHash) {
+        let (popular, lead) = (&self.slot(hash).popular, &self.leads[home(hash) % SLOTS]);
+        match (popular.has(hash), lead.load(Relaxed)) {
+            (true, LEAD_MAX..) => {}
+            (true, reads) => lead.store(reads + 1, Relaxed),
+            (false, reads @ 1..) => lead.store(reads - 1, Relaxed),
+            (false, 0) => {
+                let known = self.place(hash);
+                let (key, note) = known.map_or((hash.with(Finding::Unknown), 0), |place| {
+                    (place.key.load(Relaxed), place.note.load(Relaxed))
+                });
+                popular.note.store(note, Relaxed);
+                popular.key.store(key, Relaxed);
+                lead.store(1, Relaxed);
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn write_sampled(&self, hash: KeyHash, note: u64) {
         if hash.0 > self.noted_max.load(Relaxed) {
             return;
         }
@@ -170,14 +229,26 @@ impl Sample {
     }
 
     #[inline(always)]
-    fn recent(&self, hash: KeyHash) -> &Place {
-        &self.recent[home(hash) % RECENT_PLACES]
+    fn slot(&self, hash: KeyHash) -> &Slot {
+        &self.slots[home(hash) % SLOTS]
     }
 
+    /// The place with a key's note. A sampled key without one in the first table was not written.
     #[inline(always)]
     fn place(&self, hash: KeyHash) -> Option<&Place> {
+        let noted = self.noted(hash);
+        if noted.is_some() || hash.is_in(self.level()) {
+            return noted;
+        }
+        let Slot { written, popular } = self.slot(hash);
+        [popular, written].into_iter().find(|place| place.has(hash))
+    }
+
+    /// A key's place in the first table.
+    #[inline(always)]
+    fn noted(&self, hash: KeyHash) -> Option<&Place> {
         if hash.0 > self.noted_max.load(Relaxed) {
-            return Some(self.recent(hash)).filter(|place| place.has(hash));
+            return None;
         }
         for place in self.window(hash) {
             match place.key.load(Relaxed) {
@@ -193,9 +264,13 @@ impl Sample {
     #[inline]
     #[must_use]
     pub fn cover(&self, hash: KeyHash) -> Cover {
+        let Slot { written, popular } = self.slot(hash);
         match self.level() {
             0 => Cover::Whole,
-            _ if self.recent(hash).has(hash) => Cover::Whole,
+            _ if written.has(hash) => Cover::Whole,
+            _ if popular.has(hash) && self.leads[home(hash) % SLOTS].load(Relaxed) >= LEAD_MIN => {
+                Cover::Whole
+            }
             level if hash.is_in(level) => Cover::OneIn(1 << level),
             _ => Cover::Outside,
         }
@@ -211,11 +286,11 @@ impl Sample {
     /// Notes the delete of a key, without knowing whether it had an item.
     pub fn delete(&self, hash: KeyHash, at: Tick) {
         let state = match self.read(hash).map(|note| note.state) {
-            None if self.cover(hash) == Cover::Outside => State::Deleted,
-            None | Some(State::DeletedUnseen | State::Absent) => State::DeletedUnseen,
+            Some(State::Unknown | State::Futile(_)) => return,
+            None | Some(State::DeletedUnseen) => State::DeletedUnseen,
             Some(State::Stored { .. } | State::Found | State::Deleted) => State::Deleted,
         };
-        self.write(hash, Note { at, state });
+        self.update(hash, Note { at, state });
     }
 
     /// Calls `examine` with the note of a key that has missed, and keeps the result beyond later writes.
@@ -225,15 +300,18 @@ impl Sample {
             return Finding::Nothing;
         };
         let finding = examine(place.note());
-        place.key.store(hash.0 | finding as u64, Relaxed);
+        place.key.store(hash.with(finding), Relaxed);
         finding
     }
 
     /// What was found at the last miss of a key.
     #[must_use]
     pub fn finding(&self, hash: KeyHash) -> Finding {
-        let key = self.place(hash).map_or(0, |place| place.key.load(Relaxed));
-        Finding::from_number(key & SPARE_BITS)
+        match self.place(hash) {
+            Some(place) => Finding::from_number(place.key.load(Relaxed) & SPARE_BITS),
+            None if hash.is_in(self.level()) => Finding::Nothing,
+            None => Finding::Unknown,
+        }
     }
 
     /// The sampled keys of `level` whose notes are not older than `since`, from the place `first` on. Each comes with
@@ -333,8 +411,49 @@ mod tests {
         sample.shrink_to(20);
         assert_eq!(sample.cover(key(1)), Cover::Outside);
         sample.delete(key(1), Tick::START);
+        assert_eq!(
+            (sample.cover(key(1)), sample.read(key(1))),
+            (Cover::Outside, None)
+        );
+        sample.write(key(1), stored(Tick::START));
+        sample.delete(key(1), Tick::START);
         assert_eq!(sample.cover(key(1)), Cover::Whole);
         assert_eq!(sample.read(key(1)).unwrap().state, State::Deleted);
+    }
+
+    #[test]
+    fn a_popular_key_keeps_its_note_among_any_number_of_other_writes() {
+        let (sample, popular) = (Sample::default(), 0..24);
+        let read = || popular.clone().for_each(|number| sample.count_read(key(number)));
+        (0..3).for_each(|_| read());
+        for (at, others) in [
+            (Tick::START, 100..300_000),
+            (Tick::START.plus(9), 300_000..400_000),
+        ] {
+            popular
+                .clone()
+                .for_each(|number| sample.write(key(number), stored(at)));
+            others.for_each(|number| sample.write(key(number), stored(at)));
+            for hash in popular.clone().map(key) {
+                assert_eq!(
+                    (sample.cover(hash), sample.read(hash)),
+                    (Cover::Whole, Some(stored(at)))
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_popular_key_whose_store_was_not_noted_has_an_unknown_past() {
+        let sample = Sample::default();
+        sample.shrink_to(20);
+        (0..3).for_each(|_| sample.count_read(key(1)));
+        sample.delete(key(1), Tick::START);
+        assert_eq!(sample.read(key(1)).unwrap().state, State::Unknown);
+        assert_eq!(
+            [1, 2].map(|number| sample.finding(key(number))),
+            [Finding::Unknown; 2]
+        );
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub(crate) fn text(cluster: &Cluster, rows: usize) -> String {
     let mut out = format!("{requests} requests/s at {routers} in the last minute\n");
     if keys.is_empty() {
         out += "No key is requested often.\n";
+    } else if cluster.are_keys_masked {
+        out += "Keys are masked. To see them, add --admin-token FILE.\n";
     }
     let (by_requests, by_bytes): (Figure, Figure) =
         (|row| row.requests_per_second, |row| row.bytes_per_second);

@@ -3,13 +3,19 @@ const byId = (id) => document.getElementById(id);
 const put = (parent, ...children) => { parent.append(...children); return parent; };
 const readsOf = (row) => row.hits + row.misses + (row.failed_reads ?? 0);
 const rateOf = (row) => (readsOf(row) ? row.hits / readsOf(row) : null);
-const REASONS = {
-  compulsory: "Never stored before", invalidated: "Deleted by a client", expired: "Expired",
-  node_cold: "Server empty or away", remapped: "Key moved to another server", evicted: "Evicted for lack of memory",
-  unknown: "Reason unknown", failed: "Failed or timed out",
-};
 const unknownOf = (row) => Object.values(row.misses_by_reason).reduce((left, known) => left - known, row.misses);
-const missesOf = (row, reason) => (reason === "failed" ? row.failed_reads ?? 0 : row.misses_by_reason[reason] ?? unknownOf(row));
+/* A run has one count for the keys of a server that is away, has restarted or was flushed. The state of the servers and the
+   last event tell which it is in a row. */
+const lossIn = (row, { measured: { events }, nodes }) => {
+  const hasLeft = ({ node }) => events.some(({ action, label }) => action === "warmup_route" || (action === "remove_node" && label.split(/,? /).includes(node)));
+  const isAway = nodes.some((sample) => !sample.up && sample.t >= row.t && sample.t < row.t + Math.max(1, row.seconds) && !hasLeft(sample));
+  const last = events.findLast(({ action, at_seconds: at }) => at < row.t + row.seconds && ["flush", "network", "stop_node", "replace_node", "seen"].includes(action));
+  return isAway || last?.action === "network" ? "unavailable" : last?.action === "flush" ? "invalidated" : "node_cold";
+};
+const missesOf = (row, outcome) => {
+  const { node_cold: lost = 0, ...misses } = { ...row.misses_by_reason, unknown: unknownOf(row), unavailable: row.failed_reads ?? 0 }, reason = lost ? lossIn(row, outcome) : "node_cold";
+  return { ...misses, [reason]: (misses[reason] ?? 0) + lost };
+};
 
 /* A number stays beside its unit. */
 const tied = (text) => text.replace(/(\d) (?=(s|ms|times|reads|points)\b|%)/g, "$1\u00a0");
@@ -82,14 +88,13 @@ function timeline({ outcome, marks }, isReplay, ofHits = true) {
   const warm = outcome.measured.phases.find((phase) => phase.kind !== "warmup")?.name, first = Math.max(0, rows.findIndex((row) => row.phase === warm));
   /* The warm-up is left out, but some time before the first event is always shown. */
   const from = Math.max(times[0], Math.min(times[first], (events[0]?.at ?? Infinity) - (times[times.length - 1] - times[first]) / 10));
-  return { rows, axis: { times, from, marks: events, counts: isReplay ? "reads" : undefined } };
+  return { rows, outcome, axis: { times, from, marks: events, counts: isReplay ? "reads" : undefined } };
 }
 
-function whyMissed(title, { rows, axis }) {
-  const reasons = Object.entries(REASONS).filter(([reason]) => rows.some((row) => missesOf(row, reason)));
-  const share = (reason) => (row) => (rateOf(row) === null ? null : missesOf(row, reason) / readsOf(row));
-  /* A reason has the same colour in all charts. */
-  const series = reasons.map(([reason, name]) => ({ name, values: rows.map(share(reason)), tone: reason === "failed" ? "bad" : Object.keys(REASONS).indexOf(reason) + 1 }));
+function whyMissed(title, { rows, axis, outcome }) {
+  const misses = rows.map((row) => missesOf(row, outcome)), reasons = Object.keys(REASONS).filter((reason) => misses.some((row) => row[reason]));
+  const share = (reason) => (row, i) => (rateOf(row) === null ? null : (misses[i][reason] ?? 0) / readsOf(row));
+  const series = reasons.map((reason) => ({ ...reasonLine(reason), values: rows.map(share(reason)) }));
   if (rows.length > 1 && series.length) lines(series.length > 1 ? title : `${title}: ${series[0].name.toLowerCase()}`, { ...axis, unit: "percent", series }, "open");
 }
 
@@ -127,7 +132,7 @@ function report(data) {
     if (rows.some((row) => row.predicted !== null)) series.push({ name: "Forecast", values: rows.map((row) => row.predicted), tone: "dim", dashed: true });
     lines("Hit rate", { ...axis, unit: "percent", series });
   }
-  whyMissed("Why reads missed", { rows, axis });
+  whyMissed("Why reads missed", { rows, axis, outcome });
   if (data.changes.columns.length > 1) figures(card("What each change did"), data.changes);
   const expected = data.expectations;
   if (expected.rows.length && data.state !== "Running") {

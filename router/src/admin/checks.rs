@@ -81,6 +81,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         misses_per_second: own.traffic.misses_per_second,
         errors_per_second: own.traffic.errors_per_second,
         miss_reasons: own.traffic.miss_reasons,
+        miss_causes: own.traffic.miss_causes,
         recent: own.recent,
         unready: own.unready,
         unready_code: admin.unready(),

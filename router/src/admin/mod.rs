@@ -66,6 +66,8 @@ pub(crate) struct Admin {
     pub leave: Arc<dyn Fn() + Send + Sync>,
     /// The TCP addresses at which clients connect, without TLS and with it.
     pub listeners: [Option<SocketAddr>; 2],
+    /// Other routers show their keys only to a request with this token.
+    pub token: Option<service::admin::Token>,
 }
 
 impl Admin {

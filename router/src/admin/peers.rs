@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordination::records::Router;
 use futures_util::future::join_all;
 use serde_json::Value;
-use service::admin::client;
+use service::admin::{Token, client};
 
 use super::Admin;
 use crate::shared::Shared;
@@ -20,6 +20,7 @@ pub(crate) struct Other {
     pub process: String,
     pub record: Router,
     pub has_session: bool,
+    token: Option<Token>,
 }
 
 pub(crate) fn others(admin: &Admin) -> Vec<Other> {
@@ -35,6 +36,7 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
         process: process.clone(),
         record: seen.record.clone(),
         has_session: view.is_alive(&seen.record),
+        token: admin.token.clone(),
     }));
     others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
     others
@@ -74,7 +76,15 @@ impl Other {
             return Err(Unanswered::TooMany);
         }
         let address = self.record.addresses.admin.ok_or(Unanswered::NoAddress)?;
-        let body = client::send(PATIENCE, "GET", &address.to_string(), path, "", None).await?;
+        let body = client::send(
+            PATIENCE,
+            "GET",
+            &address.to_string(),
+            path,
+            "",
+            self.token.as_ref(),
+        )
+        .await?;
         let answer: Value = serde_json::from_str(&body).unwrap_or_default();
         match answer["process"] == *self.process {
             true => Ok(answer),

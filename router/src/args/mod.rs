@@ -767,7 +767,7 @@ pub struct Options {
     /// Example: --admin 127.0.0.1:9311
     #[arg(long, value_parser = admin, value_name = "ADDR", help_heading = heading::ADMIN)]
     pub admin: Option<String>,
-    /// File with the token that changes through --admin need
+    /// File with the token that --admin needs for changes, and to show whole keys
     ///
     /// Clients send it as `Authorization: Bearer TOKEN`. Without a token, the router accepts changes only on an address
     /// that other machines cannot reach.

@@ -3,8 +3,9 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use miss_reason::internal::{KeyHash, Note, Sample, State, Tick};
+use miss_reason::internal::{Futile, KeyHash, Note, Sample, State, Tick};
 use parking_lot::Mutex;
+use servers::clock;
 
 /// The most misses that wait for their reason. Beyond it, each stands for more.
 const MISSES_MAX: usize = 2048;
@@ -68,8 +69,15 @@ impl MissLog {
             _ => State::Found,
         };
         if self.sample.read(get.hash) == get.note {
-            self.sample.write(get.hash, Note { at: get.at, state });
+            self.sample.update(get.hash, Note { at: get.at, state });
         }
+    }
+
+    /// Notes that a value was refused.
+    #[cold]
+    pub(crate) fn refused(&self, key: &[u8], why: Futile) {
+        let (at, state) = (Tick::from_micros(clock::micros()), State::Futile(why));
+        self.sample.write(KeyHash::of(key), Note { at, state });
     }
 
     pub(crate) fn miss(&self, mut miss: Miss) {

@@ -10,10 +10,11 @@ pub(crate) mod prefixes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use large_keys::{Carried, LargeKeys};
+use miss_reason::internal::Futile;
 use misses::MissLog;
 use parking_lot::Mutex;
 use prefixes::{ByPrefix, Prefixes};
@@ -223,9 +224,28 @@ pub(crate) struct ServerCounters {
     pub state: Counter,
     pub latency: ByFamily,
     pub large_keys: LargeKeys,
+    registry: Weak<Registry>,
 }
 
 impl ServerCounters {
+    /// Notes for the reasons of misses that the server has answered a store with `error`.
+    #[cold]
+    pub(crate) fn note_refusal(&self, key: &[u8], error: &[u8]) {
+        let why = match error.strip_prefix(b"SERVER_ERROR ").unwrap_or_default() {
+            text if text.starts_with(b"object too large") => Futile::TooLarge,
+            text if text.starts_with(b"out of memory") => Futile::NoMemory,
+            _ => return,
+        };
+        if let Some(log) = self
+            .registry
+            .upgrade()
+            .as_ref()
+            .and_then(|registry| registry.misses.get())
+        {
+            log.refused(key, why);
+        }
+    }
+
     pub(crate) fn state(&self) -> ServerState {
         usize::try_from(self.state.get())
             .ok()
@@ -350,7 +370,7 @@ impl Registry {
 
     /// The counters of one worker connection to a server. Existing counters are reused.
     pub(crate) fn destination(
-        &self,
+        self: &Arc<Self>,
         (worker, lane): (usize, usize),
         destination: &Arc<Server>,
     ) -> Arc<ServerCounters> {
@@ -359,7 +379,10 @@ impl Registry {
         if let Some(found) = known.iter().find(|counted| counted.is(worker, lane, destination)) {
             return Arc::clone(&found.counters);
         }
-        let counters = Arc::new(ServerCounters::default());
+        let counters = Arc::new(ServerCounters {
+            registry: Arc::downgrade(self),
+            ..ServerCounters::default()
+        });
         known.push(ConnectionCounters {
             worker,
             lane,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use axum::middleware::from_fn;
 use servers::clock;
 use servers::tls::ReloadMode;
 use service::admin::Access;
@@ -76,8 +77,14 @@ impl Background {
                 draining: Arc::clone(&self.stop.draining),
                 leave: Arc::new(move || stop.leave()),
                 listeners: self.listeners,
+                token: self.access.token.clone(),
             };
-            let routes = admin::router(admin).merge(self.store_routes);
+            // The coordinator's records have the keys of pending deletes.
+            let store = match self.store_routes.has_routes() {
+                true => (self.store_routes).route_layer(from_fn(service::admin::internal::private)),
+                false => self.store_routes,
+            };
+            let routes = admin::router(admin).merge(store);
             let served = service::admin::serve(listener, routes, self.access);
             tokio::spawn(async move {
                 if let Err(error) = served.await {

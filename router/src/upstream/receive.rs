@@ -155,6 +155,10 @@ impl ServerConnection {
                 && may_leave_old(asked.op, input)
             {
                 self.refused_key.extend_from_slice(key);
+            } else if let Some((asked, key)) = self.flight.head()
+                && matches!(asked.op, Op::Set | Op::Add)
+            {
+                self.counters.note_refusal(key, input);
             }
         }
         if self.has_watchers {

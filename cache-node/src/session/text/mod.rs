@@ -8,6 +8,7 @@ mod selection;
 
 use bytes::BytesMut;
 use login::text::{self, Attempt};
+use miss_reason::internal::Futile;
 use protocol::encode::response as reply;
 use protocol::meta::{KeyScratch, SetMode};
 use protocol::{Get, ProtocolError, Request, RequestDecoder, RequestLimits, Step, Store, StoreVerb};
@@ -294,7 +295,7 @@ impl TextSession {
                 run.at += consumed;
                 let mut scratch = KeyScratch::new();
                 let key = key.decode(&mut scratch).as_bytes();
-                execute::forget(cx, key);
+                execute::forget(cx, key, Futile::TooLarge);
                 too_large(cx, key);
                 return None;
             }

@@ -140,6 +140,7 @@ impl<'a> GetBatch<'a> {
         for lookup in &self.lookups[..done] {
             cx.sample(*lookup, Touch::Get);
         }
+        cx.count_reads(&self.lookups[..done]);
         count_gets(cx, done, hits);
         // Count the answered keys of the unfinished get. If it is this batch's first request, add the keys that
         // earlier batches answered.

@@ -4,6 +4,7 @@ use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Report, Router, Unused};
 use admin_api::overload::Recent;
 use miss_reason::ByReason;
+use miss_reason::internal::{Causes, add_causes, sentence};
 
 /// For this long after its start, a router may still be learning the state of the cluster.
 const STARTING_SECONDS: u64 = 15;
@@ -26,11 +27,13 @@ pub(crate) fn hit_rate(cluster: &Overview) -> Option<f64> {
 
 /// The sentence about the main reason for the misses of all clients. `None` without misses.
 pub(crate) fn why_reads_miss(cluster: &Overview) -> Option<String> {
-    let mut misses = ByReason::default();
-    cluster
-        .reports()
-        .for_each(|(_, report)| misses += report.miss_reasons);
-    misses.sentence()
+    let (mut misses, mut causes, mut gets) = (ByReason::default(), Causes::new(), 0.0);
+    for (_, report) in cluster.reports() {
+        misses += report.miss_reasons;
+        add_causes(&mut causes, &report.miss_causes, 1.0);
+        gets += report.hits_per_second + report.misses_per_second;
+    }
+    sentence(&misses, &causes, gets)
 }
 
 pub(crate) const fn has_just_started(report: &Report) -> bool {

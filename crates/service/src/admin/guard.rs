@@ -23,6 +23,15 @@ pub(super) struct Guard {
     is_local: bool,
 }
 
+/// What a request may see. Each request has this as an extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sees {
+    /// The request has the token, or the port has none.
+    WholeKeys,
+    /// A key can be a secret, such as the id of a session.
+    MaskedKeys,
+}
+
 /// Why a request is refused. Most messages also say how to fix the problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum Refusal {
@@ -34,6 +43,8 @@ enum Refusal {
     ForeignHost,
     #[error("changes need the token of --admin-token; send it as `Authorization: Bearer TOKEN`")]
     NoToken,
+    #[error("this path needs the token of --admin-token; send it as `Authorization: Bearer TOKEN`")]
+    Private,
     #[error(
         "changes need a token, because other machines can reach this port; start the server with --admin-token FILE, or with --admin on 127.0.0.1"
     )]
@@ -62,11 +73,7 @@ impl Guard {
                 return Err(Refusal::ForeignOrigin);
             }
         }
-        let secret = text(header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-        let token = self.access.token.as_ref();
-        let is_trusted = token
-            .zip(secret)
-            .is_some_and(|(token, secret)| token.is(secret.trim().as_bytes()));
+        let (token, is_trusted) = (self.access.token.as_ref(), self.is_trusted(request));
         let for_any_host = FOR_ANY_HOST.contains(&request.uri().path());
         // Browsers always send `Host`, so a request without it is not a DNS rebinding attack.
         let is_ours = host.is_none_or(|host| self.is_ours(host));
@@ -81,6 +88,14 @@ impl Guard {
             None if self.is_local => Ok(()),
             None => Err(Refusal::Open),
         }
+    }
+
+    /// Whether the request has the token.
+    fn is_trusted(&self, request: &Request) -> bool {
+        let header = request.headers().get(header::AUTHORIZATION);
+        let secret = header.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        let both = self.access.token.as_ref().zip(secret);
+        both.is_some_and(|(token, secret)| token.is(secret.trim().as_bytes()))
     }
 
     /// Whether the `Host` header is an IP address or an allowed name. Any other name could be an attacker's
@@ -100,7 +115,12 @@ impl Guard {
 }
 
 /// Middleware that rejects requests that break the access rules and passes on the rest.
-pub(super) async fn admit(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
+pub(super) async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
+    let sees = match guard.access.token.is_none() || guard.is_trusted(&request) {
+        true => Sees::WholeKeys,
+        false => Sees::MaskedKeys,
+    };
+    request.extensions_mut().insert(sees);
     let mut response = match guard.check(&request) {
         Ok(()) => next.run(request).await,
         Err(refusal) => refusal.into_response(),
@@ -111,10 +131,18 @@ pub(super) async fn admit(State(guard): State<Arc<Guard>>, request: Request, nex
     response
 }
 
+/// Middleware for routes whose answers can contain keys, and cannot mask them.
+pub async fn private(request: Request, next: Next) -> Response {
+    match request.extensions().get() {
+        Some(Sees::WholeKeys) => next.run(request).await,
+        _ => Refusal::Private.into_response(),
+    }
+}
+
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let (status, code) = match self {
-            Self::NoToken => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            Self::NoToken | Self::Private => (StatusCode::UNAUTHORIZED, "unauthorized"),
             Self::ForeignOrigin | Self::ForeignHost | Self::Open => (StatusCode::FORBIDDEN, "forbidden"),
         };
         let headers = [

@@ -14,10 +14,16 @@ use axum::middleware::from_fn_with_state;
 
 pub use token::{Token, TokenError};
 
+/// Who may see keys. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::guard::{Sees, private};
+}
+
 /// The configurable access rules of an admin port.
 #[derive(Debug, Clone, Default)]
 pub struct Access {
-    /// The token required for requests that change state. Without a token, only a loopback listener accepts
+    /// The token required for requests that change state or read whole keys. Without a token, only a loopback listener accepts
     /// such requests.
     pub token: Option<Token>,
     /// Host names accepted in the `Host` header, besides `localhost` and the machine's own name. IP addresses

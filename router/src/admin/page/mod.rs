@@ -2,6 +2,7 @@
 
 mod events;
 mod forecast;
+mod mask;
 mod misses;
 mod needed;
 mod poll;
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 pub(crate) use recorder::Recorder;
 
 use servers::limited::{self, Lack};
+use service::admin::internal::Sees;
 use service::admin::pages;
 use service::charts::{Page, dashboard};
 
@@ -34,6 +36,7 @@ use crate::stats;
 use crate::wire::request::Op;
 use events::is_down;
 use forecast::Keys;
+use mask::Mask;
 
 /// Serves the HTML of the router's status page.
 pub(crate) async fn page() -> Response {
@@ -56,9 +59,11 @@ pub(crate) async fn page() -> Response {
 pub(crate) async fn status(
     State(admin): State<Admin>,
     Extension(recorder): Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
 ) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
     let mut document = describe(&admin.shared, &recorder);
+    Mask(sees, &admin.shared).keys(&mut document["hot_keys"], "key");
     document["change"] = json!(super::change::describe_change(&admin));
     if document["change"]["phase"] == "pull" {
         document["change"] = json!(super::change::with_leaders(&admin).await);

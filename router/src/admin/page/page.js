@@ -1,6 +1,6 @@
 const percent = (part, whole) => (whole > 0 ? amount(part / whole, "percent") : "–");
 const plural = (count, one, many) => `${amount(count)} ${count === 1 ? one : many}`;
-const listed = (names) => (names.length < 3 ? names.join(" and ") : `${names.slice(0, -1).join(", ")} and ${names[names.length - 1]}`);
+const listed = (names) => (names.length > 6 ? listed([...names.slice(0, 4), `${names.length - 4} others`]) : names.length < 3 ? names.join(" and ") : `${names.slice(0, -1).join(", ")} and ${names[names.length - 1]}`);
 
 /* The words of the manual for the states of a server. */
 const STATES = {
@@ -9,6 +9,8 @@ const STATES = {
 };
 const isDown = (server) => server.state.endsWith("tko");
 const withAddress = ({ name, address }) => (name === address ? name : `${name} at ${address}`);
+/* The same list, with those that have a problem first. */
+const worstFirst = (all, rank) => [...all].sort((a, b) => rank(b) - rank(a));
 /* A table with many columns. On a phone, each row becomes a block. */
 const blocksOf = (...parts) => Object.assign(tableOf(...parts), { className: "blocks" });
 const stateOf = (server) => {
@@ -65,6 +67,7 @@ const problems = (status, cluster) => {
   if (status.change.differing_lists.length) found.push(["warn", "Routers use different servers", `${status.change.differing_lists.join("; ")}.`]);
   if (status.database?.log?.error) found.push(["warn", "The log of the database cannot be read", `Keys of changed rows stay in the cache until the router can read the log of the database:\n${status.database.log.error}`]);
   if (status.database?.rules_error) found.push(["warn", "The old invalidation rules are in use", `The rules file has an error. Correct it, and the router uses it:\n${status.database.rules_error}`]);
+  if (fallOfHitRate()) found.push(["warn", ...fallOfHitRate()]);
   if (status.change.on_demand) {
     const { servers, old_share: share } = status.change.on_demand;
     found.push(["good", "Servers are changing", `There is no key list of ${listed(servers)}, so keys move when clients read them. ${share === null ? "Clients have read none yet." : `The old servers still give ${amount(share, "percent")} of the hits on these keys.`}${leaving.length ? ` Do not switch off ${listed(leaving.map(withAddress))} yet.` : ""}`]);
@@ -107,11 +110,13 @@ const drawState = (status, cluster) => {
 /* One small chart for each server. They stay when the table around them is drawn again. */
 const boxes = new Map();
 const boxOf = (name) => { if (!boxes.has(name)) boxes.set(name, make("div")); return boxes.get(name); };
-const drawLines = (hour) => {
+let hour = null;
+const drawLines = () => {
+  if (!hour) return;
   const times = Array.from({ length: hour.steps }, (_, i) => hour.first_unix + i * hour.step_seconds);
   for (const one of hour.series) if (one.kind === "server" && boxOf(one.name).isConnected) {
     const known = one.hit_rate.findIndex((value) => value !== null);
-    chart(boxOf(one.name), { from: times[known < 0 ? 0 : Math.min(known, times.length - 20)], label: `Hit rate of ${one.name} in the last hour`, unit: "percent", times, clock: true, small: true, series: [{ name: "Hit rate", values: one.hit_rate, tone: "good" }] });
+    chart(boxOf(one.name), { from: times[known < 0 ? 0 : Math.min(known, times.length - 20)], label: `Hit rate of ${one.name} in the last hour`, unit: "percent", times, clock: true, small: true, series: [{ name: "Hit rate", values: hitRates(one, hour.step_seconds), tone: "good" }] });
   }
 };
 
@@ -139,11 +144,13 @@ const drawPools = (status, current) => {
   byId("pools").replaceChildren(...status.pools.map((pool) => {
     const card = make("section", null, "card scroll"), head = card.appendChild(make("div", null, "head"));
     head.append(make("h2", `Pool ${pool.name}`), make("span", placementOf(pool, status), "dim"));
-    const rows = pool.servers.map((server) => {
+    const fills = (server) => status.change.copies[pool.name]?.filling.includes(server.name);
+    const trouble = (server) => [fills(server), current("server", server.name)("errors_per_second") > 0, overloaded.includes(server.name), isDown(server)].lastIndexOf(true) + 1;
+    const rows = worstFirst(pool.servers, trouble).map((server) => {
       /* A server that does not answer has only its errors. Its other figures are from before. */
       const known = current("server", server.name), now = (field) => (isDown(server) && field !== "errors_per_second" ? null : known(field));
       const name = make("span", server.zone ? `${server.name} @${server.zone}` : server.name);
-      const isFilling = status.change.copies[pool.name]?.filling.includes(server.name) && !isDown(server);
+      const isFilling = fills(server) && !isDown(server);
       if (server.name !== server.address) name.title = server.address;
       const memory = server.memory_limit_bytes ? `${amount(server.memory_bytes, "bytes")} of ${amount(server.memory_limit_bytes, "bytes")}` : "–";
       /* The hit rate counts only the server's replies, so it would hide the gets that have waited in vain. */
@@ -152,7 +159,11 @@ const drawPools = (status, current) => {
       return [name, state, amount(isOverloaded ? null : now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
         amount(now("errors_per_second"), "per second"), memory, server.share === null ? "all" : amount(server.share, "percent")];
     });
-    card.append(blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "p99 latency", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));
+    const table = (some) => {
+      queueMicrotask(drawLines);
+      return blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "p99 latency", "Errors", "Memory", "Keys"], some, ["", "text", "", "line"]);
+    };
+    card.append(folded(`pool ${pool.name}`, rows, table));
     return card;
   }));
 };
@@ -178,16 +189,25 @@ const drawCluster = (cluster) => {
   byId("scope").className = tone;
   byId("cluster").hidden = !coordinator;
   put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}` : "");
-  byId("routers").replaceChildren(blocksOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], routers.map((router, i) => [
-    i ? router.name : `${router.name} (this one)`, routerState(router), amount(router.hit_rate ?? null, "percent"), amount(router.requests_per_second ?? null, "per second"),
+  /* Rates are those of the last minute, or of the time since a router's start. */
+  const secondsOf = (router) => Math.min(60, router.uptime_seconds), seconds = secondsOf(routers[0]);
+  const rows = worstFirst(routers, (router) => Number(Boolean(!router.has_session || router.missing || router.unready))).map((router) => [
+    router === routers[0] ? `${router.name} (this one)` : router.name, routerState(router),
+    amount(router.gets_per_second * secondsOf(router) >= READS_MIN ? router.hit_rate : null, "percent"), amount(router.requests_per_second ?? null, "per second"),
     amount(router.errors_per_second ?? null, "per second"), amount(router.clients ?? null), router.missing ? "–" : lasting(router.uptime_seconds),
-  ]), ["", "text"]));
-  byId("prefixes").replaceChildren(traffic.prefixes.length ? blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic", "Main reason for misses"], traffic.prefixes.slice(0, 12).map((one) => {
+  ]);
+  byId("routers").replaceChildren(folded("routers", rows, (some) => blocksOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], some, ["", "text"])));
+  const kinds = traffic.prefixes.map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
     /* A hit rate from fewer than 1,000 samples in the minute is uncertain by several points. */
-    const isRough = hits > 0 && misses > 0 && (hits + misses) * 60 < 64 * 1000;
-    return [one.name || "other keys", isRough ? `about ${5 * Math.round(20 * hits / (hits + misses))} %` : percent(hits, hits + misses), amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
-  }), ["", "", "", "", "", "text reason"]) : make("p", "There were too few requests in the last minute.", "dim"));
+    const samples = (hits + misses) * seconds / 64;
+    const rate = samples < READS_MIN ? "–" : samples < 1000 ? `about ${5 * Math.round(20 * hits / (hits + misses))} %` : percent(hits, hits + misses);
+    return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
+  });
+  const kindsTable = (some) => blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic", "Main reason for misses"], some, ["", "", "", "", "", "text reason"]);
+  byId("unlock").hidden = !cluster.are_keys_masked;
+  put("unlock-note", sessionStorage.getItem(TOKEN) ? "This is not the router’s admin token." : "Keys can be secrets, so they are masked.");
+  byId("prefixes").replaceChildren(kinds.length ? folded("prefixes", kinds, kindsTable) : make("p", "There were too few requests in the last minute.", "dim"));
   const hot = traffic.keys.slice(0, 8).map((key) => [key.name, barOf(key.requests_per_second / traffic.keys[0].requests_per_second), percent(key.requests_per_second, traffic.requests_per_second)]);
   byId("hot").replaceChildren(hot.length ? tableOf(["Key", "", "Requests"], hot, ["", "bars"]) : make("p", "No key stands out.", "dim"));
 };
@@ -195,19 +215,21 @@ const drawCluster = (cluster) => {
 const drawRest = (status, metrics) => {
   const lacking = status.pools.flatMap((pool) => pool.servers.flatMap((server) => server.lacks.map((lack) => [server.name, lack.what.replaceAll("_", " "), lack.cost])));
   byId("lacks").hidden = !lacking.length;
-  byId("lacks-table").replaceChildren(tableOf(["Server", "Lacks", "What that means"], lacking, ["", "text", "text"]));
+  byId("lacks-table").replaceChildren(folded("lacks", lacking, (some) => tableOf(["Server", "Lacks", "What that means"], some, ["", "text", "text"])));
   byId("members").replaceChildren(...status.members.clusters.map((cluster) => {
     const card = make("section", null, "card scroll");
-    card.append(make("h2", `Members of ${cluster.name}`), blocksOf(["Member", "State", "Kind", "For", "Reported by", "Round trip"], cluster.members.map((member) =>
+    const rows = worstFirst(cluster.members, (member) => Number(member.state !== "alive")).map((member) =>
       [member.address, make("span", member.state, `state ${{ alive: "good", leaving: "dim" }[member.state] || "bad"}`), member.kind, lasting(member.seconds), member.told_by || "this router",
-        member.round_trip_us === null ? "–" : amount(member.round_trip_us / 1e6, "seconds")]), ["", "text", "text"]));
+        member.round_trip_us === null ? "–" : amount(member.round_trip_us / 1e6, "seconds")]);
+    const table = (some) => blocksOf(["Member", "State", "Kind", "For", "Reported by", "Round trip"], some, ["", "text", "text"]);
+    card.append(make("h2", `Members of ${cluster.name}`), folded(`members ${cluster.name}`, rows, table));
     return card;
   }));
   const told = new Map(metrics.split("\n").filter((line) => line && !line.startsWith("#")).map((line) => [line.slice(0, line.lastIndexOf(" ")), Number(line.slice(line.lastIndexOf(" ") + 1))]));
   drawDatabase(status.database, told);
   const pending = [...told].filter(([name, value]) => name.startsWith("router_invalidations_pending{") && value > 0)
     .map(([name, value]) => [(/server="((?:[^"\\]|\\.)*)"/.exec(name)?.[1] ?? "").replace(/\\(.)/g, "$1"), amount(value)]);
-  byId("pending").replaceChildren(pending.length ? tableOf(["Server", "Keys to delete there"], pending) : make("p", "No server has missed a delete.", "dim"));
+  byId("pending").replaceChildren(pending.length ? folded("pending", pending, (some) => tableOf(["Server", "Keys to delete there"], some)) : make("p", "No server has missed a delete.", "dim"));
   const used = told.get("router_spool_bytes"), limit = told.get("router_spool_limit_bytes"), failed = told.get("router_spool_failed");
   put("disk", limit === undefined ? "" : failed ? "The list of pending deletes cannot be written to the disk. See the log." : `On disk: ${amount(used, "bytes")} of ${amount(limit, "bytes")}`);
   byId("disk").className = failed ? "bad" : "dim";
@@ -237,9 +259,9 @@ const drawDatabase = (changes, told) => {
 let current = () => () => null, last = null;
 const refresh = async () => {
   try {
-    const json = (path) => fetch(path).then((reply) => reply.json());
-    const [status, cluster, metrics] = await Promise.all([json("status"), json("cluster"), fetch("metrics").then((reply) => reply.text())]);
-    last = status;
+    const json = (path) => ask(path).then((reply) => reply.json());
+    const [status, cluster, metrics] = await Promise.all([json("status"), json("cluster"), ask("metrics").then((reply) => reply.text())]);
+    last = [status, cluster];
     overloaded = cluster.overloaded_servers;
     drawState(status, cluster);
     drawCluster(cluster);
@@ -247,6 +269,7 @@ const refresh = async () => {
     drawRest(status, metrics);
     document.body.dataset.state = "yes";
   } catch (error) {
+    last = null;
     put("state", "No answer");
     byId("state").className = "state bad";
     put("alarm", "The router does not answer. It has stopped, or it cannot be reached from here. The figures below are old.");
@@ -256,8 +279,11 @@ const refresh = async () => {
   setTimeout(refresh, 2000);
 };
 refresh();
-dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, server: name })[kind], (now, hour) => {
-  current = now;
-  if (last) drawPools(last, current);
-  drawLines(hour);
+/* A header can only have printable characters. The next refresh sends the token. */
+byId("token").addEventListener("change", ({ target }) => { sessionStorage.setItem(TOKEN, target.value.replace(/[^!-~]/g, "")); target.value = ""; });
+dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, server: name })[kind], (...figures) => {
+  [current, hour] = figures;
+  if (!last) return;
+  drawState(...last);
+  drawPools(last[0], current);
 }, "cluster/history", "cluster/misses");

@@ -17,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
 use super::forecast;
+use super::misses::past::Past;
 use super::misses::report::{self, Explained};
 use super::misses::servers::Visit;
 use super::misses::{Explainer, News};
@@ -38,6 +39,8 @@ const MEMORY_SECONDS: u64 = 10;
 const FORECAST_SECONDS: u64 = 30;
 /// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
+/// The first save comes this early, so that the next start knows of the servers also after a crash.
+const FIRST_SAVE_SECONDS: u64 = 11;
 
 /// A server's memory statistics.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -90,6 +93,7 @@ impl Recorder {
             None
         });
         let mut history = loaded.flatten().unwrap_or_default();
+        let past = Past::of(&history);
         history.mark(clock::unix().as_secs(), Tone::Plain, "The router was started");
         let recorder = Arc::new(Self {
             folder,
@@ -108,7 +112,7 @@ impl Recorder {
         };
         recorder.readings.lock().add(at_start);
         tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder)), Arc::clone(shared)));
-        tokio::spawn(watch(Arc::clone(&recorder), Arc::clone(shared)));
+        tokio::spawn(watch(Arc::clone(&recorder), Arc::clone(shared), past));
         recorder
     }
 
@@ -119,10 +123,10 @@ impl Recorder {
     /// What clients have requested from this router in the last minute.
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
         let (hot_keys, large_keys) = (shared.registry.recent_keys(), shared.registry.large_keys());
-        let reasons = self.explained.lock().recent();
+        let (reasons, causes) = self.explained.lock().recent();
         self.readings
             .lock()
-            .until(&reading(shared), (&hot_keys, &large_keys), &reasons)
+            .until(&reading(shared), (&hot_keys, &large_keys), (&reasons, causes))
     }
 
     pub(crate) fn explained(&self) -> MutexGuard<'_, Explained> {
@@ -130,9 +134,13 @@ impl Recorder {
     }
 
     /// Why the gets of this router miss, and what each event has cost.
-    pub(super) fn misses(&self) -> Misses {
+    pub(super) fn misses(&self, shared: &Shared) -> Misses {
+        let traffic = self.traffic(shared);
+        let gets = traffic.hits_per_second + traffic.misses_per_second;
         let history = self.history.lock();
-        self.explained.lock().report(&history, clock::unix().as_secs())
+        self.explained
+            .lock()
+            .report(&history, clock::unix().as_secs(), gets)
     }
 
     pub(super) fn memory(&self, server: &str) -> Option<ServerMemory> {
@@ -216,7 +224,7 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = Before::default();
-    let mut saved_at = clock::unix().as_secs();
+    let mut save_at = clock::unix().as_secs() + FIRST_SAVE_SECONDS;
     loop {
         tick.tick().await;
         let now = clock::unix().as_secs();
@@ -224,8 +232,8 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
             recorder.sample(&shared, now, &mut before);
             shared.registry.by_prefix.lock().learn();
         }
-        if now >= saved_at + SAVE_SECONDS {
-            saved_at = now;
+        if now >= save_at {
+            save_at = now + SAVE_SECONDS;
             // This thread also renews the router's session, so it must not wait for a disk.
             let recorder = Arc::clone(recorder);
             let _is_stopping = spawn_blocking(move || recorder.save()).await;
@@ -350,8 +358,8 @@ fn counted_at(counted: &[&ConnectionCounters]) -> Counted {
 }
 
 /// Runs a round each second: marks events, asks the servers and explains the misses.
-async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>) {
-    let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained);
+async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
+    let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained, past);
     let (mut watcher, mut forecast_at) = (Watcher::start(&shared), clock::unix().as_secs() + MEMORY_SECONDS);
     loop {
         let (began, taken) = (Instant::now(), explainer.take());

@@ -11,9 +11,11 @@ use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use servers::health::ServerState;
+use service::admin::internal::Sees;
 use service::admin::pages::{self, HistoryQuery};
 
 use super::Recorder;
+use super::mask::Mask;
 use super::misses::report;
 use super::summed_history::add_history;
 use super::traffic::Traffic;
@@ -53,11 +55,21 @@ impl Report {
 }
 
 /// `GET /traffic`: the figures of this router alone.
-pub(crate) async fn own(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
-    pages::json(StatusCode::OK, &Report::of(&admin, &recorder))
+pub(crate) async fn own(
+    State(admin): State<Admin>,
+    recorder: Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
+) -> Response {
+    let mut report = json!(Report::of(&admin, &recorder));
+    Mask(sees, &admin.shared).keys(&mut report["keys"], "name");
+    pages::json(StatusCode::OK, &report)
 }
 
-pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+pub(crate) async fn cluster(
+    State(admin): State<Admin>,
+    recorder: Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
+) -> Response {
     let (others, shared) = (others(&admin), &admin.shared);
     let reports = ask_all(&others, "/traffic").await.into_iter();
     let reports = reports.map(|answer| {
@@ -97,17 +109,19 @@ pub(crate) async fn cluster(State(admin): State<Admin>, recorder: Extension<Arc<
     let coordinator = shared.cluster.as_ref();
     let coordinator =
         coordinator.map(|cluster| json!({"cluster": cluster.name, "at": cluster.place, "trouble": trouble}));
-    let document = json!({
+    let mut document = json!({
         "coordinator": coordinator,
         "routers": routers.collect::<Vec<_>>(),
         "unlisted_routers": unlisted,
         "is_complete": known.len() == reports.len() && unlisted == 0,
         "hit_rate": traffic.hit_rate(),
-        "miss_sentence": traffic.miss_reasons.sentence(),
+        "miss_sentence": traffic.sentence(),
+        "are_keys_masked": sees == Sees::MaskedKeys,
         "traffic": traffic,
         "overload": recent.findings(is_down),
         "overloaded_servers": Vec::from_iter(overloaded.map(|(name, _)| name)),
     });
+    Mask(sees, shared).keys(&mut document["traffic"]["keys"], "name");
     pages::json(StatusCode::OK, &typed::<admin_api::keys::Cluster>(&document, &[]))
 }
 
@@ -117,6 +131,7 @@ fn describe(report: &Report, router: &mut Value) {
     router["clients"] = json!(report.clients);
     router["unready"] = json!(report.unready);
     router["hit_rate"] = json!(report.traffic.hit_rate());
+    router["gets_per_second"] = json!(report.traffic.hits_per_second + report.traffic.misses_per_second);
     router["requests_per_second"] = json!(report.traffic.requests_per_second);
     router["errors_per_second"] = json!(report.traffic.errors_per_second);
 }
@@ -125,6 +140,7 @@ fn describe(report: &Report, router: &mut Value) {
 pub(crate) async fn own_history(
     State(admin): State<Admin>,
     recorder: Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
     wanted: HistoryQuery,
 ) -> Response {
     let Ok(range) = wanted.as_ref().map(|wanted| wanted.range) else {
@@ -132,6 +148,7 @@ pub(crate) async fn own_history(
     };
     let mut view = json!(recorder.history().view(range));
     view["process"] = json!(admin.shared.terms.id);
+    Mask(sees, &admin.shared).events(&mut view["marks"]);
     pages::json(StatusCode::OK, &view)
 }
 
@@ -139,6 +156,7 @@ pub(crate) async fn own_history(
 pub(crate) async fn history(
     State(admin): State<Admin>,
     recorder: Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
     uri: Uri,
     wanted: HistoryQuery,
 ) -> Response {
@@ -152,22 +170,30 @@ pub(crate) async fn history(
         .iter()
         .flatten()
         .for_each(|view| add_history(&mut sum, view));
+    Mask(sees, &admin.shared).events(&mut sum["marks"]);
     pages::json(StatusCode::OK, &sum)
 }
 
 /// `GET /misses`: the reasons and events of this router alone.
-pub(crate) async fn own_misses(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
-    let mut misses = recorder.misses();
-    misses
-        .more
-        .insert("process".to_owned(), json!(admin.shared.terms.id));
+pub(crate) async fn own_misses(
+    State(admin): State<Admin>,
+    recorder: Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
+) -> Response {
+    let mut misses = json!(recorder.misses(&admin.shared));
+    misses["process"] = json!(admin.shared.terms.id);
+    Mask(sees, &admin.shared).events(&mut misses["events"]);
     pages::json(StatusCode::OK, &misses)
 }
 
 /// `GET /cluster/misses`: the reasons and events of all routers that answer, added up.
-pub(crate) async fn misses(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+pub(crate) async fn misses(
+    State(admin): State<Admin>,
+    recorder: Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
+) -> Response {
     let answers = ask_all(&others(&admin), "/misses").await;
-    let mut sum = recorder.misses();
+    let mut sum = recorder.misses(&admin.shared);
     sum.is_complete = unlisted(&admin.shared) == 0;
     for answer in answers {
         match answer
@@ -178,5 +204,7 @@ pub(crate) async fn misses(State(admin): State<Admin>, recorder: Extension<Arc<R
             None => sum.is_complete = false,
         }
     }
+    let mut sum = json!(sum);
+    Mask(sees, &admin.shared).events(&mut sum["events"]);
     pages::json(StatusCode::OK, &sum)
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use admin_api::key_text;
 use miss_reason::ByReason;
+use miss_reason::internal::{Causes, add_causes, sentence};
 use serde::{Deserialize, Serialize};
 use service::history::Counted;
 
@@ -42,7 +43,7 @@ impl Readings {
         &self,
         now: &Reading,
         (hot_keys, large_keys): (&[HotKey], &BTreeMap<Vec<u8>, Carried>),
-        reasons: &report::ByPrefix,
+        (reasons, miss_causes): (&report::ByPrefix, Causes),
     ) -> Traffic {
         let before = self.0.front().unwrap_or(now);
         let seconds = (now.at - before.at).as_secs_f64().max(1.0);
@@ -87,6 +88,7 @@ impl Readings {
             misses_per_second: rate(now.all.misses, before.all.misses),
             errors_per_second: rate(now.all.errors, before.all.errors),
             miss_reasons: report::sum(reasons.values().copied()),
+            miss_causes,
             prefixes: merged(prefixes),
             keys: largest(merged(larger(keys.chain(large)))),
         }
@@ -124,6 +126,8 @@ pub(crate) struct Traffic {
     /// The misses per second by reason.
     #[serde(default)]
     pub miss_reasons: ByReason,
+    #[serde(default)]
+    pub miss_causes: Causes,
     /// The most requested comes first.
     prefixes: Vec<Share>,
     keys: Vec<Share>,
@@ -132,7 +136,12 @@ pub(crate) struct Traffic {
 impl Traffic {
     pub(super) fn sum(parts: &[&Self]) -> Self {
         let sum = |of: fn(&Self) -> f64| parts.iter().fold(0.0, |sum, part| sum + of(part));
+        let mut miss_causes = Causes::new();
+        for part in parts {
+            add_causes(&mut miss_causes, &part.miss_causes, 1.0);
+        }
         Self {
+            miss_causes,
             requests_per_second: sum(|part| part.requests_per_second),
             hits_per_second: sum(|part| part.hits_per_second),
             misses_per_second: sum(|part| part.misses_per_second),
@@ -141,6 +150,12 @@ impl Traffic {
             prefixes: merged(parts.iter().flat_map(|part| part.prefixes.iter().cloned())),
             keys: largest(merged(parts.iter().flat_map(|part| part.keys.iter().cloned()))),
         }
+    }
+
+    /// Why reads miss, and what helps.
+    pub(super) fn sentence(&self) -> Option<String> {
+        let gets = self.hits_per_second + self.misses_per_second;
+        sentence(&self.miss_reasons, &self.miss_causes, gets)
     }
 
     /// `None` without gets.
@@ -226,7 +241,11 @@ mod tests {
             share: 0.1 / f64::from(number),
             bytes: if number == 100 { 1_000_000 } else { 10 },
         });
-        let traffic = readings.until(&reading(365), (&Vec::from_iter(hot), &[].into()), &[].into());
+        let traffic = readings.until(
+            &reading(365),
+            (&Vec::from_iter(hot), &[].into()),
+            (&[].into(), [].into()),
+        );
         let both = Traffic::sum(&[&traffic, &traffic]);
         assert_eq!((both.hit_rate(), both.requests_per_second), (Some(0.25), 8.0));
         assert_eq!(both.keys.len(), KEYS_SHOWN + 1);

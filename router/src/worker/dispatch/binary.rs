@@ -108,6 +108,7 @@ impl Core {
                     used += consumed;
                     self.sessions.counters.protocol_errors.add(1);
                     if let Some(key) = outdated {
+                        self.sessions.tally.follower.too_large(key.as_bytes());
                         self.forget(key);
                     }
                     self.sessions

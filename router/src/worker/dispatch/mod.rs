@@ -98,7 +98,9 @@ impl Core {
                 Step::Oversized { key, consumed } => {
                     used += consumed;
                     let mut scratch = KeyScratch::new();
-                    self.forget(key.decode(&mut scratch));
+                    let key = key.decode(&mut scratch);
+                    self.sessions.tally.follower.too_large(key.as_bytes());
+                    self.forget(key);
                 }
                 &Step::Reject {
                     error,

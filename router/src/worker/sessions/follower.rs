@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use miss_reason::internal::{Cover, KeyHash, Note, State, Tick};
+use miss_reason::internal::{Cover, Futile, KeyHash, Note, State, Tick};
 use protocol::meta::SetMode;
 use protocol::{Exptime, StoreVerb};
 use servers::clock::{self, Micros};
@@ -85,8 +85,11 @@ fn absolute_expiry(exptime: Exptime, now: Tick) -> Tick {
 
 #[inline(always)]
 fn stored(exptime: Exptime, at: Tick) -> Note {
-    let state = State::Stored {
-        expires: expiry(exptime, at),
+    let state = match Futile::is_past_date(exptime.0) {
+        true => State::Futile(Futile::PastDate),
+        false => State::Stored {
+            expires: expiry(exptime, at),
+        },
     };
     Note { at, state }
 }
@@ -206,7 +209,7 @@ impl Follower {
             // The item may be gone, so this write does not show that it was there until now.
             SetMode::Replace => {
                 if let Some(Note { at, .. }) = old() {
-                    sample.write(hash, Note { at, ..note });
+                    sample.update(hash, Note { at, ..note });
                 }
             }
             _ => sample.write(hash, note),
@@ -227,11 +230,15 @@ impl Follower {
         self.random ^= self.random >> 17;
         self.random ^= self.random << 5;
         let hash = KeyHash::of(key);
+        let is_turn = self.random & (self.every / self.stride - 1) == 0;
         let weight = match sample.cover(hash) {
-            Cover::Whole if self.random & (self.every / self.stride - 1) == 0 => Some(f64::from(self.every)),
+            Cover::Whole if is_turn => Some(f64::from(self.every)),
             Cover::OneIn(keys) => Some(f64::from(self.stride) * f64::from(keys)),
             Cover::Whole | Cover::Outside => None,
         };
+        if is_turn {
+            sample.count_read(hash);
+        }
         if at > self.credited {
             let earned = (at.0 - self.credited.0).saturating_mul(ALL_PER_TICK);
             (self.credit, self.credited) = (self.credit.saturating_add(earned).min(ALL_BURST), at);
@@ -284,18 +291,10 @@ impl Follower {
         }
     }
 
-    /// Takes a miss that was sampled without regard to its key. That finds a popular key which nobody stores, also
-    /// outside the sample.
-    pub(crate) fn any_miss(&self, key: &[u8]) {
-        if let Some(MissLog { sample, .. }) = self.log().filter(|log| log.sample.level() > 0) {
-            let (hash, at, state) = (
-                KeyHash::of(key),
-                Tick::from_micros(clock::micros()),
-                State::Absent,
-            );
-            if sample.cover(hash) == Cover::Outside {
-                sample.write(hash, Note { at, state });
-            }
+    /// Notes a value that the router has refused for its size.
+    pub(crate) fn too_large(&self, key: &[u8]) {
+        if let Some(log) = self.log() {
+            log.refused(key, Futile::TooLarge);
         }
     }
 

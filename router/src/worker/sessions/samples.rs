@@ -77,7 +77,6 @@ impl Tally {
             let sampled = if bytes > 0 {
                 Sampled::Hit { bytes }
             } else {
-                self.follower.any_miss(&key);
                 Sampled::Miss
             };
             self.count(&key, sampled);

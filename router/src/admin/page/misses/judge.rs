@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use invalidation::Pattern;
-use miss_reason::internal::{Finding, State, Tick};
+use miss_reason::internal::{Cause, Finding, Futile, Note, State, Tick};
 use miss_reason::{Evidence, Reason, classify};
 use servers::server::Address;
 use service::history::MarkId;
@@ -17,6 +17,10 @@ use crate::route::pool::hash::ring::KeyRing;
 const SIGN_SECONDS: u32 = 3600;
 /// How long a key without a note is taken to wait for a delete by prefix, if it may not be read.
 const DELETING_SECONDS: u32 = 60;
+/// After a pool that had room has lost servers, its evictions count for that event this long without doubt.
+const SQUEEZED_SECONDS: u32 = 3600;
+/// A copy that is lost within this long after another may not have been refilled.
+pub(super) const REFILL_SECONDS: u32 = 60;
 /// By default, `cache-node` shortens a time to live by up to this part of it.
 const JITTER_PART: u32 = 10;
 
@@ -62,6 +66,10 @@ pub(super) struct Loss {
     pub is_certain: bool,
     /// The signs of the servers at that time.
     pub signs: Signs,
+    /// Whether the event came before the router's start, so that no key has a note from before it.
+    pub is_inherited: bool,
+    /// Whether the event is a cold change whose old servers could have passed on their items.
+    pub could_be_warm: bool,
 }
 
 /// Whether a miss would have been a hit without an event.
@@ -97,7 +105,7 @@ impl Case<'_> {
                 certain.filter(|loss| self.outage.is_none() && matches!(loss.keys, Keys::Matching(_)));
             let get = &self.miss.get;
             return match (deleting, self.outage) {
-                (Some(loss), _) if get.note.is_some() => (loss.reason, self.blame(loss.mark, loss.signs)),
+                (Some(loss), _) if self.note().is_some() => (loss.reason, self.blame(loss.mark, loss.signs)),
                 (Some(loss), _) if get.at <= loss.at.plus(DELETING_SECONDS) => {
                     (loss.reason, Some(Blame::Doubtful(loss.mark)))
                 }
@@ -111,60 +119,136 @@ impl Case<'_> {
                 }
             };
         }
+        if self.futile().is_some() {
+            return (Reason::Compulsory, None);
+        }
         // A store that a server has missed leaves a pending delete, which that server takes for a client's.
         let unstored = self
             .loss(|loss| loss.reason == Reason::Unavailable)
             .filter(|_| self.had_item());
         let (evidence, loss) = match self.finding {
             Finding::Deleted if unstored.is_none() => (only(Reason::Invalidated), None),
-            Finding::Refused => (only(Reason::Compulsory), None),
             Finding::Expired => (only(Reason::Expired), None),
             Finding::Vanished if self.signs.evicted.is_some() => (only(Reason::Evicted), None),
             Finding::Flushed | Finding::Matched => {
                 let loss = self.removal().or(certain);
                 let reason = loss.map_or(Reason::Invalidated, |loss| loss.reason);
                 // The node has seen the item, so it was stored even if this router has no note.
-                let blame = loss.and_then(|loss| match self.miss.get.note {
+                let blame = loss.and_then(|loss| match self.note() {
                     Some(note) if note.at <= loss.at => self.blame(loss.mark, loss.signs),
                     _ if loss.signs.evicted.is_some() => Some(Blame::Doubtful(loss.mark)),
                     _ => Some(Blame::Sure(loss.mark)),
                 });
                 return (classify(only(reason)), blame);
             }
-            Finding::Nothing | Finding::Vanished | Finding::Deleted => self.by_own_note(certain.or(unstored)),
+            _ => self.by_own_note(certain.or(unstored)),
         };
-        (
-            classify(evidence),
-            loss.and_then(|loss| self.blame(loss.mark, loss.signs)),
-        )
+        match classify(evidence) {
+            Reason::Evicted => (Reason::Evicted, self.removal_of_servers()),
+            reason => (reason, loss.and_then(|loss| self.blame(loss.mark, loss.signs))),
+        }
+    }
+
+    /// What is known of the miss beyond its `reason`.
+    pub(super) fn cause(&self, reason: Reason) -> Option<Cause> {
+        let loss = || self.loss(|loss| loss.reason == reason && loss.is_certain);
+        match reason {
+            Reason::Compulsory => self.futile().map(Cause::Futile),
+            Reason::Unavailable => self.outage.filter(|(_, lasts)| *lasts).map(|_| Cause::ServerDown),
+            Reason::NodeCold => loss()
+                .filter(|loss| self.needed_a_copy(loss))
+                .map(|_| Cause::OnlyCopy),
+            Reason::Remapped => loss()
+                .filter(|loss| loss.could_be_warm)
+                .map(|_| Cause::ColdChange),
+            Reason::Unknown if self.note().is_none() && self.loss(|loss| loss.is_inherited).is_some() => {
+                Some(Cause::Reboot)
+            }
+            Reason::Unknown if !self.signs.has_sample && self.signs.is_shared(self.miss.get.at) => {
+                Some(Cause::SharedMemcached)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a second copy of the key would have outlasted `loss`.
+    fn needed_a_copy(&self, loss: &Loss) -> bool {
+        let Keys::OfServers(_, rings) = &loss.keys else {
+            return false;
+        };
+        let is_near = |other: &&Loss| other.at.max(loss.at) <= other.at.min(loss.at).plus(REFILL_SECONDS);
+        let mut restarts = self
+            .losses
+            .iter()
+            .filter(|other| other.reason == Reason::NodeCold && other.is_certain);
+        let ring = rings.get(&self.place.pool);
+        ring.is_some_and(|ring| !ring.has_copies() && ring.addresses().count() > 1)
+            && restarts.all(|other| !is_near(&other) || other.keys.have(self.place))
+    }
+
+    /// The key's note, unless it says nothing.
+    fn note(&self) -> Option<Note> {
+        self.miss.get.note.filter(|note| note.state != State::Unknown)
+    }
+
+    /// Why the key's last store has had no effect. If the router refuses a value, a node sees only a delete.
+    fn futile(&self) -> Option<Futile> {
+        match (self.note().map(|note| note.state), self.finding) {
+            (Some(State::Futile(why)), Finding::Nothing | Finding::Unknown | Finding::Deleted) => Some(why),
+            (_, finding) => finding.futile(),
+        }
+    }
+
+    /// Blames an eviction on the last change of the key's pool, if servers have left in it.
+    fn removal_of_servers(&self) -> Option<Blame> {
+        let (loss, [before, after]) = self.losses.iter().rev().find_map(|loss| match &loss.keys {
+            Keys::Moved(pool, rings) if *pool == self.place.pool => Some((loss, rings)),
+            _ => None,
+        })?;
+        let had_room = loss
+            .signs
+            .evicted
+            .is_none_or(|at| at.plus(SQUEEZED_SECONDS) < loss.at);
+        let is_smaller = after.addresses().count() < before.addresses().count();
+        if had_room && is_smaller && self.miss.get.at <= loss.at.plus(SQUEEZED_SECONDS) {
+            return Some(Blame::Sure(loss.mark));
+        }
+        let mut old = before.addresses();
+        old.any(|old| after.addresses().all(|new| new != old))
+            .then_some(Blame::Doubtful(loss.mark))
     }
 
     /// The evidence without a finding of a node. A server's signs show what else can have happened to the key, and
     /// only a reason that is left alone counts.
     fn by_own_note<'l>(&'l self, loss: Option<&'l Loss>) -> (Evidence, Option<&'l Loss>) {
         let (signs, now) = (&self.signs, self.miss.get.at);
-        let note = self
-            .miss
-            .get
-            .note
-            .filter(|note| !matches!(note.state, State::Absent | State::DeletedUnseen));
+        let note = self.note().filter(|note| note.state != State::DeletedUnseen);
         let since = Some(note.map_or(now.minus(SIGN_SECONDS), |note| note.at));
         // A node would have reported a delete, or an expiry that it has seen.
+        let would_report = signs.has_sample && self.finding != Finding::Unknown;
         let [expired, deleted] =
-            [signs.expired, signs.deleted_by_others].map(|sign| sign >= since && !signs.has_sample);
+            [signs.expired, signs.deleted_by_others].map(|sign| sign >= since && !would_report);
         let (evicted, is_shared) = (signs.evicted >= since, signs.is_shared(now));
         let Some(note) = note else {
-            let loss = loss.filter(|loss| loss.signs.has_unseen(now));
+            let is_removal =
+                |loss: &Loss| loss.is_inherited || loss.is_certain && loss.reason != Reason::Unavailable;
+            let loss = self.loss(|loss| is_removal(loss) && loss.signs.has_unseen(now));
             let was_deleted = self
                 .miss
                 .get
                 .note
                 .is_some_and(|note| note.state == State::DeletedUnseen);
-            let may_be_unseen =
-                loss.is_some() || signs.has_unseen(now) && (evicted || expired || deleted || was_deleted);
+            let is_untracked = self.miss.get.note != self.note();
+            let may_be_unseen = is_untracked
+                || loss.is_some()
+                || signs.has_unseen(now) && (evicted || expired || deleted || was_deleted);
             let is_new = !may_be_unseen && !self.place.servers.is_empty();
             return (Evidence::NONE.with(Reason::Compulsory, is_new), loss);
         };
+        if matches!(note.state, State::Futile(_)) {
+            // A node has seen a later store.
+            return (Evidence::NONE, None);
+        }
         let alone = |reason, others: bool| Evidence::NONE.with(reason, !(is_shared && others));
         let has_expired = |slack| matches!(note.state, State::Stored { expires } if expires <= slack);
         match loss {
@@ -221,12 +305,12 @@ impl Case<'_> {
         let has_begun =
             |loss: &Loss| !matches!(loss.keys, Keys::All) || !loss.is_certain || loss.at <= get.at.plus(1);
         let mut losses = self.losses.iter().filter(|loss| {
-            let is_in_time = get
-                .note
+            let is_in_time = self
+                .note()
                 .is_none_or(|note| (loss.since..=loss.at).contains(&note.at));
             is_in_time && wanted(loss) && has_begun(loss) && loss.keys.have(self.place)
         });
-        if get.note.is_some() {
+        if self.note().is_some() {
             losses.next()
         } else {
             losses.next_back()
@@ -273,7 +357,7 @@ const fn only(reason: Reason) -> Evidence {
 
 #[cfg(test)]
 mod tests {
-    use miss_reason::internal::{KeyHash, Note};
+    use miss_reason::internal::{Futile, KeyHash, Note};
     use service::history::{History, Tone};
 
     use super::{
@@ -335,6 +419,8 @@ mod tests {
                 reason,
                 is_certain,
                 signs,
+                is_inherited: false,
+                could_be_warm: false,
             });
             let case = Case {
                 miss: &Miss {
@@ -413,6 +499,31 @@ mod tests {
         );
         let flushed = stored(at(70)).after(Keys::All, Reason::Invalidated, true);
         assert_eq!(flushed.judge(), (Reason::Invalidated, None));
+    }
+
+    #[test]
+    fn a_key_with_an_unknown_past_has_no_reason_unless_a_node_knows_one() {
+        let story = stored(Tick::NEVER).with(|story| story.state = Some(State::Unknown));
+        let with = |finding| story.clone().with(|story| story.finding = finding).judge().0;
+        let reasons = [Finding::Nothing, Finding::Unknown, Finding::Expired].map(with);
+        assert_eq!(reasons, [Reason::Unknown, Reason::Unknown, Reason::Expired]);
+    }
+
+    #[test]
+    fn a_store_without_effect_is_no_store_and_no_event_has_lost_it() {
+        let refused = stored(Tick::NEVER).with(|story| story.state = Some(State::Futile(Futile::TooLarge)));
+        let dated = stored(Tick::NEVER).with(|story| story.finding = Finding::PastDate);
+        for story in [
+            refused.clone().with(|story| story.finding = Finding::Deleted),
+            refused,
+            dated,
+        ] {
+            let story = story.with(|story| story.signs.evicted = Some(at(90)));
+            assert_eq!(
+                story.after(server("a:1"), Reason::NodeCold, true).judge(),
+                (Reason::Compulsory, None)
+            );
+        }
     }
 
     #[test]

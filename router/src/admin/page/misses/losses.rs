@@ -11,10 +11,12 @@ use miss_reason::internal::Tick;
 use servers::server::{Address, Server};
 use service::history::{History, MarkId, Tone};
 
-use super::judge::{Keys, Loss};
+use super::judge::{Keys, Loss, REFILL_SECONDS};
+use super::past::LOST_SECONDS;
 use super::places::Rings;
 use super::witness::{Change, Signs};
 use crate::admin::page::events::{Cause, Event, listed};
+use crate::admin::page::mask;
 
 /// The most events that later misses can be blamed on. Each can keep a ring in memory.
 const LOSSES_MAX: usize = 32;
@@ -22,8 +24,8 @@ const LOSSES_MAX: usize = 32;
 const OUTAGE_SLACK_SECONDS: u32 = 3;
 /// Within this long, a server's count of flushes can still grow from a flush or a return that is known.
 const ECHO_SECONDS: u32 = 10;
-/// A copy that is lost within this long after another may not have been refilled.
-const REFILL_SECONDS: u32 = 60;
+/// Two runs of a router date the same restart within this many seconds.
+const SAME_RESTART_SECONDS: u64 = 15;
 /// A delete by prefix is recorded for each server, and may be repeated at once.
 const REPEAT_SECONDS: u32 = 2;
 
@@ -50,6 +52,20 @@ impl Scene<'_> {
         mark
     }
 
+    /// Marks a restart from before the router's start, unless its last run has done that.
+    fn mark_earlier_restart(&mut self, seconds_ago: u32, tone: Tone, text: String) -> MarkId {
+        let (unix, kind) = (
+            self.now_unix.saturating_sub(seconds_ago.into()),
+            EventKind::Restart,
+        );
+        let known = self
+            .history
+            .find_mark(&text, unix.saturating_sub(SAME_RESTART_SECONDS));
+        let mark = known.unwrap_or_else(|| self.history.mark_with_cost(unix, tone, text, kind.name()));
+        self.opened.push((mark, kind));
+        mark
+    }
+
     fn address(&self, name: &str) -> Option<&Address> {
         let server = self.servers.iter().find(|server| server.name == name);
         server.map(|server| &server.address)
@@ -65,6 +81,8 @@ pub(super) struct Report<'r> {
     pub before: (Signs, Option<Tick>),
     /// Whether this router has had a reason to empty the server.
     pub is_distrusted: bool,
+    /// Whether the server has restarted before the router's start.
+    pub is_inherited: bool,
 }
 
 struct Outage {
@@ -98,6 +116,8 @@ impl Losses {
             reason,
             is_certain,
             signs,
+            is_inherited: false,
+            could_be_warm: false,
         });
         self.all.last_mut().expect("just added")
     }
@@ -107,6 +127,10 @@ impl Losses {
         let outages = Vec::from_iter(servers.iter().filter_map(|server| self.outages.get(server)));
         let lasts = outages.len() == servers.len() && outages.iter().all(|outage| outage.ended.is_none());
         Some((outages.iter().max_by_key(|outage| outage.began)?.mark, lasts))
+    }
+
+    pub(super) fn is_server_down(&self) -> bool {
+        self.outages.values().any(|outage| outage.ended.is_none())
     }
 
     /// Whether the event is an outage that has not ended.
@@ -176,14 +200,16 @@ impl Losses {
                     // Without a ring, it is not known which keys have moved.
                     let keys = moved.remove(&pool);
                     let is_certain = keys.is_some() && !is_warm(&pool);
-                    self.add(
+                    let old = before.get(&pool).into_iter().flat_map(|ring| ring.addresses());
+                    let is_any_down = self.outage(&Vec::from_iter(old.cloned())).is_some();
+                    let loss = self.add(
                         mark,
                         now,
                         keys.unwrap_or(Keys::All),
                         Reason::Remapped,
                         scene.signs,
-                    )
-                    .is_certain = is_certain;
+                    );
+                    (loss.is_certain, loss.could_be_warm) = (is_certain, is_certain && !is_any_down);
                 }
                 (Cause::Routes, _) => {
                     let mark = scene.mark(now, tone, text, EventKind::Configuration);
@@ -206,6 +232,8 @@ impl Losses {
         let is_recent = |at: Tick| now <= at.plus(ECHO_SECONDS);
         self.outages
             .retain(|address, outage| is_used(address) && outage.ended.is_none_or(is_recent));
+        self.all
+            .retain(|loss| !loss.is_inherited || now <= loss.at.plus(LOST_SECONDS));
         self.emptied.retain(|_, at| now <= at.plus(REFILL_SECONDS));
     }
 
@@ -267,8 +295,7 @@ impl Losses {
                 .iter()
                 .map(|one| Vec::from_iter(one.0.iter().map(written)).join("*")),
         );
-        let text = format!("The keys {} were deleted", shown.join(", "));
-        let mark = scene.mark(at, Tone::Warn, text, EventKind::DeleteByPrefix);
+        let mark = scene.mark(at, Tone::Warn, mask::deleted(&shown), EventKind::DeleteByPrefix);
         self.add(
             mark,
             at,
@@ -306,15 +333,17 @@ impl Losses {
             };
             let at = at.max(report.before.1.unwrap_or_default());
             let is_certain = report.change != Change::RestartedWithItems;
-            let mark = scene.mark(
-                at,
-                if is_certain { Tone::Warn } else { Tone::Plain },
-                text,
-                EventKind::Restart,
-            );
+            let (tone, mut signs) = (if is_certain { Tone::Warn } else { Tone::Plain }, report.before.0);
+            let mark = match report.is_inherited {
+                true => {
+                    signs.had_items = Some(scene.now);
+                    scene.mark_earlier_restart(ago, tone, text)
+                }
+                false => scene.mark(at, tone, text, EventKind::Restart),
+            };
             let keys = self.keys_of(scene, &[report]);
-            self.add(mark, at, keys, Reason::NodeCold, report.before.0)
-                .is_certain = is_certain;
+            let loss = self.add(mark, at, keys, Reason::NodeCold, signs);
+            (loss.is_certain, loss.is_inherited) = (is_certain, report.is_inherited);
         }
         match flushed[..] {
             [] => {}

@@ -10,6 +10,7 @@
 
 mod judge;
 mod losses;
+pub(super) mod past;
 mod places;
 mod prices;
 pub(super) mod report;
@@ -24,7 +25,7 @@ use ::servers::server::{Address, Server};
 use admin_api::misses::EventKind;
 use cluster::transition::Phase;
 use miss_reason::Reason;
-use miss_reason::internal::{Finding, KeyHash, Tick};
+use miss_reason::internal::{Cause, Causes, Finding, KeyHash, Tick};
 use parking_lot::Mutex;
 use service::history::{History, MarkId};
 
@@ -35,6 +36,7 @@ use crate::route::tree::Config;
 use crate::shared::Shared;
 use judge::{Blame, Case};
 use losses::{Losses, Scene};
+use past::{LOST_SECONDS, Past};
 use places::{Place, Rings};
 use prices::{Prices, Round};
 use report::{ByPrefix, Explained};
@@ -86,12 +88,13 @@ pub(super) struct Explainer<'e> {
     servers: Servers,
     losses: Losses,
     prices: Prices,
+    past: Past,
     rings: Rings,
     counts: Counts,
     /// The gets up to the last round that had a reason for all its misses, and the time of that round.
     settled: (u64, Tick),
-    /// The weights of the sampled misses in the round before, by pool and reason.
-    last_weights: BTreeMap<(String, Reason), f64>,
+    /// The weights of the sampled misses in the round before, by pool and reason, and by cause.
+    last_weights: (BTreeMap<(String, Reason), f64>, Causes),
     /// The sampled misses of rounds in which a visit has failed.
     deferred: Vec<Miss>,
     visited: Option<Tick>,
@@ -105,6 +108,7 @@ impl<'e> Explainer<'e> {
         shared: &'e Shared,
         history: &'e Mutex<History>,
         explained: &'e Mutex<Explained>,
+        past: Past,
     ) -> Self {
         Self {
             shared,
@@ -114,10 +118,11 @@ impl<'e> Explainer<'e> {
             servers: Servers::default(),
             losses: Losses::default(),
             prices: Prices::default(),
+            past,
             rings: Rings::default(),
             counts: Counts::default(),
             settled: (0, now()),
-            last_weights: BTreeMap::new(),
+            last_weights: Default::default(),
             deferred: Vec::new(),
             visited: None,
             grown: now(),
@@ -198,6 +203,7 @@ impl<'e> Explainer<'e> {
             let answered = visits.insert(self.servers.visit(&servers, &plan).await);
             self.mark_changes(&servers, answered);
         }
+        self.explained.lock().is_server_down = self.losses.is_server_down();
         let counts = taken.counts;
         match self.lacks_evidence(&taken.misses, &places) {
             true => self.deferred = taken.misses,
@@ -278,9 +284,16 @@ impl<'e> Explainer<'e> {
         let reports = servers.iter().filter_map(|server| {
             let visit = visits.get(&server.address)?;
             let distrusted = self.distrust.get(&server.name).and_then(|(_, at)| *at);
+            let (figures, now_unix) = (&visit.figures, clock::unix().as_secs());
+            let is_inherited = self
+                .past
+                .has_restarted(&server.name, figures.uptime_seconds, now_unix);
             Some(losses::Report {
                 server,
-                change: visit.change?,
+                is_inherited,
+                change: visit
+                    .change
+                    .or(is_inherited.then(|| witness::restarted(figures)))?,
                 uptime_seconds: visit.figures.uptime_seconds,
                 before: visit.before,
                 is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.before.1),
@@ -292,6 +305,9 @@ impl<'e> Explainer<'e> {
             self.mark(servers, |losses, scene| {
                 losses.of_servers(scene, &reports, visits.len())
             });
+            for loss in self.losses.all.iter().filter(|loss| loss.is_inherited) {
+                self.prices.set_usual(loss.mark, self.past.usual_share);
+            }
         }
     }
 
@@ -300,22 +316,30 @@ impl<'e> Explainer<'e> {
         miss: &Miss,
         place: &Place,
         visits: Option<&HashMap<Address, Visit>>,
-    ) -> (Reason, Option<Blame>) {
+    ) -> (Reason, Option<Cause>, Option<Blame>) {
         let answered = || place.servers.iter().filter_map(|server| visits?.get(server));
         let hash = KeyHash::of(&place.key);
         let findings = answered().filter_map(|visit| visit.findings.get(&hash).copied());
-        let signs = place.servers.iter().map(|server| self.servers.signs(server));
+        let finding = findings
+            .max_by_key(|finding| (!matches!(finding, Finding::Nothing | Finding::Unknown), *finding));
+        let signs = place.servers.iter().map(|server| match finding {
+            Some(Finding::Unknown) => self.servers.signs_without_notes(server),
+            _ => self.servers.signs(server),
+        });
         // One worker can still count a server as down that has answered another.
         let outage = self.losses.outage(&place.servers);
         let case = Case {
             miss,
             place,
-            finding: findings.max().unwrap_or(Finding::Nothing),
+            finding: finding.unwrap_or(Finding::Nothing),
             signs: signs.reduce(Signs::and).unwrap_or_default(),
             outage: outage.map(|(mark, lasts)| (mark, lasts && answered().next().is_none())),
             losses: &self.losses.all,
         };
-        case.judge()
+        let (reason, blame) = case.judge();
+        let is_young = |visit: &Visit| visit.figures.uptime_seconds < LOST_SECONDS.into();
+        let young = (reason == Reason::Compulsory && answered().any(is_young)).then_some(Cause::YoungServer);
+        (reason, case.cause(reason).or(young), blame)
     }
 
     /// Divides the exact number of misses by the sampled ones, and updates the prices.
@@ -327,8 +351,12 @@ impl<'e> Explainer<'e> {
         (config, visits): (&Config, Option<&HashMap<Address, Visit>>),
     ) {
         let (mut weights, mut by_prefix, mut blamed) = (BTreeMap::new(), ByPrefix::new(), Vec::new());
+        let mut causes = Causes::new();
         for (miss, place) in taken.misses.iter().zip(places) {
-            let ((reason, blame), weight) = (self.judge(miss, place, visits), miss.get.weight);
+            let ((reason, cause, blame), weight) = (self.judge(miss, place, visits), miss.get.weight);
+            if let Some(cause) = cause {
+                *causes.entry(cause.name().to_owned()).or_default() += weight;
+            }
             let prefix = self.shared.registry.by_prefix.lock().prefix_of(&miss.key);
             *weights.entry((place.pool.clone(), reason)).or_default() += weight;
             by_prefix.entry(prefix.into()).or_default()[reason] += weight;
@@ -336,14 +364,14 @@ impl<'e> Explainer<'e> {
         }
         let mut explained = self.explained.lock();
         let misses = explained.totals.rest(taken.counts.misses);
-        let last_weights = std::mem::replace(&mut self.last_weights, weights.clone());
+        let last_weights = std::mem::replace(&mut self.last_weights, (weights.clone(), causes.clone()));
         if weights.is_empty() && misses > 0 {
             // Without a sample of their own, these are the last misses of a burst, or the first of some rare ones.
-            weights = last_weights;
+            (weights, causes) = last_weights;
             let may_get_sample =
                 taken.counts.gets > self.counts.gets && now() < self.settled.1.plus(UNSAMPLED_SECONDS);
             if weights.is_empty() && may_get_sample {
-                return explained.add_round(clock::now(), by_prefix);
+                return explained.add_round(clock::now(), by_prefix, causes);
             } else if weights.is_empty() {
                 let pool = config.pools.first().map(|view| view.pool.name.clone());
                 weights.insert((pool.unwrap_or_default(), Reason::Unknown), 1.0);
@@ -357,7 +385,8 @@ impl<'e> Explainer<'e> {
         by_prefix
             .values_mut()
             .for_each(|misses| *misses = misses.times(scale));
-        explained.add_round(clock::now(), by_prefix);
+        causes.values_mut().for_each(|misses| *misses *= scale);
+        explained.add_round(clock::now(), by_prefix, causes);
         if explained.totals.iter().count() > Reason::COUNT * (config.pools.len() + FORMER_POOLS_MAX) {
             explained.totals.retain(|(pool, _)| config.pool(pool).is_some());
         }

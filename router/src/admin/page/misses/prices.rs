@@ -117,6 +117,11 @@ impl Prices {
         }
     }
 
+    /// Sets the share of misses from before an event, if the router has not seen them itself.
+    pub(super) fn set_usual(&mut self, mark: MarkId, share: f64) {
+        self.accounts.entry(mark).or_default().usual_share = share;
+    }
+
     /// Adds a round to all accounts, and returns their bills.
     pub(super) fn add(&mut self, round: &Round, now: Tick) -> Vec<Bill> {
         let mut blamed: BTreeMap<MarkId, (f64, f64)> = BTreeMap::new();

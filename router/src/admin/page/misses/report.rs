@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use admin_api::build;
 use admin_api::misses::{Event, EventKind, Misses, Price};
-use miss_reason::internal::Tally;
+use miss_reason::internal::{Cause, Causes, Tally, add_causes, sentence};
 use miss_reason::{ByReason, Reason};
 use serde_json::json;
 use service::history::History;
@@ -23,15 +23,16 @@ pub(crate) struct Explained {
     /// The misses since the start, by pool and reason.
     pub(super) totals: Tally<(String, Reason)>,
     /// The misses of each round in the last minute.
-    recent: VecDeque<(Instant, ByPrefix)>,
+    recent: VecDeque<(Instant, ByPrefix, Causes)>,
+    pub(super) is_server_down: bool,
     /// The events since the start, and the hits that they have cost.
     pub events: BTreeMap<EventKind, (u64, u64)>,
 }
 
 impl Explained {
-    pub(super) fn add_round(&mut self, now: Instant, misses: ByPrefix) {
-        self.recent.retain(|(at, _)| now < *at + WINDOW);
-        self.recent.push_back((now, misses));
+    pub(super) fn add_round(&mut self, now: Instant, misses: ByPrefix, causes: Causes) {
+        self.recent.retain(|(at, ..)| now < *at + WINDOW);
+        self.recent.push_back((now, misses, causes));
     }
 
     /// The misses of each pool since the start.
@@ -45,18 +46,28 @@ impl Explained {
     }
 
     /// The misses per second in the last minute.
-    pub(in crate::admin::page) fn recent(&self) -> ByPrefix {
+    pub(in crate::admin::page) fn recent(&self) -> (ByPrefix, Causes) {
         let seconds = self.recent.front().zip(self.recent.back());
         let seconds = seconds.map_or(0.0, |(first, last)| (last.0 - first.0).as_secs_f64()) + 1.0;
         let mut rates = ByPrefix::new();
-        for (prefix, misses) in self.recent.iter().flat_map(|(_, misses)| misses) {
+        for (prefix, misses) in self.recent.iter().flat_map(|(_, misses, _)| misses) {
             *rates.entry(prefix.clone()).or_default() += misses.times(1.0 / seconds);
         }
-        rates
+        let mut causes = Causes::new();
+        for (.., more) in &self.recent {
+            add_causes(&mut causes, more, 1.0 / seconds);
+        }
+        causes.retain(|name, _| self.is_server_down || name != Cause::ServerDown.name());
+        (rates, causes)
     }
 
     /// The answer of this router alone.
-    pub(in crate::admin::page) fn report(&self, history: &History, now_unix: u64) -> Misses {
+    pub(in crate::admin::page) fn report(
+        &self,
+        history: &History,
+        now_unix: u64,
+        gets_per_second: f64,
+    ) -> Misses {
         let events = history.marks_with_costs().map(|(mark, cost)| {
             let price = cost.map(|cost| {
                 build!(Price {
@@ -75,11 +86,14 @@ impl Explained {
         });
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|event| event.at);
+        let (by_prefix, causes_per_second) = self.recent();
         let mut report = build!(Misses {
             now_unix,
             is_complete: true,
             pools: self.pools(),
-            per_second: sum(self.recent().into_values()),
+            per_second: sum(by_prefix.into_values()),
+            causes_per_second,
+            gets_per_second,
             events,
         });
         put_into_words(&mut report);
@@ -96,6 +110,8 @@ pub(in crate::admin::page) fn sum(parts: impl IntoIterator<Item = ByReason>) -> 
 /// Adds the answer of another router. Of its events, only those with a price count.
 pub(in crate::admin::page) fn add(sum: &mut Misses, other: Misses) {
     sum.per_second += other.per_second;
+    sum.gets_per_second += other.gets_per_second;
+    add_causes(&mut sum.causes_per_second, &other.causes_per_second, 1.0);
     for (pool, misses) in other.pools {
         *sum.pools.entry(pool).or_default() += misses;
     }
@@ -137,7 +153,11 @@ pub(in crate::admin::page) fn add(sum: &mut Misses, other: Misses) {
 }
 
 fn put_into_words(report: &mut Misses) {
-    report.sentence = report.per_second.sentence();
+    report.sentence = sentence(
+        &report.per_second,
+        &report.causes_per_second,
+        report.gets_per_second,
+    );
     for price in report.events.iter_mut().filter_map(|event| event.price.as_mut()) {
         let lost = match price.hits_lost {
             0 => "no hits lost".to_owned(),

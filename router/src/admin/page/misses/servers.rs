@@ -88,6 +88,14 @@ impl Servers {
         self.known.get(server).map(Known::signs).unwrap_or_default()
     }
 
+    /// The signs for a key whose past a node does not know. They are those of a memcached, but for its jitter.
+    pub(super) fn signs_without_notes(&self, server: &Address) -> Signs {
+        self.known
+            .get(server)
+            .map(|known| known.witness.signs)
+            .unwrap_or_default()
+    }
+
     /// Whether the last visit to a server has brought less than the next one may.
     pub(super) fn is_late(&self, server: &Address) -> bool {
         self.known.get(server).is_some_and(|known| known.is_late)
@@ -145,8 +153,8 @@ fn own(counted: &[ConnectionCounters], unsure: fn(&ConnectionCounters) -> u64) -
 /// Takes a node's note into this router's sample.
 fn merge(sample: &Sample, hash: KeyHash, theirs: Note) {
     let at = sample.read(hash).map_or(theirs.at, |own| own.at.max(theirs.at));
-    if theirs.state != State::Absent && at < theirs.at.plus(YOUNGER_SECONDS) {
-        sample.write(hash, Note { at, ..theirs });
+    if theirs.state != State::Unknown && at < theirs.at.plus(YOUNGER_SECONDS) {
+        sample.update(hash, Note { at, ..theirs });
     }
 }
 

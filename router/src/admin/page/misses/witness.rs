@@ -90,16 +90,21 @@ fn restart(old: &Figures, new: &Figures) -> Option<Change> {
     if old.pid == new.pid && old.contents_id == new.contents_id && !is_younger && !has_new_start {
         return None;
     }
+    Some(restarted(new))
+}
+
+/// How a server has come back from a restart.
+pub(super) fn restarted(new: &Figures) -> Change {
     // A warm restart of memcached keeps its uptime. Its items are then more than it has stored.
     let has_items = match new.contents_id {
         Some(_) => new.is_restored,
         None => new.items > new.stores,
     };
-    Some(if has_items {
+    if has_items {
         Change::RestartedWithItems
     } else {
         Change::RestartedEmpty
-    })
+    }
 }
 
 impl Witness {
