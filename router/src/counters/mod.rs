@@ -13,10 +13,11 @@ pub(crate) mod recent;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use large_keys::{Carried, LargeKeys};
+use miss_reason::internal::Futile;
 use misses::MissLog;
 use of_servers::OfServers;
 use parking_lot::Mutex;
@@ -235,9 +236,28 @@ pub(crate) struct ServerCounters {
     pub state: Counter,
     pub latency: ByFamily,
     pub large_keys: LargeKeys,
+    registry: Weak<Registry>,
 }
 
 impl ServerCounters {
+    /// Notes for the reasons of misses that the server has answered a store with `error`.
+    #[cold]
+    pub(crate) fn note_refusal(&self, key: &[u8], error: &[u8]) {
+        let why = match error.strip_prefix(b"SERVER_ERROR ").unwrap_or_default() {
+            text if text.starts_with(b"object too large") => Futile::TooLarge,
+            text if text.starts_with(b"out of memory") => Futile::NoMemory,
+            _ => return,
+        };
+        if let Some(log) = self
+            .registry
+            .upgrade()
+            .as_ref()
+            .and_then(|registry| registry.misses.get())
+        {
+            log.refused(key, why);
+        }
+    }
+
     pub(crate) fn state(&self) -> ServerState {
         usize::try_from(self.state.get())
             .ok()
@@ -366,7 +386,7 @@ impl Registry {
 
     /// The counters of one worker connection to a server. Existing counters are reused.
     pub(crate) fn destination(
-        &self,
+        self: &Arc<Self>,
         (worker, lane): (usize, usize),
         destination: &Arc<Server>,
     ) -> Arc<ServerCounters> {
@@ -375,7 +395,10 @@ impl Registry {
         if let Some(found) = known.iter().find(|counted| counted.is(worker, lane, destination)) {
             return Arc::clone(&found.counters);
         }
-        let mut counters = ServerCounters::default();
+        let mut counters = ServerCounters {
+            registry: Arc::downgrade(self),
+            ..ServerCounters::default()
+        };
         counters.latency.of_worker = Arc::clone(self.durations.lock().entry(worker).or_default());
         let counters = Arc::new(counters);
         known.push(ConnectionCounters {
