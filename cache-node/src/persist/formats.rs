@@ -7,7 +7,7 @@ use crate::store::{RestoredShard, Tables};
 
 /// The version of the saved store's file format. Increase it with every change to the layout of the
 /// superblock, a shard's tables or a segment.
-pub(super) const FORMAT: u32 = 4;
+pub(super) const FORMAT: u32 = 5;
 
 /// A conversion of a saved shard from one file format version to the next.
 struct Step {
@@ -27,14 +27,19 @@ const STEPS: &[Step] = &[
         from: 3,
         convert: RestoredShard::line_up_large_values,
     },
+    // Format 5 lets the window of exact expiries move. Earlier shards have the first window.
+    Step {
+        from: 4,
+        convert: |_shard| {},
+    },
 ];
 
 /// The tables that a shard has in this format.
 pub(super) const fn tables(format: u32) -> Tables {
-    if format < 4 {
-        Tables::WithoutHeap
-    } else {
-        Tables::WithHeap
+    match format {
+        ..4 => Tables::WithoutHeap,
+        4 => Tables::WithHeap,
+        5.. => Tables::WithWindow,
     }
 }
 

@@ -492,7 +492,7 @@ impl PersistDir {
             return Err(Refusal::FromTheFuture { seconds: ahead });
         }
         let watch = Stopwatch::start();
-        let store = Store::from_image(&superblock.head, config, now, |number, reader| {
+        let store = Store::from_image(&superblock.head, config, |number, reader| {
             self.shard_files(number)
                 .read(superblock.format, &superblock.shards[number], attempt, reader)
         })?;

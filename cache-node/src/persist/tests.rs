@@ -514,6 +514,33 @@ fn a_file_that_a_later_start_would_refuse_is_noticed_when_it_is_new() {
     }
 }
 
+#[test]
+fn no_restart_discards_items_for_the_age_of_their_store() {
+    const YEAR: u64 = 365 * 86_400;
+    for place in places() {
+        let (_scratch, path) = saved_in(&place);
+        for at in [5, 10, 20].map(|years| later(years * YEAR)) {
+            let (store, folder) = start(&path, at);
+            assert_eq!((folder.restored.outcome, held(&store, at)), ("warm", ITEMS));
+            let (key, now) = (store.lookup(b"lock"), store.seconds(at));
+            let lock = NewItem {
+                expires: Some(Seconds(now.0 + 5)),
+                ..NewItem::new(b"held")
+            };
+            let taken = store.update(key, now, Read::Plain, b"", |old| {
+                (Change::Put(lock), old.is_none())
+            });
+            assert!(taken.unwrap().result, "the last lock has ended");
+            folder.save(&store, at, at).unwrap();
+            drop((store, folder));
+            let (store, folder) = start(&path, at);
+            let expires = store.get(store.lookup(b"lock"), now, Read::Peek, |item| item?.expires);
+            assert_eq!(expires, Some(Seconds(now.0 + 5)));
+            folder.save(&store, at, at).unwrap();
+        }
+    }
+}
+
 /// Offset of the save time in a superblock.
 const SAVED_AT: usize = 76;
 
@@ -533,7 +560,12 @@ fn stored(number: u32) -> (Vec<u8>, u32, Option<u64>) {
 #[test]
 fn what_every_earlier_format_stored_opens_whole() {
     let folders = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored");
-    for name in ["memory-image-2", "memory-image-3", "memory-image-4"] {
+    for name in [
+        "memory-image-2",
+        "memory-image-3",
+        "memory-image-4",
+        "memory-image-5",
+    ] {
         let superblock = fs::read(folders.join(name).join("superblock")).unwrap();
         let saved_at = u64::from_le_bytes(*superblock[SAVED_AT..].first_chunk().unwrap());
         let saved_at = UnixSeconds(saved_at);

@@ -11,8 +11,6 @@ pub(crate) enum ImageError {
     Geometry { shards: u32, segment_bytes: u32 },
     #[error("the items were saved by a build that hashes keys differently")]
     Hashing,
-    #[error("the saved clock started more than four years ago")]
-    Age,
     #[error("the saved items need more memory than -m allows now")]
     TooLarge,
 }

@@ -21,19 +21,12 @@ pub(crate) struct Head {
     pub(crate) epoch: UnixSeconds,
 }
 
-/// Maximum age of a saved store's clock at which it can still be restored. Soon after this age, expiry times
-/// lose their one-second precision.
-const AGE_MAX_SECONDS: u64 = 4 * 365 * 86_400;
 /// The range of segments per shard in which a layout made for another memory limit still works well.
 const SEGMENTS_PER_SHARD: std::ops::RangeInclusive<u32> = 64..=65_536;
 
 impl Head {
     /// Checks that the image is compatible with this configuration, and returns its geometry and hasher.
-    pub(super) fn fit(
-        &self,
-        config: &StoreConfig,
-        now: UnixSeconds,
-    ) -> Result<(Geometry, ahash::RandomState), ImageError> {
+    pub(super) fn fit(&self, config: &StoreConfig) -> Result<(Geometry, ahash::RandomState), ImageError> {
         if self.item_size_max_bytes != config.item_size_max_bytes {
             return Err(ImageError::ItemSize {
                 was: self.item_size_max_bytes,
@@ -60,9 +53,6 @@ impl Head {
                 shards: self.shards,
                 segment_bytes: self.segment_bytes,
             });
-        }
-        if now.0.saturating_sub(self.epoch.0) > AGE_MAX_SECONDS {
-            return Err(ImageError::Age);
         }
         let hasher = hasher(self.seeds);
         if hash_check(&hasher) != self.hash_check {

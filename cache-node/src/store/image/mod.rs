@@ -49,10 +49,9 @@ impl Store {
     pub(crate) fn from_image<E: From<ImageError> + Send>(
         head: &Head,
         config: &StoreConfig,
-        now: UnixSeconds,
         read: impl Fn(usize, &ShardReader<'_>) -> Result<RestoredShard, E> + Sync,
     ) -> Result<Self, E> {
-        let (geometry, hasher) = head.fit(config, now)?;
+        let (geometry, hasher) = head.fit(config)?;
         let reader = ShardReader {
             config,
             geometry: &geometry,

@@ -2,7 +2,7 @@
 //! bytes.
 //!
 //! ```text
-//! header   u64  key length 8 | marks 8 | value length 16 | expiry 28 | last access 4 (high bits)
+//! header   u64  key length 8 | marks 8 | value length 16 | expiry 28 (`expiry.rs`) | last access 4 (high bits)
 //! access   u16  last access, low bits: seconds modulo 2^20 (12 days)
 //! key      1 to 250 bytes
 //! flags    u32, only if not zero
@@ -40,29 +40,15 @@ pub(super) const DEAD: u64 = 1 << 15;
 /// The position and mask of the expiry in the header.
 const EXPIRY_SHIFT: u32 = 32;
 const EXPIRY_MASK: u32 = (1 << 28) - 1;
-/// Expiries up to this store time, about four years, have one-second precision.
-const EXPIRY_EXACT: u32 = 1 << 27;
-/// Expiry times beyond about four years of store time are rounded down to a multiple of this many seconds, so
-/// that any 32-bit time fits in the header.
-const EXPIRY_STEP: u32 = 32;
 const ACCESS_BITS: u32 = 20;
 const ACCESS_MASK: u32 = (1 << ACCESS_BITS) - 1;
 
-/// Packs an expiry into 28 bits.
-#[inline]
-fn pack_expiry(expires: u32) -> u64 {
-    u64::from(match expires.checked_sub(EXPIRY_EXACT) {
-        None => expires,
-        Some(beyond) => EXPIRY_EXACT + beyond / EXPIRY_STEP,
-    })
-}
+/// The 28 bits of an expiry. The shard's [`Window`](super::expiry::Window) gives them their meaning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PackedExpiry(pub(super) u32);
 
-#[inline]
-fn unpack_expiry(packed: u32) -> u32 {
-    match packed.checked_sub(EXPIRY_EXACT) {
-        None => packed,
-        Some(steps) => EXPIRY_EXACT + steps * EXPIRY_STEP,
-    }
+impl PackedExpiry {
+    pub(super) const NEVER: Self = Self(0);
 }
 
 /// The ten-byte header of a cell: key and value lengths, state bits, expiry and last access time.
@@ -74,10 +60,10 @@ pub(super) struct Header {
 
 impl Header {
     /// Creates a cell header with no state bits set and `now` as its last access time.
-    pub(super) fn new(key_len: usize, value_len: usize, expires: u32, now: u32) -> Self {
+    pub(super) fn new(key_len: usize, value_len: usize, expiry: PackedExpiry, now: u32) -> Self {
         debug_assert!(key_len < 256 && value_len < 65536);
         let bits =
-            key_len as u64 & 0xff | (value_len as u64 & 0xffff) << 16 | pack_expiry(expires) << EXPIRY_SHIFT;
+            key_len as u64 & 0xff | (value_len as u64 & 0xffff) << 16 | u64::from(expiry.0) << EXPIRY_SHIFT;
         let mut header = Self { bits, access: 0 };
         header.touch(now);
         header
@@ -128,31 +114,14 @@ impl Header {
         }
     }
 
-    /// The expiry in store time, or zero for never.
     #[inline]
-    pub(super) fn expires(self) -> u32 {
-        unpack_expiry(self.packed_expiry())
+    pub(super) fn expiry(self) -> PackedExpiry {
+        PackedExpiry((self.bits >> EXPIRY_SHIFT) as u32 & EXPIRY_MASK)
     }
 
-    #[inline]
-    fn packed_expiry(self) -> u32 {
-        (self.bits >> EXPIRY_SHIFT) as u32 & EXPIRY_MASK
-    }
-
-    pub(super) fn set_expires(&mut self, expires: u32) {
+    pub(super) fn set_expiry(&mut self, expiry: PackedExpiry) {
         self.bits &= !(u64::from(EXPIRY_MASK) << EXPIRY_SHIFT);
-        self.bits |= pack_expiry(expires) << EXPIRY_SHIFT;
-    }
-
-    /// Converts an expiry from the old format (plain seconds) to the packed format.
-    pub(super) fn repack_expiry(&mut self) {
-        self.set_expires(self.packed_expiry());
-    }
-
-    #[inline]
-    pub(super) fn expired(self, now: u32) -> bool {
-        let packed = self.packed_expiry();
-        packed != 0 && unpack_expiry(packed) <= now
+        self.bits |= u64::from(expiry.0) << EXPIRY_SHIFT;
     }
 
     #[inline]
@@ -239,6 +208,24 @@ impl Record {
             Self::Gap { bytes } => bytes,
             Self::Item(header) | Self::Piece(header) => header.cell_bytes(),
         }
+    }
+}
+
+/// Passes the expiry of each item that has one through `change`. `cells` are the used bytes of a segment.
+pub(super) fn change_expiries(cells: &mut [u8], change: impl Fn(PackedExpiry) -> PackedExpiry) {
+    let mut offset = 0;
+    while offset < cells.len() {
+        let record = Record::read(&cells[offset..]);
+        if let Record::Item(mut header) = record
+            && header.expiry() != PackedExpiry::NEVER
+            && let changed = change(header.expiry())
+            // Avoid dirtying pages that do not change.
+            && changed != header.expiry()
+        {
+            header.set_expiry(changed);
+            header.write(&mut cells[offset..]);
+        }
+        offset += record.bytes().max(WORD_BYTES);
     }
 }
 
@@ -330,8 +317,8 @@ mod tests {
 
     #[test]
     fn a_header_keeps_each_of_its_fields() {
-        for (key_len, value_len, expires, now) in [(1, 0, 0, 2), (250, 65535, EXPIRY_EXACT, 0x000f_ffff)] {
-            let mut header = Header::new(key_len, value_len, expires, now);
+        for (key_len, value_len, expires, now) in [(1, 0, 0, 2), (250, 65535, EXPIRY_MASK, 0x000f_ffff)] {
+            let mut header = Header::new(key_len, value_len, PackedExpiry(expires), now);
             header.set(STALE | OBSERVED, true);
             header.set(STALE, false);
             let mut cell = [0; HEADER_BYTES];
@@ -342,78 +329,33 @@ mod tests {
                 (
                     read.key_len(),
                     read.value_len(),
-                    read.expires(),
+                    read.expiry().0,
                     read.last_access(now)
                 ),
                 (key_len, value_len, expires, now)
             );
             assert!(read.has(OBSERVED) && !read.has(STALE) && !read.has(DEAD));
             let mut moved = read;
-            moved.set_expires(77);
-            assert_eq!((moved.expires(), moved.last_access(now)), (77, now));
+            moved.set_expiry(PackedExpiry(77));
+            assert_eq!((moved.expiry().0, moved.last_access(now)), (77, now));
         }
     }
 
     #[test]
     fn the_last_access_is_exact_for_twelve_days() {
         let written = 3_000_000;
-        let header = Header::new(1, 1, 0, written);
+        let header = Header::new(1, 1, PackedExpiry::NEVER, written);
         for age in [0, 1, 59, 86_400, 1_048_575] {
             assert_eq!(header.last_access(written + age), written);
         }
-        assert_eq!(Header::new(1, 1, 0, 5).last_access(9), 5);
-    }
-
-    #[test]
-    fn an_expiry_of_32_bits_is_kept_to_half_a_minute_and_a_nearer_one_to_the_second() {
-        for expires in [
-            1,
-            EXPIRY_EXACT - 1,
-            EXPIRY_EXACT,
-            EXPIRY_EXACT + 31,
-            1 << 31,
-            u32::MAX,
-        ] {
-            let kept = Header::new(1, 1, expires, 5).expires();
-            let off = if expires < EXPIRY_EXACT {
-                0
-            } else {
-                EXPIRY_STEP - 1
-            };
-            assert!((expires - off..=expires).contains(&kept), "{expires}: {kept}");
-        }
-    }
-
-    #[test]
-    fn an_expiry_in_the_old_format_is_converted() {
-        for expires in [
-            0,
-            5,
-            EXPIRY_EXACT - 1,
-            EXPIRY_EXACT,
-            EXPIRY_EXACT + 64,
-            EXPIRY_MASK,
-        ] {
-            let mut header = Header::new(1, 1, 0, 5);
-            header.bits |= u64::from(expires) << EXPIRY_SHIFT;
-            header.repack_expiry();
-            assert!((expires.saturating_sub(EXPIRY_STEP - 1)..=expires).contains(&header.expires()));
-            assert_eq!(header.last_access(9), 5);
-        }
-    }
-
-    #[test]
-    fn an_expiry_is_gone_at_its_second_and_zero_is_never() {
-        assert!(!Header::new(1, 1, 0, 5).expired(u32::MAX));
-        assert!(!Header::new(1, 1, 10, 5).expired(9));
-        assert!(Header::new(1, 1, 10, 5).expired(10));
+        assert_eq!(Header::new(1, 1, PackedExpiry::NEVER, 5).last_access(9), 5);
     }
 
     #[test]
     fn a_walk_meets_items_pieces_and_gaps() {
         let mut segment = vec![0xee; 256];
         let front = RecordPrefix {
-            header: Header::new(3, 5, 9, 2),
+            header: Header::new(3, 5, PackedExpiry(9), 2),
             key: b"key",
             flags: 7,
             cas: Some(99),
@@ -440,7 +382,7 @@ mod tests {
         write_filler(&mut segment[32..36]);
         assert_eq!(Record::read(&segment[32..]), Record::Gap { bytes: 4 });
 
-        let mut piece = Header::new(0, HANDLE_BYTES + 1, 0, 2);
+        let mut piece = Header::new(0, HANDLE_BYTES + 1, PackedExpiry::NEVER, 2);
         piece.set(LARGE, true);
         let handle = Handle { row: 3, number: 4 };
         RecordPrefix {

@@ -31,10 +31,15 @@ const PINNED_EIGHTHS: usize = 6;
 /// Uploads begin only while these values take less, because a slow client can make one last long.
 const UPLOAD_EIGHTHS: usize = 2;
 
+/// The rows that share one entry of [`LargeTable::first_expiries`].
+pub(super) const BLOCK_ROWS: usize = 16;
+
 /// The table of a shard's large values, which are stored in pieces.
 pub(super) struct LargeTable {
     pub(super) rows: Vec<LargeValue>,
     pub(super) unused: Vec<u32>,
+    /// For each block of rows, a time before which none of its values expires.
+    pub(super) first_expiries: Vec<u32>,
     /// The values that have an item, in each eviction queue.
     fifos: [Fifo; 2],
     queued_bytes: [usize; 2],
@@ -103,6 +108,7 @@ impl LargeTable {
         Self {
             rows: Vec::new(),
             unused: Vec::new(),
+            first_expiries: Vec::new(),
             fifos: [Fifo::EMPTY; 2],
             queued_bytes: [0; 2],
             pinned_bytes: 0,
@@ -141,8 +147,23 @@ impl LargeTable {
             return Some(row);
         }
         let row = u32::try_from(self.rows.len()).ok()?;
-        self.rows.push(value);
+        self.push_row(value);
         Some(row)
+    }
+
+    /// Appends a row. The next scan reads the expiries of a new block.
+    pub(super) fn push_row(&mut self, value: LargeValue) {
+        self.rows.push(value);
+        self.first_expiries
+            .resize(self.rows.len().div_ceil(BLOCK_ROWS), 0);
+    }
+
+    /// Notes when the value in `row` expires. Zero means never.
+    pub(super) fn note_expiry(&mut self, row: u32, expires: u32) {
+        if expires != 0 {
+            let first = &mut self.first_expiries[row as usize / BLOCK_ROWS];
+            *first = expires.min(*first);
+        }
     }
 
     pub(super) fn push_piece(&mut self, row: u32, piece: Piece) {

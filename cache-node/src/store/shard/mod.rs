@@ -4,6 +4,7 @@
 mod arena;
 mod bucket;
 mod evict;
+mod expiry;
 mod forget;
 mod ghost;
 mod heap;
@@ -28,11 +29,12 @@ use mapped::MappedFile;
 
 use self::arena::{Arena, Location};
 use self::evict::Reclaim;
+use self::expiry::Window;
 use self::forget::Order;
 use self::ghost::Ghosts;
 use self::heap::Heap;
 use self::index::{Index, Slot};
-use self::item::Header;
+use self::item::{Header, PackedExpiry};
 use self::large::LargeTable;
 use self::loans::Loans;
 use self::segment::Log;
@@ -63,6 +65,7 @@ pub(super) struct Shard {
     index: Index,
     ghosts: Ghosts,
     log: Log,
+    window: Window,
     large: LargeTable,
     heap: Heap,
     loans: Loans,
@@ -147,6 +150,7 @@ impl Shard {
             index,
             ghosts,
             log,
+            window: Window::FIRST,
             large,
             heap: Heap::default(),
             loans: Loans::default(),
@@ -271,7 +275,7 @@ impl Shard {
     /// Whether the item has expired or was flushed.
     #[inline(always)]
     fn is_gone(&self, found: &FoundItem, now: u32) -> bool {
-        found.header.expired(now) || self.log.is_flushed(&self.arena, found.loc.pos())
+        self.window.has_expired(found.header, now) || self.log.is_flushed(&self.arena, found.loc.pos())
     }
 
     /// Builds the read-only view of an item that the store passes to callers.
@@ -297,7 +301,7 @@ impl Shard {
                 0
             },
             value: Value(value),
-            expires: (header.expires() != 0).then_some(Seconds(header.expires())),
+            expires: (header.expiry() != PackedExpiry::NEVER).then(|| Seconds(self.window.expires(header))),
             fetched: header.has(item::FETCHED),
             stale: header.has(item::STALE),
             win_sent: header.has(item::WIN_SENT),
@@ -397,7 +401,8 @@ impl Shard {
     fn drop_gone(&mut self, hash: u64, found: &FoundItem, now: u32, by_read: bool) {
         let flushed = self.log.is_flushed(&self.arena, found.loc.pos());
         self.counters.get_flushed += u64::from(by_read && flushed);
-        self.counters.get_expired += u64::from(by_read && !flushed && found.header.expired(now));
+        self.counters.get_expired +=
+            u64::from(by_read && !flushed && self.window.has_expired(found.header, now));
         self.count_gone(found, flushed);
         self.unlink(hash, found);
     }

@@ -4,7 +4,7 @@ use eviction::Queue;
 
 use super::arena::Location;
 use super::index::Index;
-use super::item::{self, Handle, Header, RecordPrefix};
+use super::item::{self, Handle, Header, PackedExpiry, RecordPrefix};
 use super::ttl_class;
 use super::{FoundItem, Shard};
 use crate::store::api::{CasPatch, End, Lookup, NewItem, NewValue, Patch, Read, StoreError};
@@ -160,7 +160,7 @@ impl Shard {
         if whole_bytes > self.item_bytes_max {
             return Err(StoreError::TooLarge);
         }
-        let front = front_of(key, new, told, now);
+        let front = front_of(key, new, self.pack_expiry(new.expires, now), told, now);
         self.put_cell(key.hash, found, front, CellValue::Large(handle), now)
     }
 
@@ -183,7 +183,7 @@ impl Shard {
         if whole_bytes > self.item_bytes_max {
             return Err(StoreError::TooLarge);
         }
-        let front = front_of(key, new, told, now);
+        let front = front_of(key, new, self.pack_expiry(new.expires, now), told, now);
         if whole_bytes <= self.cell_bytes_max() {
             self.put_cell(key.hash, found, front, CellValue::Whole(value), now)
         } else {
@@ -236,7 +236,8 @@ impl Shard {
         front
             .header
             .set(item::LARGE, matches!(payload, CellValue::Large(_)));
-        let class = ttl_class::class_of(front.header.expires(), now);
+        let expires = self.window.expires(front.header);
+        let class = ttl_class::class_of(expires, now);
         let loc = match found {
             Some(old) => {
                 if let CellValue::Whole(value) = payload
@@ -250,6 +251,7 @@ impl Shard {
         };
         if let CellValue::Large(handle) = payload {
             self.adopt_large(handle.row, loc);
+            self.large.note_expiry(handle.row, expires);
         }
         self.reclaim_for_write(now, front.cell_bytes());
         Ok(self.told_cas(&front, loc.pos()))
@@ -284,7 +286,8 @@ impl Shard {
             self.log.lose(&mut self.arena, pos, gap);
             self.counters.item_bytes -= gap as u64;
         }
-        self.log.note_expiry(&self.arena, pos, front.header.expires());
+        self.log
+            .note_expiry(&self.arena, pos, self.window.expires(front.header));
         self.told_cas(front, pos)
     }
 
@@ -353,9 +356,13 @@ impl Shard {
         class: usize,
     ) -> Option<Location> {
         let bytes = front.cell_bytes();
-        let pos = self
-            .log
-            .append(&mut self.arena, queue, class, front.header.expires(), bytes)?;
+        let pos = self.log.append(
+            &mut self.arena,
+            queue,
+            class,
+            self.window.expires(front.header),
+            bytes,
+        )?;
         let value = front.write(self.arena.tail_mut(pos));
         match payload {
             CellValue::Whole(bytes) => value.copy_from_slice(bytes),
@@ -394,9 +401,12 @@ impl Shard {
         }
         let pos = found.loc.pos();
         if let Some(expires) = patch.expires {
-            let expires = expires.map_or(0, |at| at.0.max(1));
-            header.set_expires(expires);
+            header.set_expiry(self.pack_expiry(expires, now));
+            let expires = self.window.expires(*header);
             self.log.note_expiry(&self.arena, pos, expires);
+            if let Some(handle) = self.large_value(&found) {
+                self.large.note_expiry(handle.row, expires);
+            }
         }
         found.header.write(self.arena.tail_mut(pos));
         match patch.cas {
@@ -424,9 +434,14 @@ impl Shard {
 
 /// Builds the part of a new item's cell that precedes the value: header, key, flags and cas unique.
 #[inline(always)]
-fn front_of<'a>(key: Lookup<'a>, new: &NewItem<'_>, told: bool, now: u32) -> RecordPrefix<'a> {
-    let expires = new.expires.map_or(0, |at| at.0.max(1));
-    let mut header = Header::new(key.key.len(), 0, expires, now);
+fn front_of<'a>(
+    key: Lookup<'a>,
+    new: &NewItem<'_>,
+    expiry: PackedExpiry,
+    told: bool,
+    now: u32,
+) -> RecordPrefix<'a> {
+    let mut header = Header::new(key.key.len(), 0, expiry, now);
     header.set(item::STALE, new.stale);
     header.set(item::WIN_SENT, new.win_sent);
     header.set(item::FETCHED, new.fetched);

@@ -84,10 +84,7 @@ fn a_cas_unique_never_comes_back_whatever_became_of_its_item() {
             match rng.random_range(0..1000) {
                 0 => now = later(now, 15),
                 1 => store.flush(now, now),
-                2 => {
-                    store = restore(&image(&store), &config, START)
-                        .unwrap_or_else(|refused| panic!("{refused:?}"))
-                }
+                2 => store = restore(&image(&store), &config).unwrap_or_else(|refused| panic!("{refused:?}")),
                 3..200 => drop(delete(&store, key.as_bytes(), now)),
                 200..500 => drop(get(&store, key.as_bytes(), now)),
                 500..800 => {

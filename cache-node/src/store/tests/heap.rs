@@ -138,7 +138,7 @@ fn holes_and_queues_survive_a_restart_and_a_lower_limit_is_reached() {
     let mut traffic = Traffic::new();
     traffic.write(0..3000, 100..20_000, 3 * LIMIT);
     let before = traffic.read(0..3000);
-    traffic.store = restore(&image(&traffic.store), &config(), START).unwrap();
+    traffic.store = restore(&image(&traffic.store), &config()).unwrap();
     assert_eq!(traffic.read(0..3000), before);
     traffic.write(0..3000, 100..20_000, 3 * LIMIT);
     assert!(traffic.read(0..3000) + 2 >= before);

@@ -56,10 +56,10 @@ pub(super) fn image(store: &Store) -> Image {
     }
 }
 
-pub(super) fn restore(image: &Image, config: &StoreConfig, at: UnixSeconds) -> Result<Store, Refused> {
-    Store::from_image(&image.head, config, at, |number, reader| {
+pub(super) fn restore(image: &Image, config: &StoreConfig) -> Result<Store, Refused> {
+    Store::from_image(&image.head, config, |number, reader| {
         let (tables, frames) = &image.shards[number];
-        let mut shard = reader.read_tables::<Refused>(tables, Tables::WithHeap, None)?;
+        let mut shard = reader.read_tables::<Refused>(tables, Tables::WithWindow, None)?;
         let mut input = Cursor::new(frames);
         shard
             .enter(|_at, piece| input.read_exact(piece))
@@ -122,7 +122,7 @@ fn every_gauge_is_what_it_was_and_every_item_has_its_value_cas_unique_and_expiry
         (0..60_000).map(look_at).collect::<Vec<_>>()
     };
     let (before, gauges) = (look(&store), store.counters());
-    let after = restore(&image(&store), &config, START).unwrap_or_else(|refused| panic!("{refused:?}"));
+    let after = restore(&image(&store), &config).unwrap_or_else(|refused| panic!("{refused:?}"));
     let restored = after.counters();
     assert_eq!(
         [
@@ -168,7 +168,7 @@ fn eviction_history_and_read_counts_survive_a_restart() {
         .filter(|key| observe(&store, key.as_bytes(), at).is_none())
         .take(300)
         .collect();
-    let after = restore(&image(&store), &config, START).unwrap_or_else(|refused| panic!("{refused:?}"));
+    let after = restore(&image(&store), &config).unwrap_or_else(|refused| panic!("{refused:?}"));
     for key in &gone {
         set(&after, key.as_bytes(), &[b'c'; 100], at).unwrap();
     }
@@ -190,7 +190,7 @@ fn what_expired_meanwhile_is_gone_and_what_did_not_is_not() {
         set_until(&store, &n.to_le_bytes(), &[b'v'; 100], expires, at).unwrap();
     }
     let next = UnixSeconds(START.0 + 60);
-    let after = restore(&image(&store), &config, next).unwrap_or_else(|refused| panic!("{refused:?}"));
+    let after = restore(&image(&store), &config).unwrap_or_else(|refused| panic!("{refused:?}"));
     let then = after.seconds(next);
     assert!((0..2000_u32).all(|n| get(&after, &n.to_le_bytes(), then).is_some() == (n % 2 == 1)));
     settle(&after, then);
@@ -201,14 +201,14 @@ fn what_expired_meanwhile_is_gone_and_what_did_not_is_not() {
 fn more_memory_is_used_and_too_little_is_refused() {
     let store = busy_store(&config(16 << 20), 2);
     let image = image(&store);
-    let more = restore(&image, &config(64 << 20), START).unwrap_or_else(|refused| panic!("{refused:?}"));
+    let more = restore(&image, &config(64 << 20)).unwrap_or_else(|refused| panic!("{refused:?}"));
     let now = now(&more);
     let held = more.counters().items;
     for n in 0..100_000_u32 {
         set(&more, format!("new{n}").as_bytes(), &[b'n'; 100], now).unwrap();
     }
     assert!(more.counters().items > held + 90_000, "nothing had to go");
-    let refused = restore(&image, &config(4 << 20), START).err();
+    let refused = restore(&image, &config(4 << 20)).err();
     assert!(
         matches!(
             refused,
@@ -221,10 +221,10 @@ fn more_memory_is_used_and_too_little_is_refused() {
 }
 
 #[test]
-fn another_item_size_another_hash_and_too_old_an_epoch_are_refused() {
+fn another_item_size_and_another_hash_are_refused() {
     let given = config(4 << 20);
     let mut image = image(&Store::new(given.clone(), START));
-    let refused = |image: &Image, config: &StoreConfig, at| match restore(image, config, at) {
+    let refused = |image: &Image, config: &StoreConfig| match restore(image, config) {
         Err(Refused::ImageError(misfit)) => misfit,
         Err(other) => panic!("{other:?}"),
         Ok(_) => panic!("taken"),
@@ -233,14 +233,9 @@ fn another_item_size_another_hash_and_too_old_an_epoch_are_refused() {
         item_size_max_bytes: 2 << 20,
         ..given.clone()
     };
-    assert!(matches!(
-        refused(&image, &other, START),
-        ImageError::ItemSize { .. }
-    ));
-    let late = UnixSeconds(START.0 + 5 * 365 * 86_400);
-    assert_eq!(refused(&image, &given, late), ImageError::Age);
+    assert!(matches!(refused(&image, &other), ImageError::ItemSize { .. }));
     image.head.hash_check ^= 1;
-    assert_eq!(refused(&image, &given, START), ImageError::Hashing);
+    assert_eq!(refused(&image, &given), ImageError::Hashing);
 }
 
 #[test]
@@ -268,8 +263,8 @@ fn tables_that_make_no_sense_are_refused_without_a_panic() {
             tables[at] ^= rng.random_range(1..=255);
         }
         let restored = std::panic::catch_unwind(|| {
-            Store::from_image(&broken.head, &config, START, |number, reader| {
-                reader.read_tables::<Refused>(&broken.shards[number].0, Tables::WithHeap, None)
+            Store::from_image(&broken.head, &config, |number, reader| {
+                reader.read_tables::<Refused>(&broken.shards[number].0, Tables::WithWindow, None)
             })
             .is_err()
         });

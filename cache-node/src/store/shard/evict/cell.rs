@@ -3,7 +3,7 @@
 use eviction::{Candidate, Exit, Queue, Verdict};
 
 use super::super::arena::Location;
-use super::super::item::{self, Header, Record};
+use super::super::item::{self, Header, PackedExpiry, Record};
 use super::super::{FoundItem, Shard, key_of};
 use super::ReclaimReason;
 use crate::store::api::Seconds;
@@ -51,7 +51,7 @@ impl Shard {
     #[inline]
     pub(super) fn drop_if_gone(&mut self, found: &FoundItem, hash: u64, now: u32) -> bool {
         let flushed = self.log.is_flushed(&self.arena, found.loc.pos());
-        let is_gone = flushed || found.header.expired(now);
+        let is_gone = flushed || self.window.has_expired(found.header, now);
         if is_gone {
             self.count_gone(found, flushed);
             self.unlink(hash, found);
@@ -116,7 +116,7 @@ impl Shard {
         }
         self.counters.evicted += 1;
         self.counters.evicted_unfetched += u64::from(!header.has(item::FETCHED));
-        self.counters.evicted_with_expiry += u64::from(header.expires() != 0);
+        self.counters.evicted_with_expiry += u64::from(header.expiry() != PackedExpiry::NEVER);
         self.counters.last_evicted_idle_seconds = u64::from(now.saturating_sub(header.last_access(now)));
     }
 }

@@ -1,4 +1,4 @@
-//! Chooses what frees memory next: a fully expired segment, else holes or garbage, else the oldest segment or large
+//! Chooses what frees memory next: a fully expired segment or expired large values, else holes or garbage, else the oldest segment or large
 //! value of a queue.
 
 use eviction::Queue;
@@ -21,6 +21,8 @@ pub(super) enum Job {
     Segment(Cursor),
     /// Decide on the large value in this row.
     Value(u32),
+    /// Go on with the scan for large values that have expired.
+    ExpiredValues,
     /// Move a piece out of a frame of the heap.
     Vacate,
 }
@@ -44,6 +46,9 @@ impl Shard {
         }
         if self.is_met(need) {
             return None;
+        }
+        if self.may_have_expired_values(now) {
+            return Some(Job::ExpiredValues);
         }
         let has_holes = self.heap.usable_bytes() >= self.pool_bytes() + self.arena.frame_bytes();
         if need == Need::Frames && (has_holes || self.heap.has_leaving_frame()) {

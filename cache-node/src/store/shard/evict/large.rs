@@ -56,13 +56,14 @@ impl Shard {
 
     /// Returns the item that a large value belongs to, or `None` if the value is still being written or its
     /// item was removed.
-    fn owner_of(&self, row: u32) -> Option<FoundItem> {
-        let value = self.large.row(row);
-        if value.head.is_none() {
-            return None;
-        }
+    pub(super) fn owner_of(&self, row: u32) -> Option<FoundItem> {
+        let (value, header) = (self.large.row(row), self.header_of_owner(row)?);
         let near = self.index.entry_of(&self.arena, value.hash, value.head)?;
-        let header = Header::read(self.arena.tail(value.head.pos()));
         Some(FoundItem::new(near, header))
+    }
+
+    pub(super) fn header_of_owner(&self, row: u32) -> Option<Header> {
+        let head = self.large.row(row).head;
+        (!head.is_none()).then(|| Header::read(self.arena.tail(head.pos())))
     }
 }

@@ -1,16 +1,18 @@
-//! Incremental memory reclaim. It first frees expired and flushed segments, then compacts garbage, then
+//! Incremental memory reclaim. It first frees expired and flushed segments and large values, then compacts garbage, then
 //! evicts by S3-FIFO. A segment is emptied from its start, and large values leave one by one. Each lock holder does
 //! a bounded amount of that work.
 
 mod batch;
 mod cell;
 mod choose;
+mod expired_values;
 mod large;
 mod relocate;
 
 use batch::{BATCH, Batch};
 use choose::Job;
 use eviction::Queue;
+use expired_values::ValueScan;
 
 use super::Shard;
 
@@ -40,6 +42,7 @@ pub(super) struct Reclaim {
     /// that scan began.
     expiry_row: usize,
     expiry_at: u32,
+    value_scan: ValueScan,
     /// The next segment table row to check when searching for a segment to compact.
     garbage_row: usize,
     /// The value of `passed_bytes` when that search last found none.
@@ -88,6 +91,7 @@ impl Reclaim {
             over: Vec::new(),
             expiry_row: usize::MAX,
             expiry_at: 0,
+            value_scan: ValueScan::default(),
             garbage_row: 0,
             no_garbage_at: 0,
             stuck: None,
@@ -206,11 +210,15 @@ impl Shard {
         self.arena.set_limit(limit.max(needed.min(self.arena.limit())));
     }
 
-    /// Does one step of background work: frees expired and flushed segments, and refills the reserve of free
+    /// Does one step of background work: frees expired and flushed items, and refills the reserve of free
     /// frames. Returns whether more work remains.
     pub(in crate::store) fn tick(&mut self, now: u32, cells: usize) -> bool {
         self.flush_if_due(now);
         self.look_for_expired(now);
+        if self.may_have_expired_values(now) {
+            self.free_expired_values(now);
+        }
+        let has_expiry_work = self.move_window(now) || self.may_have_expired_values(now);
         self.tend_loans(now);
         self.approach_limit();
         let shrunk = self.shrink_index(cells / 8);
@@ -219,7 +227,12 @@ impl Shard {
         }
         let above_limit = self.may_evict() && self.arena.limit() > self.reclaim.limit;
         let releases = self.arena.release(FRAMES_RELEASED);
-        releases || shrunk || above_limit || self.is_clearing() || self.reclaim.expiry_row != usize::MAX
+        releases
+            || shrunk
+            || above_limit
+            || has_expiry_work
+            || self.is_clearing()
+            || self.reclaim.expiry_row != usize::MAX
     }
 
     /// Whether any fully expired or flushed segments are still waiting to be freed.
@@ -248,6 +261,7 @@ impl Shard {
             let (looked_at, passed) = match job.or_else(|| self.choose(now, need)) {
                 None => return false,
                 Some(Job::Segment(cursor)) => self.reclaim_cells(cursor, cells, now),
+                Some(Job::ExpiredValues) => (1, self.free_expired_values(now)),
                 Some(Job::Vacate) => (1, self.vacate_piece().unwrap_or(BYTES_PER_WRITE)),
                 Some(Job::Value(row)) => {
                     let len = self.large.row(row).len();

@@ -22,7 +22,8 @@ impl Shard {
         let FoundItem {
             slot, loc, header, ..
         } = *found;
-        let class = ttl_class::class_of(header.expires(), now);
+        let expires = self.window.expires(header);
+        let class = ttl_class::class_of(expires, now);
         let bytes = header.cell_bytes();
         let old_cas = self.cas_of(found);
         // Moving an item changes the cas unique derived from its position. Store the old one explicitly if a
@@ -41,7 +42,7 @@ impl Shard {
         };
         let pos = self
             .log
-            .append(&mut self.arena, queue, class, header.expires(), new_bytes)?;
+            .append(&mut self.arena, queue, class, expires, new_bytes)?;
         let from = loc.pos();
         if add_cas {
             let cas_at = header.cas_at();

@@ -9,7 +9,8 @@ use mapped::MappedFile;
 
 use super::Shard;
 use super::arena::Arena;
-use super::item::{HANDLE_BYTES, Header, Record, WORD_BYTES};
+use super::expiry::Window;
+use super::item::{HANDLE_BYTES, Header, change_expiries};
 use super::segment::State;
 use crate::store::StoreConfig;
 use crate::store::geometry::Geometry;
@@ -50,11 +51,13 @@ impl ShardImage {
 pub(crate) struct RestoredShard(Shard);
 
 /// Which tables a saved shard has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tables {
     /// The pieces of large values are in the log. [`RestoredShard::line_up_large_values`] completes such a shard.
     WithoutHeap,
     WithHeap,
+    /// Also the start of the window of exact expiries.
+    WithWindow,
 }
 
 /// The store-wide settings needed to restore saved shards.
@@ -150,22 +153,9 @@ impl RestoredShard {
     pub(crate) fn repack_expiries(&mut self) {
         let Shard { arena, log, .. } = &mut self.0;
         for (frame, segment) in (0..).zip(&log.rows) {
-            if segment.state == State::Unused {
-                continue;
-            }
-            let (start, mut offset) = (arena.start_of(frame), 0);
-            while offset < segment.used as usize {
-                let cell = arena.tail_mut(start + offset);
-                let record = Record::read(cell);
-                if let Record::Item(mut header) = record {
-                    let before = header;
-                    header.repack_expiry();
-                    // Avoid dirtying pages that do not change.
-                    if header != before {
-                        header.write(cell);
-                    }
-                }
-                offset += record.bytes().max(WORD_BYTES);
+            if segment.state != State::Unused {
+                let cells = arena.bytes_mut(arena.start_of(frame), segment.used as usize);
+                change_expiries(cells, |plain| Window::FIRST.pack(plain.0));
             }
         }
     }

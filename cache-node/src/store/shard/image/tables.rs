@@ -13,12 +13,14 @@
 //! heap     since format 4: frames u32, holes u64, each: position u64, bytes u32
 //!          the turn u64 of each sealed segment, in the order of the rows
 //!          for each large row with pieces: queue u8, turn u64, the end u32 of each piece
+//! window   since format 5: its start u32
 //! ```
 
 use eviction::Queue;
 
 use super::super::Shard;
 use super::super::arena::{Arena, Location};
+use super::super::expiry::Window;
 use super::super::ghost::Ghosts;
 use super::super::heap::{Span, UNIT_BYTES};
 use super::super::index::Index;
@@ -63,6 +65,7 @@ pub(super) fn write(shard: &Shard) -> Vec<u8> {
     out.u64(shard.counters.item_bytes);
     out.u32(shard.flush_at.unwrap_or(FLUSH_NONE));
     heap_tables(shard, &mut out);
+    out.u32(shard.window.start);
     out.0
 }
 
@@ -169,7 +172,7 @@ pub(super) fn read(
         };
         large.bytes += row.len();
         large.pieces += row.pieces.len();
-        large.rows.push(row);
+        large.push_row(row);
     }
 
     words.part("the table of a shard");
@@ -184,8 +187,12 @@ pub(super) fn read(
     );
     shard.counters.item_bytes = words.u64()?;
     shard.flush_at = Some(words.u32()?).filter(|&at| at != FLUSH_NONE);
-    if kind == Tables::WithHeap {
+    if kind >= Tables::WithHeap {
         read_heap(words.part("the table of the heap"), &mut shard)?;
+    }
+    if kind >= Tables::WithWindow {
+        shard.window = Window::from(words.part("the window of expiries").u32()?);
+        words.demand(shard.window.start > 0)?;
     }
     words.end()?;
     Ok(shard)

@@ -135,7 +135,7 @@ impl Run {
     fn restart(&mut self) {
         let at = self.store.unix_seconds(self.now);
         let (before, image) = (self.store.counters(), image(&self.store));
-        self.store = restore(&image, &self.config, at)
+        self.store = restore(&image, &self.config)
             .unwrap_or_else(|refused| panic!("seed {}: an image is refused: {refused:?}", self.seed));
         assert_eq!(self.store.seconds(at), self.now, "seed {}", self.seed);
         assert_eq!(self.store.counters().items, before.items, "seed {}", self.seed);
