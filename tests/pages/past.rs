@@ -1,12 +1,11 @@
 //! Tests what the router's page makes of a stored history.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use history::{History, Kind, Measure, Point, Subject, Tone};
 use miss_reason::{ByReason, Reason};
 use tempfile::TempDir;
 use tests::{
     client::Client,
+    clock::unix_seconds,
     eventually,
     process::{Process, Program},
     scrape,
@@ -14,17 +13,10 @@ use tests::{
 
 use crate::browser;
 
-fn now() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .expect("a clock")
-        .as_secs()
-}
-
 /// A state folder with two days of 94 % hits. From `drop_at` on, evictions lower that to 56 % for 20 minutes.
 fn state(drop_at: u64) -> TempDir {
     let (mut history, folder) = (History::default(), TempDir::new().expect("a folder"));
-    for at in (now() - 2 * 86_400..now()).step_by(10) {
+    for at in (unix_seconds() - 2 * 86_400..unix_seconds()).step_by(10) {
         let evicted = if (drop_at..drop_at + 1200).contains(&at) {
             38.0
         } else {
@@ -52,7 +44,7 @@ fn router(servers: &str, state: &TempDir) -> Process {
 
 #[test]
 fn the_address_of_a_span_shows_its_figures_its_reason_and_its_events() {
-    let drop_at = (now() - 20 * 3600) / 300 * 300;
+    let drop_at = (unix_seconds() - 20 * 3600) / 300 * 300;
     let (server, state) = (Process::start(Program::CacheNode, &["-t", "1"]), state(drop_at));
     let router = router(&server.addr().to_string(), &state);
     let fragment = format!("#from={}&to={}", drop_at + 200, drop_at + 1000);
@@ -81,7 +73,7 @@ fn the_address_of_a_span_shows_its_figures_its_reason_and_its_events() {
 fn the_headline_names_a_hit_rate_far_below_the_usual_one() {
     let (server, state) = (
         Process::start(Program::CacheNode, &["-t", "1"]),
-        state(now() - 86_400),
+        state(unix_seconds() - 86_400),
     );
     let router = router(&server.addr().to_string(), &state);
     let (mut client, line) = (
