@@ -277,6 +277,8 @@ pub(super) struct RecordPrefix<'a> {
     /// The cell's header. [`write`](Self::write) sets the bits that say whether client flags and a cas unique
     /// follow.
     pub(super) header: Header,
+    /// The header's expiry before it was packed, or zero for never.
+    pub(super) expires: u32,
     pub(super) key: &'a [u8],
     pub(super) flags: u32,
     pub(super) cas: Option<u64>,
@@ -356,6 +358,7 @@ mod tests {
         let mut segment = vec![0xee; 256];
         let front = RecordPrefix {
             header: Header::new(3, 5, PackedExpiry(9), 2),
+            expires: 9,
             key: b"key",
             flags: 7,
             cas: Some(99),
@@ -387,6 +390,7 @@ mod tests {
         let handle = Handle { row: 3, number: 4 };
         RecordPrefix {
             header: piece,
+            expires: 0,
             key: b"",
             flags: 0,
             cas: None,

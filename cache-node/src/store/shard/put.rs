@@ -236,8 +236,7 @@ impl Shard {
         front
             .header
             .set(item::LARGE, matches!(payload, CellValue::Large(_)));
-        let expires = self.window.expires(front.header);
-        let class = ttl_class::class_of(expires, now);
+        let class = ttl_class::class_of(front.expires, now);
         let loc = match found {
             Some(old) => {
                 if let CellValue::Whole(value) = payload
@@ -251,7 +250,7 @@ impl Shard {
         };
         if let CellValue::Large(handle) = payload {
             self.adopt_large(handle.row, loc);
-            self.large.note_expiry(handle.row, expires);
+            self.large.note_expiry(handle.row, front.expires);
         }
         self.reclaim_for_write(now, front.cell_bytes());
         Ok(self.told_cas(&front, loc.pos()))
@@ -286,8 +285,7 @@ impl Shard {
             self.log.lose(&mut self.arena, pos, gap);
             self.counters.item_bytes -= gap as u64;
         }
-        self.log
-            .note_expiry(&self.arena, pos, self.window.expires(front.header));
+        self.log.note_expiry(&self.arena, pos, front.expires);
         self.told_cas(front, pos)
     }
 
@@ -356,13 +354,9 @@ impl Shard {
         class: usize,
     ) -> Option<Location> {
         let bytes = front.cell_bytes();
-        let pos = self.log.append(
-            &mut self.arena,
-            queue,
-            class,
-            self.window.expires(front.header),
-            bytes,
-        )?;
+        let pos = self
+            .log
+            .append(&mut self.arena, queue, class, front.expires, bytes)?;
         let value = front.write(self.arena.tail_mut(pos));
         match payload {
             CellValue::Whole(bytes) => value.copy_from_slice(bytes),
@@ -448,6 +442,7 @@ fn front_of<'a>(
     header.set(item::OBSERVED, told);
     RecordPrefix {
         header,
+        expires: new.expires.map_or(0, |at| at.0.max(1)),
         key: key.key,
         flags: new.flags,
         cas: new.cas,
