@@ -264,7 +264,11 @@ impl Batches<'_> {
         };
         let replies = ask_each(to, &steps, request).await?;
         let (mut stored, mut bytes, mut refused, mut lacking) = (0, 0, Vec::new(), Vec::new());
+        let mut kept = Vec::new();
         for (((key, step), reply), size) in steps.iter().zip(&replies).zip(sizes) {
+            if let (Step::End(claim, None), Some(Kind::Exists)) = (step, reply.as_ref().map(Reply::kind)) {
+                kept.push((*key, *claim));
+            }
             match (step, reply.as_ref().map(Reply::kind)) {
                 (Step::Read, _) => {}
                 (Step::End(..), Some(Kind::Stored)) => (stored, bytes) = (stored + 1, bytes + size),
@@ -283,6 +287,9 @@ impl Batches<'_> {
         if (given_back.iter().flatten()).any(|reply| reply.kind() == Kind::ServerError) {
             self.moving.expect_claims();
         }
+        let given_back = refused.iter().zip(given_back.iter().flatten());
+        kept.extend(given_back.filter_map(|(claim, reply)| (reply.kind() == Kind::Exists).then_some(*claim)));
+        ask_each(to, &kept, |(key, claim), wire| expire_claim(wire, key, *claim)).await?;
         let refused = refused.into_iter().map(|(key, _)| key).collect();
         Ok(Ended {
             stored,
@@ -343,6 +350,15 @@ impl Step {
 
 fn give_back(wire: &mut BytesMut, key: &[u8], claim: u64) -> Option<ReplyFormat> {
     Some(write(wire, &request_for(key).give_back(claim)?))
+}
+
+/// Ends a claim at memcached 1.6.10 to 1.6.12, which refuses to [give it back](give_back). Other servers refuse both
+/// requests, because a client has replaced the claim.
+fn expire_claim(wire: &mut BytesMut, key: &[u8], claim: u64) -> Option<ReplyFormat> {
+    Some(write(
+        wire,
+        &request_for(key).give_back(claim)?.delete_as_store()?,
+    ))
 }
 
 /// Gives back the recache tokens (meta flag `W`) that reading stale items has taken from the clients.
