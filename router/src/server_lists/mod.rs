@@ -137,6 +137,16 @@ impl ServerLists {
             .flatten()
             .flatten()
             .collect();
+        let members = cluster.map(|(_, view)| Vec::from_iter(view.routers.keys().map(|id| fingerprint(id))));
+        // A router that has not reached its coordinator knows no members.
+        if members.as_ref().is_none_or(|members| members.contains(&process)) {
+            let beside = Vec::from_iter(others.iter().filter(|other| !other.is_forwarded).cloned());
+            (self.strangers.lock()).record(&beside, members.as_deref(), clock::now());
+        }
+        // A coordinator keeps the lists equal.
+        if cluster.is_some() {
+            return;
+        }
         let routers: BTreeSet<&str> = others.iter().map(|other| other.router.as_str()).collect();
         self.others.store(routers.len(), Ordering::Relaxed);
         // Routers with the same server list must give clients the same version number for it.
@@ -148,12 +158,6 @@ impl ServerLists {
             }
         }
         self.differences.lock().record(&own, &others, clock::now());
-        let members = cluster.map(|(_, view)| Vec::from_iter(view.routers.keys().map(|id| fingerprint(id))));
-        // A router that has not reached its coordinator knows no members.
-        if members.as_ref().is_none_or(|members| members.contains(&process)) {
-            let beside = Vec::from_iter(others.into_iter().filter(|other| !other.is_forwarded));
-            (self.strangers.lock()).record(&beside, members.as_deref(), clock::now());
-        }
         let told = BTreeSet::from_iter(self.differing(config));
         let reported = std::mem::replace(&mut *self.reported.lock(), told.clone());
         for why in told.difference(&reported) {

@@ -94,9 +94,7 @@ impl Background {
                 }
             });
         }
-        if self.shared.cluster.is_none() {
-            host::spawn(compare_lists(Arc::clone(&self.shared)));
-        }
+        host::spawn(compare_lists(Arc::clone(&self.shared)));
         host::spawn(sample_rates(Arc::clone(&self.shared)));
         if let Some(pause) = self.config_poll {
             host::spawn(watch_files(control.clone(), pause.max(POLL_MIN)));
