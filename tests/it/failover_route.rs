@@ -41,22 +41,8 @@ fn a_server_error_reply_fails_over_for_one_key_and_for_many() {
         "VALUE a 0 1\r\nA\r\nVALUE b 0 1\r\nB\r\nVALUE a 0 1\r\nA\r\nEND\r\n",
     );
     client.exchange("mg b v k\r\n", "VA 1 kb\r\nB\r\n");
-}
-
-#[test]
-fn a_write_fails_over_after_a_server_error_only_if_that_server_forgets_the_key() {
-    let unkept = "SERVER_ERROR A server was missed and the invalidation could not be kept\r\n";
-    for (to_delete, expected) in [
-        ("DELETED\r\n", "NOT_FOUND\r\n"),
-        ("SERVER_ERROR out of order\r\n", unkept),
-    ] {
-        let broken = FakeServer::start(move |line, stream| match line.starts_with("delete ") {
-            true => stream.write_all(to_delete.as_bytes()),
-            false => stream.write_all(b"SERVER_ERROR out of order\r\n"),
-        });
-        let (router, _node, _folder) = failover_from(&broken, "FAILOVER", &[]);
-        Client::connect(router.addr()).exchange("incr number 1\r\n", expected);
-    }
+    client.exchange("incr number 1\r\n", "NOT_FOUND\r\n");
+    client.exchange("delete a\r\n", "DELETED\r\n");
 }
 
 #[test]

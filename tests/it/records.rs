@@ -328,9 +328,10 @@ fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
         write(&mut Client::connect(early.addr()), "new");
         read(&mut Client::connect(late.addr()), "new", "while the files differ");
         give(1, prefix);
-        Client::connect(servers[0].addr()).set(&format!("{prefix}step{step}"), "1");
         for router in [&early, &late] {
             eventually(PATIENCE, "it has switched", || {
+                // The last switch returns to the first keys, so it deletes what the server has of them.
+                Client::connect(servers[0].addr()).set(&format!("{prefix}step{step}"), "1");
                 let reply = Client::connect(router.addr()).ask(&format!("mg step{step}"));
                 if reply == "HD" { Ok(()) } else { Err(reply) }
             });

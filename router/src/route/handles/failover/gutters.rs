@@ -106,14 +106,14 @@ impl Gutters {
     }
 
     /// Deletes the key of `request` at `children`, but not on the server where the child `spared` has it. Returns
-    /// the replies of the children that can hold the key.
+    /// the children that can hold the key, with their replies.
     pub(super) async fn delete_in(
         &self,
         children: impl IntoIterator<Item = usize>,
         spared: Option<usize>,
         request: &OwnedRequest,
         cx: &TaskContext,
-    ) -> Vec<Reply> {
+    ) -> Vec<(usize, Reply)> {
         let places = |child: usize, delete: &Rc<OwnedRequest>| {
             let explanation = Explanation::of(&self.children[child], &delete.into());
             Vec::from_iter(
@@ -142,7 +142,7 @@ impl Gutters {
                     .is_none_or(|peek| !places(*child, &Rc::new(peek)).is_empty())
         };
         let replies = children.into_iter().zip(join_all(asked).await).filter(counts);
-        replies.map(|(_, reply)| reply).collect()
+        replies.collect()
     }
 
     /// Starts the next batch in the background, if it is time.
@@ -164,7 +164,7 @@ impl Gutters {
             return false;
         }
         let deleted = self.delete_in(1..self.children.len(), Some(0), &peek, cx).await;
-        let is_gone = deleted.iter().all(Reply::settles_delete);
+        let is_gone = deleted.iter().all(|(_, reply)| reply.settles_delete());
         if is_gone {
             cx.gutter_keys().deleted(&peek.key, self.route, None, found);
         }

@@ -8,8 +8,8 @@
 //! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
 //! | fails, or may not fail over | the gutters delete the key all the same, because a pending delete can stand for the write |
 //!
-//! The client gets its reply after these deletes. A child that is down gets a pending delete. If a delete is neither
-//! done nor saved, the write fails.
+//! The client gets its reply after these deletes. A child that is down gets a pending delete. If a delete at a gutter
+//! is neither done nor saved, the write fails.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -225,6 +225,21 @@ impl FailoverRoute {
         cx: &TaskContext,
     ) -> Option<Vec<Reply>> {
         let deleted = self.gutters.delete_in(children, spared, request, cx).await;
+        // The first child may be a router whose servers are down. It answers with an error, and keeps the delete itself.
+        let is_left_to_it = |child: usize, reply: &Reply| {
+            child == 0
+                && matches!(
+                    reply,
+                    Reply::Encoded {
+                        kind: Kind::ServerError,
+                        ..
+                    }
+                )
+        };
+        let counted = deleted
+            .into_iter()
+            .filter(|(child, reply)| !is_left_to_it(*child, reply));
+        let deleted = Vec::from_iter(counted.map(|(_, reply)| reply));
         let is_cleared = deleted.iter().all(Reply::settles_delete)
             && (!deleted.iter().any(Reply::is_pending) || self.are_pending_deletes_kept(cx).await);
         is_cleared.then_some(deleted)
@@ -248,7 +263,8 @@ impl FailoverRoute {
             .gutters
             .delete_in(0..self.children.len(), None, &request, &cx))
         .await;
-        least_done(replies).unwrap_or_else(|| Reply::nothing(&request))
+        least_done(Vec::from_iter(replies.into_iter().map(|(_, reply)| reply)))
+            .unwrap_or_else(|| Reply::nothing(&request))
     }
 
     /// Waits until the other routers know that the gutters may hold values. Returns false if they may not.

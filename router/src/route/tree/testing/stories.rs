@@ -49,7 +49,7 @@ fn a_failover_goes_on_after_failures_and_only_then() {
         (
             "set k 0 0 1~x~",
             [("a", "SERVER_ERROR oops~"), ("b", "STORED~")],
-            "a: set k 0 0 1~x~\nb: set k 0 0 1~x~\na: delete k~\n=> not_spooled",
+            "a: set k 0 0 1~x~\nb: set k 0 0 1~x~\na: delete k~\n=> STORED~",
         ),
         (
             "delete k~",
