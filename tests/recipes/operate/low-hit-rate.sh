@@ -1,9 +1,11 @@
 # shellcheck shell=bash
 run 'router -p 11311'
-misses() { ask 11311 "get user:$RANDOM"{1..50} >/dev/null && "$@"; }
+misses() { ask 11311 "get user:$RANDOM"{1..200} >/dev/null && "$@"; }
 eventually misses prints 'Misses.*stored' hearth status
 run 'hearth status'
 says 'Misses.*stored'
+# A kind of keys gets its name after many of them.
+eventually misses prints 'user:.*[Nn]ot stored yet' hearth top --once
 while misses true; do sleep 0.2; done &
 run 'hearth top'
 says 'user:.*[Nn]ot stored yet'
