@@ -153,6 +153,10 @@ mod tests {
     #[test]
     fn hits_misses_and_bytes_are_counted_by_prefix() {
         let mut prefixes = Prefixes::default();
+        // The sixteenth key gives the kind its name.
+        for number in 100..115 {
+            prefixes.count(format!("user:{number}").as_bytes(), Sampled::Miss);
+        }
         prefixes.count(b"user:1", Sampled::Hit { bytes: 100 });
         prefixes.count(b"user:2", Sampled::Miss);
         prefixes.count(b"user:2", Sampled::Write { bytes: 20 });
@@ -165,7 +169,7 @@ mod tests {
         };
         let all = prefixes.all();
         assert_eq!(all[&b"user:"[..]], counts(3, 1, 1, 120));
-        assert_eq!(all[&b""[..]], counts(1, 0, 1, 0));
+        assert_eq!(all[&b""[..]], counts(16, 0, 16, 0));
     }
 
     #[test]
@@ -185,8 +189,12 @@ mod tests {
         let mut names = std::collections::BTreeSet::new();
         for number in 0..10 * ROUND {
             let is_late = number > ROUND && number % 20 == 0;
-            let prefix = if is_late { "late".to_owned() } else { word(number) };
-            prefixes.count(format!("{prefix}:1").as_bytes(), Sampled::Miss);
+            let prefix = if is_late {
+                "late".to_owned()
+            } else {
+                word(number / 18)
+            };
+            prefixes.count(format!("{prefix}:{number}").as_bytes(), Sampled::Miss);
             if number % 100 == 0 {
                 names.extend(prefixes.all().into_keys());
             }
