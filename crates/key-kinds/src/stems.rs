@@ -140,6 +140,7 @@ impl Search<'_> {
             .iter()
             .filter_map(|key| Some(&key[..name_end(key, stem.len(), self.delimiter)?]));
         let names = Vec::from_iter(names);
-        2 * names.len() < keys.len() || names.iter().all(|name| *name == names[0])
+        let are_alike = |first| names.iter().all(|name| name == first);
+        (names.first()).is_some_and(|first| 2 * names.len() < keys.len() || are_alike(first))
     }
 }
