@@ -129,7 +129,8 @@ impl FailoverRoute {
         (request, asked): (&OwnedRequest, &Rc<OwnedRequest>),
         cx: &TaskContext,
     ) -> Reply {
-        if child == 0 || request.op.is_get() || request.op == Op::Delete {
+        // A delete with a cas unique waits too, or it would overtake the write that it compares with.
+        if child == 0 || request.op.is_get() || request.op == Op::Delete && !request.has_condition() {
             return cx.ask(&self.children[child], asked).await;
         }
         let waker = cx.remote_waker();
