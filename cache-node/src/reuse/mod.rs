@@ -479,7 +479,7 @@ mod tests {
             hits += u32::from(size.is_some());
             let wanted = reuse.wants(lookup.hash);
             if wanted {
-                reuse.note(lookup.hash, &lookup.key[..2], Touch::Get, size.map(held), NOW);
+                reuse.note(lookup.hash, lookup.key, Touch::Get, size.map(held), NOW);
             }
             if size.is_none() {
                 store
@@ -488,7 +488,7 @@ mod tests {
                     })
                     .unwrap();
                 if wanted {
-                    reuse.note(lookup.hash, &lookup.key[..2], Touch::Put, Some(held(230)), NOW);
+                    reuse.note(lookup.hash, lookup.key, Touch::Put, Some(held(230)), NOW);
                 }
             }
             if number % 10_000 == 0 {

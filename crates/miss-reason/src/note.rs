@@ -367,7 +367,7 @@ mod tests {
         let stored = |expires| State::Stored { expires };
         for state in PLAIN_STATES
             .into_iter()
-            .chain([stored(Tick::NEVER), stored(Tick(4))])
+            .chain([stored(Tick::NEVER), stored(Tick(7))])
         {
             let note = Note { at: Tick(7), state };
             assert_eq!(Note::from_bits(note.bits()), note);
