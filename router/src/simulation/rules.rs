@@ -23,7 +23,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::DeletesWaitUntilKnown, (14, 1), |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    (Rule::NoticesOnTheServers, (2970, 1), |plan| {
+    (Rule::NoticesOnTheServers, (2970, 2), |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
     (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
@@ -93,8 +93,8 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::Refill, (311, 0), |plan| {
         plan.cluster.weather == Weather::Rolling
     }),
-    (Rule::DeletesClaim, (116, 63), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100421, 5), |plan| {
+    (Rule::DeletesClaim, (518, 0), |plan| plan.cluster.has_copies()),
+    (Rule::ChangesClearOtherOwners, (100421, 43), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 1), |plan| {
@@ -103,7 +103,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::NamesAreAskedAgain, (24, 0), |plan| {
         plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
     }),
-    (Rule::RoutersAgreeOnMachines, (241, 2), |plan| {
+    (Rule::RoutersAgreeOnMachines, (241, 4), |plan| {
         plan.cluster.routers > 1 && has(plan, moves_name)
     }),
     (Rule::RoutersShareContents, (2742, 0), |plan| {
@@ -121,13 +121,13 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::WritesWaitForEarlierGets, (0, 9), |plan| {
         plan.cluster.weather == Weather::Calm && has(plan, lists)
     }),
-    (Rule::ItemsMoveBeforeWrites, (272, 0), |plan| {
+    (Rule::ItemsMoveBeforeWrites, (272, 15), |plan| {
         plan.cluster.weather == Weather::Calm && !plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::WritesTakeTurns, (32, 0), |plan| {
         plan.cluster.weather == Weather::Calm && plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::MissedServersAreAnnouncedFirst, (78, 7), |plan| {
+    (Rule::MissedServersAreAnnouncedFirst, (78, 5), |plan| {
         plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
     }),
     (Rule::WindowsShrink, (29, 0), |plan| {
