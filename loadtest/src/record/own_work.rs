@@ -1,4 +1,4 @@
-//! Tells the requests that routers send for themselves from those of clients, in the events of one server.
+//! Sorts the events of one server into requests of clients, and requests that routers send for their own work.
 //!
 //! In a pool with copies, a router takes a key's *turn* for each write. Until it gives the turn back, it reads the key
 //! several times and stores empty claims. It also stores a claim before it gives a server a missing copy.

@@ -15,7 +15,7 @@ use crate::route::tree::written::{Way, Ways};
 
 pub(super) type KeysOfPools = BTreeMap<String, KeyRanges>;
 
-/// The keys of which pools may hold old values. A router saves them, and tells the routers that join its cluster.
+/// For each pool, the keys whose values there may be old. A router saves this, and passes it to routers that join.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Bypassed {

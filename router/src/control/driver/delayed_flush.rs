@@ -15,7 +15,7 @@ use tracing::info;
 use super::state::Driver;
 use crate::shared::FlushOrder;
 
-/// The name under which a router tells its cluster when the delay ends.
+/// A router publishes the due time of a delayed `flush_all` to the other routers under this name.
 const TOLD_AS: &str = "end of the delay of flush_all";
 
 impl Driver {

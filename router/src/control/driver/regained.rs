@@ -9,7 +9,7 @@ use crate::control::doubts::{Shares, StaleKeys};
 use crate::control::regained::{Bypassed, KeysOfPools};
 use crate::route::tree::Config;
 
-/// The name under which a router tells its cluster of the keys that routes have bypassed, and the longest such text.
+/// A router publishes its bypassed keys to the other routers under this name, in at most this many bytes.
 const TOLD_AS: &str = "keys that routes have bypassed";
 const TOLD_MAX_BYTES: usize = 4096;
 

@@ -203,8 +203,9 @@ impl Write<'_> {
         }
     }
 
-    /// Two clients that add a key at once can each win at some children. The one that has the first child tries the
-    /// others again, while its rival withdraws. An item that stays there is somebody's lock.
+    /// Two clients that add a key at once can each win at some children. The `add` that won at the first child
+    /// repeats itself at the others, while the losing `add` removes its items. An item that remains there belongs to
+    /// another client, and may be its lock.
     async fn finish_race(&self, replies: &mut [Reply]) {
         for pause_ms in RACE_PAUSES_MS {
             let has_first = replies.iter().find(|reply| !reply.failed()).is_some_and(is_done);
@@ -233,7 +234,7 @@ impl Write<'_> {
     ) -> Vec<Reply> {
         let (request, cx) = (self.request, self.cx);
         let is_gone = lacks_item(request, outcome) || is_hidden(outcome) && request.op != Op::Add;
-        // The write stays at the children that have taken it, unless the client hears that it has not happened.
+        // Children that have stored the value keep it, unless the client's reply says that nothing was stored.
         let stays =
             (is_done(outcome) || outcome.failed() && !is_hidden(outcome)) && replies.iter().any(is_done);
         let (mut deleted, mut withdrawn) = (Vec::new(), Vec::new());

@@ -4,8 +4,8 @@
 //! that joins learns how many must leave before it, and asks for the turn only after that. It leaves when it has the
 //! turn, so the next one is ready when the turn ends.
 //!
-//! The line excludes nobody, as only the turn does that. So a router may delete a line that makes no sense or stands
-//! still, for example after a crash of another router. That costs only the order.
+//! Only the turn keeps two routers from writing at once. The line merely orders those that wait. So a router may delete
+//! a line whose count is wrong or no longer changes, as after a crash of another router. Only the fair order is lost.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -27,7 +27,7 @@ const WAITING_BITS: u32 = 20;
 const LEAVE: u64 = (1 << WAITING_BITS) - 1;
 /// A longer line has been miscounted.
 const WAITING_MAX: u64 = 10_000;
-/// A line that nobody has left for this long is deleted.
+/// A waiting router deletes the line if no router ahead of it has got the turn for this long.
 const STILL_MAX: Duration = Duration::from_millis(500);
 /// A router that waits asks this often without a pause. That is about as long as one turn takes.
 pub(super) const QUICK_TRIES: u32 = 8;
