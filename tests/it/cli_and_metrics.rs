@@ -388,11 +388,7 @@ fn an_idle_node_is_small() {
     let node = Process::start(Program::CacheNode, &["-m", "1024", "-t", "1"]);
     Client::connect(node.addr()).expect_nothing_more();
     let rss = node.rss() / 1024;
-    // Most of it is the program's code, which is larger in the build of the tests. `tests/run --shipped` checks both.
-    let program = Program::CacheNode.locate().expect("the program");
-    let is_shipped = program.parent().is_some_and(|folder| folder.ends_with("release"));
-    let mebibytes = if is_shipped { 12 } else { 15 };
-    assert!(rss <= mebibytes * 1024, "{rss} KiB");
+    assert!(rss <= 12 * 1024, "{rss} KiB");
 }
 
 #[test]

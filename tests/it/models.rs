@@ -16,20 +16,32 @@ fn check(name: &str, command: &mut Command) {
     assert!(as_expected, "{name}: {found}{complaint}");
 }
 
-#[test]
-fn the_models_are_as_expected() {
+fn explore(name: &str, ops: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
     let scratch = TempDir::new().expect("a scratch folder");
-    for (name, ops) in [
-        ("coordination", "2"),
-        ("writes", "3"),
-        ("marker_copies", "3"),
-        ("late_stores", "3"),
-    ] {
-        let program = scratch.path().join(name);
-        let mut build = Command::new("rustc");
-        build.args(["-O", "--edition", "2021", "-o"]).arg(&program);
-        check("rustc", build.arg(folder.join(name).with_extension("rs")));
-        check(name, Command::new(&program).args(["--ops", ops]));
-    }
+    let program = scratch.path().join(name);
+    let mut build = Command::new("rustc");
+    build.args(["-O", "--edition", "2021", "-o"]).arg(&program);
+    check("rustc", build.arg(folder.join(name).with_extension("rs")));
+    check(name, Command::new(&program).args(["--ops", ops]));
+}
+
+#[test]
+fn the_model_of_coordination_is_as_expected() {
+    explore("coordination", "2");
+}
+
+#[test]
+fn the_model_of_writes_is_as_expected() {
+    explore("writes", "3");
+}
+
+#[test]
+fn the_model_of_marker_copies_is_as_expected() {
+    explore("marker_copies", "3");
+}
+
+#[test]
+fn the_model_of_late_stores_is_as_expected() {
+    explore("late_stores", "3");
 }
