@@ -1,4 +1,4 @@
-//! Runs the plans in `plans/`, which once failed. Those in `plans/open/` still do.
+//! Runs the plans in `plans/`, which once failed.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -13,16 +13,10 @@ fn read(file: &Path) -> Plan {
     plan.unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-fn files_in(folder: &str) -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("src/simulation")
-        .join(folder);
-    let entries = fs::read_dir(folder).into_iter().flatten();
-    let mut files = Vec::from_iter(
-        entries
-            .map(|entry| entry.unwrap().path())
-            .filter(|path| path.is_file()),
-    );
+fn saved_files() -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/simulation/plans");
+    let entries = fs::read_dir(folder).unwrap();
+    let mut files = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
     files.sort();
     files
 }
@@ -48,14 +42,7 @@ fn all_pass(files: &[PathBuf]) {
 fn saved_plans_keep_the_promises() {
     match env::var_os("PLAN") {
         Some(file) => all_pass(&[Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)]),
-        None => all_pass(&files_in("plans")),
-    }
-}
-
-#[test]
-fn the_plans_of_open_faults_can_be_read() {
-    for file in files_in("plans/open") {
-        assert!(read(&file).cluster.routers > 0, "{}", file.display());
+        None => all_pass(&saved_files()),
     }
 }
 

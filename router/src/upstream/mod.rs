@@ -15,6 +15,7 @@ mod waiting;
 mod window;
 
 pub(crate) use connection::ServerConnection;
+pub(crate) use late::usual_delay;
 pub(crate) use receive::Received;
 
 use client::Tag;

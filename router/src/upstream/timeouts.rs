@@ -76,12 +76,12 @@ impl ServerConnection {
         }
     }
 
-    /// Handles the timeouts that are due at `now`.
-    pub(crate) fn on_time(&mut self, now: Micros) {
+    /// Handles the timeouts that are due at `now`. `usual` is the [usual delay](super::usual_delay) of the servers.
+    pub(crate) fn on_time(&mut self, usual: Duration, now: Micros) {
         if now < self.excused_until {
             return;
         }
-        self.pass_over(now);
+        self.pass_over(usual, now);
         match &self.link {
             ConnectionState::Idle => {}
             ConnectionState::Connecting(_, by) => {

@@ -27,8 +27,8 @@ use crate::route::state::recovery::Recovery;
 use crate::route::tree::Config;
 use crate::settings::Settings;
 use crate::shared::Shared;
-use crate::upstream::ServerConnection;
 use crate::upstream::connection::AdminState;
+use crate::upstream::{ServerConnection, usual_delay};
 use crate::wire::arena::Arena;
 use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::common::Common;
@@ -449,9 +449,10 @@ impl Core {
         walk::check_tasks(self);
         let mut dead = Vec::new();
         let all: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
+        let usual = usual_delay(self.servers.iter().map(|(_, upstream)| upstream), self.now);
         for id in all {
             if let Some(upstream) = self.servers.get_mut(id) {
-                upstream.on_time(self.now);
+                upstream.on_time(usual, self.now);
                 if upstream.take_found_dead() && upstream.destination.connections > 1 {
                     dead.push(Arc::clone(&upstream.destination));
                 }
