@@ -50,6 +50,7 @@ mod script;
 
 mod busy;
 mod costs;
+mod holds;
 mod regressions;
 mod replies;
 mod saved;

@@ -176,6 +176,7 @@ pub(super) struct Start {
     pub file: File,
     pub calls: Calls,
     pub keeper: Option<Machine>,
+    pub edit_options: fn(&mut Options),
 }
 
 impl RouterProcess {
@@ -192,7 +193,8 @@ impl RouterProcess {
     }
 
     async fn run(&self, machine: Machine, start: Start) -> Result<(), StartError> {
-        let options = options(&start, machine);
+        let mut options = options(&start, machine);
+        (start.edit_options)(&mut options);
         let disk = Disk::start().map_err(StartError::Thread)?;
         let checked = Checked::new(&options, start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);

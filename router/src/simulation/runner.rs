@@ -37,6 +37,12 @@ fn record_panics() {
     });
 }
 
+/// Runs a simulation, and returns its result if it has one, and its first panic.
+pub(super) fn catching<T>(run: impl FnOnce() -> T) -> (Option<T>, Option<String>) {
+    record_panics();
+    (panic::catch_unwind(AssertUnwindSafe(run)).ok(), PANIC.take())
+}
+
 /// Does `work` for each item, with one thread for each core. The results have the order of the items.
 pub(super) fn side_by_side<T, R: Send>(
     items: impl Iterator<Item = T> + Send,
@@ -111,18 +117,15 @@ impl Runner {
     }
 
     fn run_with(&self, plan: &Plan, prints_traffic: bool) -> Verdict {
-        record_panics();
         let setup = Setup {
             seed: plan.seed,
             latency_max_ms: plan.cluster.latency_max_ms,
             without: self.without.clone(),
             prints_traffic,
         };
-        let run = AssertUnwindSafe(|| simulation::run(setup, story::tell(plan.clone())));
-        let mut verdict = panic::catch_unwind(run).unwrap_or_default();
-        verdict
-            .broken
-            .extend(PANIC.take().map(|panic| (Broken::Panic, panic)));
+        let (verdict, panic) = catching(|| simulation::run(setup, story::tell(plan.clone())));
+        let mut verdict = verdict.unwrap_or_default();
+        verdict.broken.extend(panic.map(|panic| (Broken::Panic, panic)));
         verdict
     }
 

@@ -11,6 +11,7 @@ use super::plan::{Cluster, Coordinator, Extra, Plan, Pool, Process, ServerKind, 
 use super::story;
 use super::world::World;
 use crate::OnPartition;
+use crate::args::Options;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -54,14 +55,24 @@ pub(super) fn in_cluster_without<T: 'static>(
     cluster: Cluster,
     script: impl AsyncFnOnce(Rc<World>) -> T + 'static,
 ) -> T {
+    in_edited_cluster(rule.map(|rule| format!("{rule:?}")), (cluster, |_| {}), script)
+}
+
+/// The same with other options. `without` names a rule or another step.
+pub(super) fn in_edited_cluster<T: 'static>(
+    without: Option<String>,
+    (cluster, edit_options): (Cluster, fn(&mut Options)),
+    script: impl AsyncFnOnce(Rc<World>) -> T + 'static,
+) -> T {
     let setup = Setup {
         seed: 0,
         latency_max_ms: 0,
-        without: rule.map(|rule| format!("{rule:?}")),
+        without,
         prints_traffic: false,
     };
     simulation::run(setup, async move {
         let world = World::new(cluster, &mut Dice(0));
+        world.edit_options.set(edit_options);
         assert!(story::start(&world).await, "{:?}", world.broken.borrow());
         sleep(5 * SECOND).await;
         script(world).await

@@ -18,6 +18,7 @@ use super::history::History;
 use super::impossible::Situations;
 use super::plan::{Cluster, Coordinator, Process};
 use super::router::{self, File, RouterProcess, Running, Start};
+use crate::args::Options;
 
 /// The guarantees of the cluster that a simulation run can find broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +83,8 @@ pub(super) struct World {
     /// Whether the name of a server has led to the machine of another one.
     pub has_swapped_names: Cell<bool>,
     pub needed_confirmation: Cell<bool>,
+    /// Gives the routers that start other options than the cluster implies.
+    pub edit_options: Cell<fn(&mut Options)>,
 }
 
 impl World {
@@ -125,6 +128,7 @@ impl World {
             has_lost_flags: Cell::new(false),
             has_swapped_names: Cell::new(false),
             needed_confirmation: Cell::new(false),
+            edit_options: Cell::new(|_| {}),
         });
         world.set_names();
         world
@@ -173,6 +177,7 @@ impl World {
                     file: router.file.borrow().clone(),
                     calls,
                     keeper: self.cluster.keeper().map(|keeper| self.machine(keeper)),
+                    edit_options: self.edit_options.get(),
                 };
                 router.process.replace(RouterProcess::start(machine, start));
             }

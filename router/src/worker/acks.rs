@@ -22,7 +22,7 @@ pub(crate) enum Waiter {
         quiet: bool,
     },
     /// A client whose replies are held back until the pending delete for its failed write is saved.
-    Withheld(ClientId),
+    Unsaved(ClientId),
     /// A client whose next request waits until an old value of its key is deleted.
     Clearing(ClientId),
 }
@@ -32,6 +32,9 @@ pub(crate) enum Waiter {
 pub(crate) struct AckQueue {
     outcome: Mutex<Vec<(Waiter, AckOutcome)>>,
     waker: Waker,
+    /// The waiters of the acks that still exist.
+    #[cfg(test)]
+    given: Mutex<Vec<std::sync::Weak<Waiter>>>,
 }
 
 impl AckQueue {
@@ -39,6 +42,8 @@ impl AckQueue {
         Arc::new(Self {
             outcome: Mutex::default(),
             waker,
+            #[cfg(test)]
+            given: Mutex::default(),
         })
     }
 
@@ -46,7 +51,11 @@ impl AckQueue {
     /// wakes the worker.
     pub(crate) fn ack_for(self: &Arc<Self>, waiter: Waiter) -> Ack {
         let queue = Arc::clone(self);
+        #[cfg(test)]
+        let witness = self.witness(waiter);
         Ack::new(move |outcome| {
+            #[cfg(test)]
+            let _lives_as_long_as_the_ack = &witness;
             queue.outcome.lock().push((waiter, outcome));
             queue.waker.wake_by_ref();
         })
@@ -56,5 +65,22 @@ impl AckQueue {
     /// it.
     pub(crate) fn take(&self) -> Vec<(Waiter, AckOutcome)> {
         std::mem::take(&mut self.outcome.lock())
+    }
+}
+
+#[cfg(test)]
+impl AckQueue {
+    fn witness(&self, waiter: Waiter) -> Arc<Waiter> {
+        let (witness, mut given) = (Arc::new(waiter), self.given.lock());
+        given.retain(|witness| witness.strong_count() > 0);
+        given.push(Arc::downgrade(&witness));
+        witness
+    }
+
+    /// Whether such a waiter has an outcome that is not taken yet, or an ack that can still bring one.
+    pub(super) fn awaits(&self, is_meant: impl Fn(Waiter) -> bool) -> bool {
+        self.outcome.lock().iter().any(|(waiter, _)| is_meant(*waiter))
+            || (self.given.lock().iter())
+                .any(|witness| witness.upgrade().is_some_and(|waiter| is_meant(*waiter)))
     }
 }

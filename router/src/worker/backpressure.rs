@@ -2,6 +2,7 @@
 //! values and for `noreply` requests, which a client's queue of replies does not limit.
 
 use super::core::{Core, nearer};
+use super::sessions::flow::Hold;
 use crate::route::engine::walk::RequestSink as _;
 use crate::upstream::queue::Class;
 use crate::upstream::{PendingRequest, ServerConnection};
@@ -48,8 +49,9 @@ impl Core {
     #[cold]
     pub(super) fn hold_up(&mut self, id: ClientId, server: ServerId) {
         if let Some(client) = self.sessions.clients.get_mut(id)
-            && !std::mem::replace(&mut client.is_held_up, true)
+            && !client.flow.is_held_by(Hold::Server)
         {
+            client.flow.hold(Hold::Server);
             self.backpressure.clients.push((id, server));
         }
     }
@@ -87,9 +89,8 @@ impl Core {
             let is_held = servers.get(server).is_some_and(|upstream| {
                 upstream.is_crowded() || upstream.is_crowded_by(id) || is_short && upstream.has_waiting()
             });
-            if let Some(client) = sessions.clients.get_mut(id).filter(|_| !is_held) {
-                client.is_held_up = false;
-                sessions.mark(id);
+            if !is_held {
+                sessions.release(id, Hold::Server);
             }
             is_held
         });

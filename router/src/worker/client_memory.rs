@@ -6,7 +6,6 @@
 //! 4. At the limit, the largest users are closed. A worker may exceed its part while all workers together use less
 //!    than half, because some values cannot be dropped.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -22,7 +21,7 @@ use crate::wire::ids::ClientId;
 const LONG_REQUEST_BYTES: usize = 32 << 10;
 /// The free space behind a long request, so that the read of its end shows whether the socket is empty.
 const SLACK_BYTES: usize = 4 << 10;
-/// A client has stalled if it makes no [progress](Client::note_transfer) for this long.
+/// A client has stalled if it makes no [progress](super::sessions::meter::Booking::note_transfer) for this long.
 const STALL: Duration = Duration::from_secs(5);
 /// How often a worker looks for stalled clients while others wait.
 const STALL_CHECK: Duration = Duration::from_millis(250);
@@ -32,7 +31,8 @@ const REPORT: Duration = Duration::from_secs(10);
 impl Core {
     pub(super) fn room_for_requests(&self) -> Room {
         self.sessions
-            .allowance
+            .meter
+            .allowance()
             .room_for_requests(self.backpressure.waiting_bytes)
     }
 
@@ -44,21 +44,21 @@ impl Core {
             return;
         };
         let whole_bytes = client.input.len() + received.len() + additional;
-        if client.upload == Reservation::None
+        if client.upload() == Reservation::None
             && whole_bytes >= LONG_REQUEST_BYTES
             && additional >= SLACK_BYTES
         {
-            client.upload = self.sessions.uploads.claim(id, whole_bytes + SLACK_BYTES, room);
-            client.holds_since = Some(self.now);
+            client.set_upload(self.sessions.uploads.claim(id, whole_bytes + SLACK_BYTES, room));
+            client.memory.note_progress(self.now);
         }
-        match client.upload {
+        match client.upload() {
             Reservation::None => client.input.reserve(received.len() + additional.max(SLACK_BYTES)),
             Reservation::Waiting => {}
             Reservation::Admitted { .. } if client.input.capacity() > whole_bytes => {}
             Reservation::Admitted { .. } => client.input = copy_of(&client.input, whole_bytes + SLACK_BYTES),
         }
         client.input.extend_from_slice(received);
-        if client.upload == Reservation::Waiting {
+        if client.upload() == Reservation::Waiting {
             self.pause(id);
         }
         self.enforce_client_memory(id);
@@ -69,8 +69,7 @@ impl Core {
     #[cold]
     pub(super) fn end_upload(&mut self, id: ClientId, rest: &mut BytesMut) {
         if let Some(client) = self.sessions.clients.get_mut(id) {
-            let upload = std::mem::replace(&mut client.upload, Reservation::None);
-            self.sessions.uploads.end(upload);
+            self.sessions.uploads.end(client.set_upload(Reservation::None));
             *rest = copy_of(rest, rest.len());
         }
     }
@@ -103,7 +102,7 @@ impl Core {
         while let Some((id, upload)) = self.sessions.uploads.next(self.room_for_requests()) {
             match self.sessions.clients.get_mut(id) {
                 Some(client) => {
-                    client.upload = upload;
+                    client.set_upload(upload);
                     self.go_on_reading(id);
                 }
                 None => self.sessions.uploads.end(upload),
@@ -112,7 +111,7 @@ impl Core {
         while let Some((id, reservation)) = self
             .sessions
             .downloads
-            .next(self.sessions.allowance.room_for_dropped())
+            .next(self.sessions.meter.allowance().room_for_dropped())
         {
             self.download(id, reservation);
         }
@@ -136,14 +135,15 @@ impl Core {
     fn close_stalled_clients(&mut self) {
         let (uploads, downloads) = (&self.sessions.uploads, &self.sessions.downloads);
         let is_in_the_way = |client: &Client| {
-            let has_unread = client.out.len() > client.sent && client.withheld == 0;
-            let has_room = matches!(client.upload, Reservation::Admitted { .. });
+            let has_unread = client.out.len() > client.sent && client.flow.gives_replies();
+            let has_room = matches!(client.upload(), Reservation::Admitted { .. });
             downloads.has_waiting() && has_unread
-                || uploads.has_waiting() && has_room && (has_unread || !client.paused)
+                || uploads.has_waiting() && has_room && (has_unread || !client.flow.is_paused())
         };
         let is_slow = |client: &Client| {
             client
-                .holds_since
+                .memory
+                .since()
                 .is_some_and(|since| since.after(STALL) <= self.now)
         };
         let clients = self.sessions.clients.iter();
@@ -180,13 +180,14 @@ impl Core {
         for id in &sessions.dirty {
             if let Some(client) = sessions.clients.get_mut(*id)
                 && client.out.len() >= LONG_REQUEST_BYTES
-                && (client.sent, client.withheld) == (0, 0)
-                && client.relay.is_none()
+                && client.sent == 0
+                && client.flow.gives_replies()
+                && client.relay().is_none()
             {
                 // The client stays in the list, so the end of the turn counts its memory and resumes it.
                 let written = client.flush(&mut sessions.buffers);
                 sessions.counters.bytes_written.add(written as u64);
-                client.note_transfer(written, self.now);
+                client.memory.note_transfer(written, self.now);
             }
         }
     }
@@ -196,17 +197,8 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let (holds, replies) = (client.holds(), client.reply_bytes());
-        if holds == 0 {
-            client.holds_since = None;
-        } else if client.holds_since.is_none() || client.out.is_empty() && replies > 0 || client.counted == 0
-        {
-            client.holds_since = Some(self.now);
-        }
-        let held = std::mem::replace(&mut client.counted, holds);
-        let before = std::mem::replace(&mut client.counted_replies, replies);
-        self.count_memory(held, holds);
-        self.sessions.allowance.count(before, replies);
+        let usage = client.usage();
+        self.sessions.meter.book(&mut client.memory, usage, self.now);
         if self.exceeds_part() {
             // The worker checks again later, because the clients of other workers may grow meanwhile.
             (self.client_memory.check_at).get_or_insert(self.now.after(STALL_CHECK));
@@ -215,13 +207,13 @@ impl Core {
     }
 
     fn exceeds_part(&self) -> bool {
-        self.sessions.counters.client_memory.get() > self.settings.client_memory
+        self.sessions.meter.all_bytes() > self.settings.client_memory
     }
 
     /// Closes the clients that have held the most memory for the longest time, until the worker is within its limit.
     fn close_largest_clients(&mut self) {
         let half = self.settings.client_memory * self.settings.threads as u64 / 2;
-        while self.exceeds_part() && self.common.client_bytes.load(Ordering::Relaxed) > half {
+        while self.exceeds_part() && self.sessions.meter.bytes_of_all_workers() > half {
             let clients = self.sessions.clients.iter();
             let Some((greediest, _)) = clients.max_by_key(|(_, client)| greed(client, self.now)) else {
                 return;
@@ -231,23 +223,10 @@ impl Core {
     }
 
     /// Returns the memory of a client that is gone.
-    pub(super) fn release_client_memory(&mut self, client: &Client) {
-        self.count_memory(client.counted, 0);
-        self.sessions.uploads.end(client.upload);
+    pub(super) fn release_client_memory(&mut self, client: &mut Client) {
+        self.sessions.meter.close(&mut client.memory);
+        self.sessions.uploads.end(client.upload());
         self.sessions.downloads.end(client.dropped.reservation);
-        self.sessions.allowance.count(client.counted_replies, 0);
-    }
-
-    /// Records that a client held `before` bytes, and holds `after` now.
-    fn count_memory(&self, before: usize, after: usize) {
-        if before != after {
-            let (own, change) = (
-                &self.sessions.counters.client_memory,
-                (after as u64).wrapping_sub(before as u64),
-            );
-            own.set(own.get().wrapping_add(change));
-            self.common.client_bytes.fetch_add(change, Ordering::Relaxed);
-        }
     }
 
     #[cold]
@@ -279,9 +258,9 @@ fn copy_of(bytes: &[u8], capacity: usize) -> BytesMut {
 /// Scores a client for disconnection at the limit: bytes held times the time without progress. The time in a queue
 /// is not the client's fault.
 fn greed(client: &Client, now: Micros) -> u128 {
-    let is_queued =
-        client.out.is_empty() && [client.upload, client.dropped.reservation].contains(&Reservation::Waiting);
-    let since = client.holds_since.filter(|_| !is_queued);
+    let is_queued = client.out.is_empty()
+        && [client.upload(), client.dropped.reservation].contains(&Reservation::Waiting);
+    let since = client.memory.since().filter(|_| !is_queued);
     let held_us = since.map_or(0, |since| now.0.saturating_sub(since.0));
-    client.counted as u128 * u128::from(held_us + 1)
+    client.memory.all_bytes() as u128 * u128::from(held_us + 1)
 }

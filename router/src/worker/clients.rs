@@ -17,6 +17,7 @@ use crate::wire::ids::ClientId;
 use crate::wire::request::FROM_ROUTER;
 use crate::worker::dispatch::{ReadOutcome, multiget_send};
 use crate::worker::sessions::Client;
+use crate::worker::sessions::flow::Resume;
 use crate::worker::sessions::reservations::Reservation;
 use crate::worker::sessions::session::ClientProtocol;
 
@@ -73,7 +74,7 @@ impl Core {
         };
         client.ready.taken();
         self.batch_delay.sent(&mut client.sent_in);
-        let relays = client.relay.is_some();
+        let relays = client.relay().is_some();
         if client.out.len() > client.sent || client.closing {
             self.sessions.mark(id);
         }
@@ -88,7 +89,7 @@ impl Core {
             let Some(client) = self.sessions.clients.get_mut(id) else {
                 return;
             };
-            if client.closing || client.paused {
+            if client.closing || client.flow.is_paused() {
                 // A paused or closing client is not read, and reading is what flushes TLS. Schedule a flush
                 // of the data that its TLS session has buffered.
                 if client.socket.holds_back() {
@@ -114,12 +115,12 @@ impl Core {
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Input)) => {
-                    client.note_transfer(length, self.now);
+                    client.memory.note_transfer(length, self.now);
                     self.sessions.counters.bytes_read.add(length as u64);
                     self.take_input(id);
                 }
                 Ok((Read::Drained(length), BufferOwner::Input)) => {
-                    client.note_transfer(length, self.now);
+                    client.memory.note_transfer(length, self.now);
                     self.sessions.counters.bytes_read.add(length as u64);
                     self.take_input(id);
                     return;
@@ -141,7 +142,7 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let is_endless = client.relay.as_ref().is_some_and(|relay| relay.is_endless);
+        let is_endless = client.relay().is_some_and(|relay| relay.is_endless);
         if !client.closing && client.input.len() < SCRATCH_BYTES {
             match read(client, scratch) {
                 Ok((Read::Pending, _)) => {}
@@ -195,7 +196,7 @@ impl Core {
             return;
         };
         let mut input = std::mem::take(&mut client.input);
-        let is_upload = client.upload != Reservation::None;
+        let is_upload = client.upload() != Reservation::None;
         let consumed = self.requests(id, &input);
         let used = match consumed {
             ReadOutcome::Waiting { used, .. } | ReadOutcome::Paused { used } => used,
@@ -228,9 +229,8 @@ impl Core {
 
     pub(super) fn pause(&mut self, id: ClientId) {
         if let Some(client) = self.sessions.clients.get_mut(id)
-            && !client.paused
+            && client.flow.pause()
         {
-            client.paused = true;
             self.sessions.counters.paused.add(1);
             self.sessions.mark(id);
         }
@@ -263,33 +263,34 @@ impl Core {
             return;
         };
         client.dirty = false;
-        if client.withheld > 0 {
+        if !client.flow.gives_replies() {
             return;
         }
         let written = client.flush(&mut self.sessions.buffers);
         self.sessions.counters.bytes_written.add(written as u64);
-        if client.holds() != 0 || client.counted != 0 || client.counted_replies != 0 {
-            client.note_transfer(written, self.now);
+        let usage = client.usage();
+        if usage.request_bytes + usage.reply_bytes != 0 || !client.memory.is_empty() {
+            client.memory.note_transfer(written, self.now);
             self.enforce_client_memory(id);
         }
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        if client.relay.is_some() && client.out.is_empty() && written > 0 {
+        if client.relay().is_some() && client.out.is_empty() && written > 0 {
             client.ready.queue();
         }
-        if !client.dropped.gaps.is_empty() || client.dropped.reservation != Reservation::None {
+        if !client.dropped.gaps().is_empty() || client.dropped.reservation != Reservation::None {
             return self.request_dropped(id);
         }
         // Do not close a paused client yet, because the router may still have unprocessed requests from it in
         // its buffer.
-        if client.closing && client.is_settled() && !client.paused {
-            self.disconnect(id);
-        } else if client.paused && client.may_go_on(self.sessions.allowance.share_bytes()) {
-            if client.rest.is_some() {
-                return multiget_send::go_on(self, id);
-            }
-            self.go_on_reading(id);
+        if client.closing && client.is_settled() && !client.flow.is_paused() {
+            return self.disconnect(id);
+        }
+        match client.resume(self.sessions.meter.allowance().share_bytes()) {
+            Resume::Nothing => {}
+            Resume::NextPortion => multiget_send::go_on(self, id),
+            Resume::Reading => self.go_on_reading(id),
         }
     }
 
@@ -298,11 +299,8 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        client.paused = false;
-        if client.counted_replies == 0 {
-            // The client has waited for the router.
-            client.holds_since = client.holds_since.and(Some(self.now));
-        }
+        client.flow.unpause();
+        client.memory.note_resumption(self.now);
         if !client.input.is_empty() {
             self.take_input(id);
         }
@@ -312,10 +310,10 @@ impl Core {
     }
 
     pub(super) fn disconnect(&mut self, id: ClientId) {
-        if let Some(client) = self.sessions.clients.remove(id) {
+        if let Some(mut client) = self.sessions.clients.remove(id) {
             self.lose_client(id);
-            self.release_client_memory(&client);
-            self.give_up_dropped(client.dropped.gaps);
+            self.release_client_memory(&mut client);
+            self.give_up_dropped(client.dropped.close_all(&mut client.flow));
             self.sessions.counters.connections_open.sub(1);
             self.common.clients.fetch_sub(1, Ordering::Relaxed);
         }
@@ -330,8 +328,8 @@ impl Core {
             self.client_ready(id.index(), scratch);
             if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.closing = true;
-                if client.relay.as_ref().is_some_and(|relay| relay.is_endless) {
-                    client.relay = None;
+                if client.relay().is_some_and(|relay| relay.is_endless) {
+                    client.end_relay();
                 }
             }
             self.sessions.mark(id);

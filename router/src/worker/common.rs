@@ -15,7 +15,7 @@ pub(crate) struct Common {
     /// The number of client connections of all workers.
     pub(super) clients: AtomicUsize,
     /// The memory that these clients hold.
-    pub(super) client_bytes: AtomicU64,
+    pub(super) client_bytes: Arc<AtomicU64>,
     /// The timer thread, which wakes workers at their deadlines.
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
@@ -29,7 +29,7 @@ impl Common {
     pub(crate) fn start() -> io::Result<Self> {
         Ok(Self {
             clients: AtomicUsize::new(0),
-            client_bytes: AtomicU64::new(0),
+            client_bytes: Arc::default(),
             timer: TimerThread::start()?,
             reloads: Arc::default(),
             shed_gets: ShedGets::default(),

@@ -34,6 +34,7 @@ use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::follower::Follower;
+use crate::worker::sessions::meter::Meter;
 use crate::worker::sessions::multiget_keys::{Batch, Expected};
 use crate::worker::sessions::samples::Tally;
 
@@ -141,16 +142,14 @@ impl Core {
             follower: Follower::new(&shared.registry, &counters),
             is_line_whole: false,
         };
+        let limit_bytes = usize::try_from(shared.settings.client_memory).unwrap_or(usize::MAX);
+        let meter = Meter::new(
+            limit_bytes,
+            Arc::clone(&counters),
+            Arc::clone(&common.client_bytes),
+        );
         let mut core = Self {
-            sessions: Sessions::new(
-                counters,
-                (
-                    tally,
-                    usize::try_from(shared.settings.client_memory).unwrap_or(usize::MAX),
-                ),
-                &shared.invalidations,
-                &ack_queue,
-            ),
+            sessions: Sessions::new(counters, (tally, meter), &shared.invalidations, &ack_queue),
             calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::pool::null::handle(),

@@ -24,24 +24,25 @@ impl Core {
             return;
         };
         let (dropped, downloads) = (&mut client.dropped, &mut self.sessions.downloads);
-        if dropped.gaps.front().is_some_and(|gap| gap.is_asked) || dropped.reservation == Reservation::Waiting
+        if dropped.gaps().front().is_some_and(|gap| gap.is_asked)
+            || dropped.reservation == Reservation::Waiting
         {
             return;
         }
         downloads.end(std::mem::replace(&mut dropped.reservation, Reservation::None));
-        if dropped.gaps.is_empty() {
+        if dropped.gaps().is_empty() {
             return self.sessions.mark(id);
         }
         if client.hung_up {
-            let gaps = std::mem::take(&mut dropped.gaps);
+            let gaps = dropped.close_all(&mut client.flow);
             return self.give_up_dropped(gaps);
         }
-        if dropped.gaps[0].seq != client.queue.first() || !client.has_caught_up() {
+        if dropped.gaps()[0].seq != client.queue.first() || !client.has_caught_up() {
             return;
         }
         client.shrink_output();
         let (mut sum_bytes, mut next) = (0, client.queue.first());
-        for gap in client.dropped.gaps.iter().take_while(|gap| !gap.is_asked) {
+        for gap in client.dropped.gaps().iter().take_while(|gap| !gap.is_asked) {
             // The slots between the gaps must not hold these values back.
             while next != gap.seq && !client.queue.is_open(next) {
                 next = next.wrapping_add(1);
@@ -62,7 +63,7 @@ impl Core {
                 break;
             }
         }
-        let reservation = downloads.claim(id, sum_bytes, self.sessions.allowance.room_for_dropped());
+        let reservation = downloads.claim(id, sum_bytes, self.sessions.meter.allowance().room_for_dropped());
         self.download(id, reservation);
     }
 
@@ -75,9 +76,10 @@ impl Core {
         let Reservation::Admitted { bytes } = reservation else {
             return;
         };
-        (client.dropped.room_bytes, client.holds_since) = (bytes, Some(self.now));
+        client.dropped.room_bytes = bytes;
+        client.memory.note_progress(self.now);
         let (mut left_bytes, mut asked, from) = (bytes, Vec::new(), client.from);
-        for gap in client.dropped.gaps.iter_mut().take_while(|gap| !gap.is_asked) {
+        for gap in client.dropped.unasked() {
             gap.is_asked = true;
             asked.push((gap.lacks.clone(), left_bytes));
             match gap.lacks {

@@ -7,6 +7,8 @@
 
 mod acks;
 mod attempts;
+#[cfg(test)]
+mod audit;
 mod backpressure;
 mod batch_delay;
 mod client_memory;
@@ -225,6 +227,10 @@ impl Worker {
         match catch_unwind(AssertUnwindSafe(|| self.turn(cx))) {
             Ok(polled) => {
                 self.panics = 0;
+                #[cfg(test)]
+                if polled.is_pending() {
+                    self.core.audit();
+                }
                 polled
             }
             Err(panic) => {

@@ -14,6 +14,7 @@ use super::acks::Waiter;
 use super::core::Core;
 use super::dispatch::routers::would_circle;
 use super::panics::Panicked;
+use super::sessions::flow::Hold;
 use super::sessions::multiget_reply::{Multiget, Room};
 use super::sessions::reads::HeldRequest;
 use crate::route::engine::step::Tried;
@@ -261,16 +262,9 @@ impl RequestSink for Core {
         let Some((client, key, len_bytes)) = self.writers.remove(&id.index()) else {
             return;
         };
-        if let Some(client) = self.sessions.clients.get_mut(client) {
-            client.writes.end(&key, len_bytes);
-            if let Some(waited) = &client.waits_for {
-                if client.writes.hold_up(waited) {
-                    return;
-                }
-                client.waits_for = None;
-            }
+        if (self.sessions.clients.get_mut(client)).is_some_and(|client| client.end_write(&key, len_bytes)) {
+            self.sessions.mark(client);
         }
-        self.sessions.mark(client);
     }
 }
 
@@ -336,8 +330,8 @@ impl Core {
     fn withhold(&mut self, client: Option<ClientId>, server: ServerId, entries: Entries) {
         let client = client.and_then(|client| self.sessions.clients.get_mut(client));
         if let (Some(client), Some(upstream)) = (client, self.servers.get(server)) {
-            client.withheld += 1;
-            let ack = self.ack_queue.ack_for(Waiter::Withheld(client.id));
+            client.flow.hold(Hold::Unsaved);
+            let ack = self.ack_queue.ack_for(Waiter::Unsaved(client.id));
             self.shared
                 .invalidations
                 .when_kept_for(&upstream.account, entries, ack);
@@ -797,18 +791,8 @@ impl Core {
                     let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
                     self.calls.reply_to_task(id, place, Reply::Failed { error, gets });
                 }
-                Waiter::Withheld(id) => {
-                    if let Some(client) = self.sessions.clients.get_mut(id) {
-                        client.withheld -= 1;
-                        self.sessions.mark(id);
-                    }
-                }
-                Waiter::Clearing(id) => {
-                    if let Some(client) = self.sessions.clients.get_mut(id) {
-                        client.clearing -= 1;
-                        self.sessions.mark(id);
-                    }
-                }
+                Waiter::Unsaved(id) => self.sessions.release(id, Hold::Unsaved),
+                Waiter::Clearing(id) => self.sessions.release(id, Hold::Clearing),
                 Waiter::Client {
                     to,
                     op,

@@ -27,14 +27,14 @@ type Round = ArrayVec<ClientId, TRANSFERS_MAX>;
 /// Returns the client's socket if its next bytes can be parsed where a round has read them.
 #[inline]
 fn readable(client: &Client) -> Option<BorrowedFd<'_>> {
-    let awaits_requests = !client.closing && !client.paused && client.relay.is_none();
+    let awaits_requests = !client.closing && !client.flow.is_paused() && client.relay().is_none();
     plain(client).filter(|_socket| awaits_requests && client.input.is_empty())
 }
 
 /// Returns the client's socket and its replies, if it may get them and has got no part of them yet.
 #[inline]
 fn writable(client: &Client) -> Option<(BorrowedFd<'_>, &[u8])> {
-    let awaits_replies = client.withheld == 0 && !client.hung_up && client.relay.is_none();
+    let awaits_replies = client.flow.gives_replies() && !client.hung_up && client.relay().is_none();
     let socket = plain(client).filter(|_socket| awaits_replies && client.sent == 0 && !client.out.is_empty());
     Some((socket?, &client.out))
 }

@@ -6,7 +6,6 @@
 use std::rc::Rc;
 use std::sync::Once;
 
-use bytes::Bytes;
 use invalidation::Ack;
 use login::{Exchange, Verdict};
 use protocol::binary::{Command, Request, Status, Step, Tag, encode};
@@ -25,6 +24,7 @@ use crate::worker::Core;
 use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
 use crate::worker::sessions::binary::reply;
 use crate::worker::sessions::binary::request::Spelling;
+use crate::worker::sessions::flow::Hold;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -46,7 +46,7 @@ impl Core {
             if gets.is_none() {
                 let (expected, share_bytes) = (
                     std::mem::take(&mut self.expected),
-                    self.sessions.allowance.share_bytes(),
+                    self.sessions.meter.allowance().share_bytes(),
                 );
                 let Some(client) = self.sessions.clients.get_mut(id) else {
                     break ReadOutcome::Closing;
@@ -153,14 +153,14 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
         };
-        let (writes, key) = (&client.writes, command.key().map(Key::as_bytes));
-        client.waits_for = match key {
-            _ if writes.are_many(keys_max) => Some(Bytes::new()),
-            Some(key) => writes.include(key).then(|| Bytes::copy_from_slice(key)),
-            None if matches!(command, Command::FlushAll { .. }) => (!writes.is_empty()).then(Bytes::new),
-            None => None,
-        };
-        client.waits_for.is_some()
+        let is_flush = matches!(command, Command::FlushAll { .. });
+        if client.writes.are_many(keys_max) || is_flush && !client.writes.is_empty() {
+            client.flow.hold(Hold::AllWrites);
+            return true;
+        }
+        command
+            .key()
+            .is_some_and(|key| client.awaits_write(key.as_bytes()))
     }
 
     /// Adds a quiet binary get to the multi-get that collects the client's preceding quiet gets.

@@ -14,6 +14,7 @@ use crate::wire::ids::ClientId;
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
 use crate::worker::acks::Waiter;
+use crate::worker::sessions::flow::Hold;
 
 impl Core {
     /// Like [`Self::awaits_clearing`], for a request of the text protocol.
@@ -38,9 +39,10 @@ impl Core {
             return false;
         }
         let ack = || self.ack_queue.ack_for(Waiter::Clearing(id));
-        let clearing = keys.into_iter().map(|key| self.clear(key, ack)).sum();
+        let clearing: usize = keys.into_iter().map(|key| self.clear(key, ack)).sum();
         if let Some(client) = self.sessions.clients.get_mut(id) {
-            (client.clearing, client.has_awaited_clearing) = (clearing, clearing > 0);
+            (0..clearing).for_each(|_| client.flow.hold(Hold::Clearing));
+            client.has_awaited_clearing = clearing > 0;
         }
         clearing > 0
     }

@@ -58,12 +58,12 @@ impl Core {
             };
             if used > 0 {
                 client.expected_bytes = self.expected.len_bytes;
-                if used == input.len() && client.rest.is_none() {
+                if used == input.len() && !client.has_rest() {
                     return ReadOutcome::Waiting { used, additional: 0 };
                 }
             }
             self.expected = Expected::default();
-            let is_ahead = client.is_ahead(self.sessions.allowance.share_bytes());
+            let is_ahead = client.is_ahead(self.sessions.meter.allowance().share_bytes());
             let ClientProtocol::Text(decoder) = &mut client.speaks else {
                 return self.other_requests(id, input);
             };

@@ -61,7 +61,7 @@ pub(crate) fn go_on(core: &mut Core, id: ClientId) {
         touch,
         keys,
         earlier,
-    }) = client.rest.take()
+    }) = client.take_rest()
     {
         let keys = keys.as_keys();
         core.expected = Expected {
@@ -87,7 +87,7 @@ impl Core {
     #[inline]
     pub(super) fn expects_enough(&self) -> bool {
         self.expected.is_enough && !self.expected.ignores_windows
-            || self.expected.len_bytes >= self.sessions.allowance.share_bytes()
+            || self.expected.len_bytes >= self.sessions.meter.allowance().share_bytes()
     }
 }
 
@@ -116,7 +116,7 @@ fn ask_for_portion(core: &mut Core, client: ClientId, get: &Get<'_>, cost: usize
     {
         let (with_cas, touch, keys) = (get.with_cas, get.touch, keys.into());
         retrieval.continues = true;
-        client.rest = Some(Rest {
+        client.keep_rest(Rest {
             with_cas,
             touch,
             keys,

@@ -10,7 +10,6 @@ use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
-use bytes::Bytes;
 use host::Rule;
 use protocol::Request;
 use protocol::meta::KeyScratch;
@@ -20,6 +19,7 @@ use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Ste
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 use crate::worker::Core;
+use crate::worker::sessions::flow::Hold;
 use crate::worker::sessions::reads::SharedGet;
 
 /// A write that runs as a task has about so many requests at one server.
@@ -36,19 +36,20 @@ impl Core {
         if client.writes.is_empty() {
             return false;
         }
-        let writes = &client.writes;
-        if writes.are_many(keys_max) {
-            client.waits_for = Some(Bytes::new());
+        if client.writes.are_many(keys_max) || matches!(request, Request::FlushAll(_)) {
+            client.flow.hold(Hold::AllWrites);
             return true;
         }
-        let copy = |key: &[u8]| writes.include(key).then(|| Bytes::copy_from_slice(key));
-        client.waits_for = match request {
-            Request::Get(get) => get.keys.into_iter().find_map(|key| copy(key.as_bytes())),
-            Request::FlushAll(_) => Some(Bytes::new()),
-            request => KeyRequest::of(request).and_then(|single| copy(single.key(&mut KeyScratch::new()))),
+        let waits = match request {
+            Request::Get(get) => get
+                .keys
+                .into_iter()
+                .any(|key| client.awaits_write(key.as_bytes())),
+            request => KeyRequest::of(request)
+                .is_some_and(|single| client.awaits_write(single.key(&mut KeyScratch::new()))),
         };
-        client.has_waited |= client.waits_for.is_some() && matches!(request, Request::Arith(_));
-        client.waits_for.is_some()
+        client.has_waited |= waits && matches!(request, Request::Arith(_));
+        waits
     }
 
     /// How many writes of one client may run as tasks. While all clients together have many, each gets one at a time.

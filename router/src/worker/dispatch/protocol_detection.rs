@@ -82,7 +82,7 @@ impl Core {
                 return ReadOutcome::Closing;
             };
             client.speaks = ClientProtocol::Unauthenticated;
-            if client.is_ahead(self.sessions.allowance.share_bytes()) {
+            if client.is_ahead(self.sessions.meter.allowance().share_bytes()) {
                 return ReadOutcome::Paused { used };
             }
             let reply = match text::attempt(&input[used..]) {

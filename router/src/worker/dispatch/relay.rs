@@ -4,7 +4,6 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -74,19 +73,18 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let runtime = match self.common.background.get() {
-            Some(runtime) if client.queue.is_empty() => runtime,
-            _ => {
-                return self.sessions.answer_now(id, |out| {
-                    out.extend_from_slice(b"SERVER_ERROR wait for the replies before\r\n");
-                });
-            }
-        };
+        // The tasks of a simulation share one thread.
+        let can_spawn = self.common.background.get().is_some() || host::checks_invariants();
+        if !can_spawn || !client.queue.is_empty() {
+            return self.sessions.answer_now(id, |out| {
+                out.extend_from_slice(b"SERVER_ERROR wait for the replies before\r\n");
+            });
+        }
         let mut line = BytesMut::new();
         encode::request::admin(&mut line, admin);
         let (line, tls) = (line.freeze(), self.settings.tls.clone());
         let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-        client.relay = Some(Relay {
+        client.begin_relay(Relay {
             chunks: received,
             is_endless: admin.verb == AdminVerb::Watch,
         });
@@ -97,17 +95,23 @@ impl Core {
                 let failed = down
                     .first()
                     .map(|server| format!("SERVER_ERROR {}: the server is down\r\n", server.name));
-                self.relays
-                    .spawn_on(dump(servers, failed, tls, line, end, chunks), runtime);
+                self.spawn_relay(dump(servers, failed, tls, line, end, chunks));
             }
             None => {
                 for server in servers {
                     let watched = watch(server, tls.clone(), line.clone(), chunks.clone());
-                    self.relays.spawn_on(watched, runtime);
+                    self.spawn_relay(watched);
                 }
                 let _ = chunks.try_send(Bytes::from_static(lines::OK));
             }
         }
+    }
+
+    fn spawn_relay(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        match self.common.background.get() {
+            Some(runtime) => self.relays.spawn_on(task, runtime),
+            None => self.relays.spawn_local(task),
+        };
     }
 
     /// Moves the chunks of a streamed reply to a client's output buffer, as fast as the client reads.
@@ -115,16 +119,7 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let mut cx = Context::from_waker(&client.waker);
-        while let Some(relay) = &mut client.relay
-            && client.out.len() - client.sent < UNREAD_MAX_BYTES
-        {
-            match relay.chunks.poll_recv(&mut cx) {
-                Poll::Ready(Some(chunk)) => client.out.extend_from_slice(&chunk),
-                Poll::Ready(None) => client.relay = None,
-                Poll::Pending => break,
-            }
-        }
+        client.take_chunks(UNREAD_MAX_BYTES);
         self.sessions.mark(id);
     }
 }

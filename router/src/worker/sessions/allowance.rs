@@ -1,5 +1,4 @@
-//! Counts the memory of one worker's unread replies, and decides how much of it a client may use. This module does no
-//! I/O.
+//! Decides how much of its worker's memory a client may use. This module does no I/O.
 //!
 //! | part of the worker's memory for clients | use |
 //! |---|---|
@@ -24,20 +23,15 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    pub(crate) fn new(limit_bytes: usize) -> Self {
+    /// The allowance while the unread replies of all clients take `held_bytes`.
+    pub(super) fn new(limit_bytes: usize, held_bytes: usize) -> Self {
         let mut allowance = Self {
             limit_bytes,
-            held_bytes: 0,
+            held_bytes,
             share_bytes: 0,
         };
-        allowance.count(0, 0);
+        allowance.share_bytes = (allowance.free_bytes() / SHARE_PART).clamp(SHARE_BYTES.0, SHARE_BYTES.1);
         allowance
-    }
-
-    /// Records that a client's replies took `before` bytes, and take `after` now.
-    pub(crate) fn count(&mut self, before: usize, after: usize) {
-        self.held_bytes = self.held_bytes + after - before;
-        self.share_bytes = (self.free_bytes() / SHARE_PART).clamp(SHARE_BYTES.0, SHARE_BYTES.1);
     }
 
     const fn free_bytes(&self) -> usize {
@@ -75,15 +69,15 @@ mod tests {
     #[test]
     fn clients_get_less_as_unread_replies_fill_half_of_the_memory() {
         const MIB: usize = 1 << 20;
-        let mut allowance = Allowance::new(64 * MIB);
+        let allowance = Allowance::new(64 * MIB, 0);
         assert_eq!(
             (allowance.share_bytes(), allowance.room_of(MIB)),
             (4 * MIB, 9 * MIB)
         );
-        allowance.count(0, 32 * MIB);
+        let allowance = Allowance::new(64 * MIB, 32 * MIB);
         assert_eq!((allowance.share_bytes(), allowance.room_of(0)), (MIB / 4, 0));
         assert_eq!(allowance.room_for_dropped(), Some(16 * MIB));
-        allowance.count(0, 17 * MIB);
+        let allowance = Allowance::new(64 * MIB, 49 * MIB);
         assert_eq!(allowance.room_for_dropped(), None);
     }
 }

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use super::flow::{Flow, Hold};
 use super::replies::ReplyQueue;
 use super::reservations::Reservation;
 use crate::wire::ids::{MultigetId, ReplyTo};
@@ -49,8 +50,8 @@ enum Noted {
 /// What the router must know of one client to request values again.
 #[derive(Debug)]
 pub(crate) struct Dropped {
-    /// In the order of the client's requests.
-    pub gaps: VecDeque<Gap>,
+    /// In the order of the client's requests. Each holds the client.
+    gaps: VecDeque<Gap>,
     pub reservation: Reservation,
     /// What is left of the reservation.
     pub room_bytes: usize,
@@ -158,11 +159,35 @@ impl Dropped {
             .ok_or(place)
     }
 
-    pub(super) fn record(&mut self, gap: Gap) {
+    #[inline]
+    pub(crate) const fn gaps(&self) -> &VecDeque<Gap> {
+        &self.gaps
+    }
+
+    /// The first gaps, for which no request is under way.
+    pub(crate) fn unasked(&mut self) -> impl Iterator<Item = &mut Gap> {
+        self.gaps.iter_mut().take_while(|gap| !gap.is_asked)
+    }
+
+    pub(super) fn record(&mut self, gap: Gap, flow: &mut Flow) {
         match self.find(gap.seq) {
             Ok(place) => self.gaps[place] = gap,
-            Err(place) => self.gaps.insert(place, gap),
+            Err(place) => {
+                self.gaps.insert(place, gap);
+                flow.hold(Hold::Dropped);
+            }
         }
+    }
+
+    /// Removes the gap of the slot `seq`, if it has one.
+    pub(super) fn close(&mut self, seq: u32, flow: &mut Flow) -> Option<Gap> {
+        let gap = self.gaps.remove(self.find(seq).ok()?)?;
+        flow.release(Hold::Dropped);
+        Some(gap)
+    }
+
+    pub(crate) fn close_all(&mut self, flow: &mut Flow) -> Vec<Gap> {
+        Vec::from_iter(std::iter::from_fn(|| self.close(self.gaps.front()?.seq, flow)))
     }
 }
 

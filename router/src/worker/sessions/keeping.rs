@@ -21,8 +21,8 @@ impl Client {
     /// Whether the client may get `len_bytes` more, whatever the other clients hold.
     #[inline]
     pub(super) fn takes_anyway(&self, len_bytes: usize) -> bool {
-        self.out.len() + self.queue.stashed() + self.gathered + len_bytes <= ALWAYS_KEPT_BYTES
-            && self.dropped.gaps.is_empty()
+        self.out.len() + self.queue.stashed() + self.memory.gathered_bytes() + len_bytes <= ALWAYS_KEPT_BYTES
+            && self.dropped.gaps().is_empty()
     }
 
     /// The request that repeats the one which has got `reply`, unless it would now have another effect.
@@ -59,16 +59,15 @@ impl Sessions {
                 client.dropped.room_bytes
             }
             Ok(_) | Err(1..) => 0,
-            Err(0) => self.allowance.room_of(client.unread() + client.gathered),
+            Err(0) => (self.meter.allowance()).room_of(client.unread() + client.memory.gathered_bytes()),
         }
     }
 
-    /// Counts a reply of `len_bytes` at once, because many more can arrive before the client is flushed.
+    /// Books a reply of `len_bytes` that the client gets.
     pub(super) fn count_kept(&mut self, id: ClientId, len_bytes: usize) {
         if let Some(client) = self.clients.get_mut(id) {
             client.dropped.room_bytes = client.dropped.room_bytes.saturating_sub(len_bytes);
-            client.counted_replies += len_bytes;
-            self.allowance.count(0, len_bytes);
+            self.meter.add_reply(&mut client.memory, len_bytes);
             self.mark(id);
         }
     }
@@ -102,11 +101,12 @@ impl Sessions {
             line,
             len_bytes: reply.len(),
         };
-        client.dropped.record(Gap {
+        let gap = Gap {
             seq,
             lacks,
             is_asked: false,
-        });
+        };
+        client.dropped.record(gap, &mut client.flow);
         self.counters.values_dropped.add(1);
         self.mark(id);
         true
@@ -122,8 +122,8 @@ impl Sessions {
         let is_next = |client: &&mut Client| client.queue.first() == retrieval.seq && !client.hung_up;
         if let Some(client) = self.clients.get_mut(retrieval.client).filter(is_next) {
             retrieval.take_first_hits(&mut client.out);
-            client.gathered = client.gathered - retrieval.counted + retrieval.len_bytes();
-            retrieval.counted = retrieval.len_bytes();
+            let len_bytes = retrieval.len_bytes();
+            client.memory.gather(&mut retrieval.gathered, len_bytes);
             let client = retrieval.client;
             self.mark(client);
         }
@@ -169,17 +169,18 @@ impl Sessions {
             },
         );
         let (kept_bytes, dropped) = (retrieval.len_bytes() - before, retrieval.dropped_keys() - lacked);
-        retrieval.counted += kept_bytes;
         let Some(client) = self.clients.get_mut(client_id) else {
             return;
         };
-        client.gathered += kept_bytes;
+        let gathered_bytes = retrieval.gathered.len_bytes() + kept_bytes;
+        client.memory.gather(&mut retrieval.gathered, gathered_bytes);
         if dropped > 0 {
-            client.dropped.record(Gap {
+            let gap = Gap {
                 seq,
                 lacks: Lacking::Some(id),
                 is_asked: true,
-            });
+            };
+            client.dropped.record(gap, &mut client.flow);
             self.counters.values_dropped.add(dropped as u64);
         }
         if !is_small {

@@ -6,8 +6,10 @@
 pub(crate) mod allowance;
 pub(crate) mod binary;
 pub(crate) mod dropped;
+pub(crate) mod flow;
 pub(crate) mod follower;
 mod keeping;
+pub(crate) mod meter;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
 pub(crate) mod reads;
@@ -36,12 +38,13 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag, ReplyTo};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};
 use crate::wire::request::{KeyRequest, Op, ReplyFormat};
-use allowance::Allowance;
 use binary::conversation::PendingFrame;
 use binary::reply;
 use dropped::{Gap, Lacking};
+use flow::Hold;
 use follower::Followed;
-use multiget_keys::{Earlier, Rest};
+use meter::Meter;
+use multiget_keys::Earlier;
 use reservations::Reservations;
 use samples::{Got, Tally};
 use session::{Buffers, Sample};
@@ -57,7 +60,7 @@ pub(crate) struct Sessions {
     /// The clients that have unsent replies.
     pub dirty: Vec<ClientId>,
     pub buffers: Buffers,
-    pub allowance: Allowance,
+    pub meter: Meter,
     /// The memory for long requests that have partly arrived, and for dropped values that are requested again.
     pub uploads: Reservations,
     pub downloads: Reservations,
@@ -79,7 +82,7 @@ const SPARE_MULTIGETS: usize = 64;
 impl Sessions {
     pub(crate) fn new(
         counters: Arc<WorkerCounters>,
-        (tally, memory_bytes): (Tally, usize),
+        (tally, meter): (Tally, Meter),
         invalidations: &Arc<Ledger>,
         ack_queue: &Arc<AckQueue>,
     ) -> Self {
@@ -91,7 +94,7 @@ impl Sessions {
             spare_multigets: Vec::new(),
             dirty: Vec::new(),
             buffers: Buffers::default(),
-            allowance: Allowance::new(memory_bytes),
+            meter,
             uploads: Reservations::default(),
             downloads: Reservations::default(),
             counters,
@@ -125,10 +128,7 @@ impl Sessions {
         if !client.gets.held.is_empty() {
             client.gets.release(seq);
         }
-        if !client.dropped.gaps.is_empty()
-            && let Ok(place) = client.dropped.find(seq)
-        {
-            client.dropped.gaps.remove(place);
+        if !client.dropped.gaps().is_empty() && client.dropped.close(seq, &mut client.flow).is_some() {
             mark(&mut self.dirty, client, id);
         }
         if client.samples.iter().any(|sample| sample.seq == seq) {
@@ -219,6 +219,14 @@ impl Sessions {
     /// Schedules a client for the next flush, even if it has no output.
     pub(crate) fn mark(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id) {
+            mark(&mut self.dirty, client, id);
+        }
+    }
+
+    /// Ends one hold of a client, which goes on in its next flush.
+    pub(crate) fn release(&mut self, id: ClientId, hold: Hold) {
+        if let Some(client) = self.clients.get_mut(id) {
+            client.flow.release(hold);
             mark(&mut self.dirty, client, id);
         }
     }
@@ -522,14 +530,14 @@ impl Sessions {
                 Some(client) => {
                     let (seq, is_next) = (retrieval.seq, client.queue.first() == retrieval.seq);
                     retrieval.end_round(is_next, |ready| write_values(&mut client.out, ready));
-                    client.gathered -= retrieval.counted;
-                    retrieval.counted = retrieval.len_bytes();
-                    client.gathered += retrieval.counted;
-                    client.dropped.record(Gap {
+                    let len_bytes = retrieval.len_bytes();
+                    client.memory.gather(&mut retrieval.gathered, len_bytes);
+                    let gap = Gap {
                         seq,
                         lacks: Lacking::Some(id),
                         is_asked: false,
-                    });
+                    };
+                    client.dropped.record(gap, &mut client.flow);
                     return mark(&mut self.dirty, client, retrieval.client);
                 }
                 None => retrieval.give_up_dropped(),
@@ -540,15 +548,15 @@ impl Sessions {
         };
         retrieval.settle_refusal();
         if let Some(client) = self.clients.get_mut(retrieval.client) {
-            client.gathered -= retrieval.counted;
-            if retrieval.continues {
-                let earlier = Some(Earlier {
+            client.memory.gather(&mut retrieval.gathered, 0);
+            if retrieval.continues && retrieval.failed() {
+                client.take_rest();
+            } else if retrieval.continues {
+                client.note_portions(Earlier {
                     seq: retrieval.number(),
                     has_hits: retrieval.has_hits(),
                     has_failures: !retrieval.unanswered.is_empty(),
                 });
-                client.rest =
-                    (client.rest.take().filter(|_| !retrieval.failed())).map(|rest| Rest { earlier, ..rest });
             }
         }
         if retrieval.failed() {

@@ -12,6 +12,7 @@ use protocol::binary::Tag;
 use protocol::{Expiry, Exptime};
 use servers::server::FailureReply;
 
+use super::meter::Gathered;
 use super::multiget_keys::Earlier;
 use crate::route::engine::task::unix;
 use crate::wire::failure::{OVERLOADED, UpstreamError};
@@ -75,8 +76,8 @@ pub(crate) struct Multiget {
     pub earlier: Option<Earlier>,
     /// Whether the miss of a key was refused to protect the database.
     is_refused: bool,
-    /// Bytes of this multiget that are counted as its client's memory.
-    pub counted: usize,
+    /// What of this multiget is booked as its client's memory.
+    pub gathered: Gathered,
     dropped: Vec<DroppedValue>,
     /// How many of the first keys the client has got.
     written: usize,
@@ -155,7 +156,7 @@ impl Multiget {
             continues: false,
             earlier: None,
             is_refused: false,
-            counted: 0,
+            gathered: Gathered::NOTHING,
             dropped: Vec::new(),
             written: 0,
             watcher: Watcher::NONE,
@@ -184,7 +185,7 @@ impl Multiget {
         self.continues = false;
         self.earlier = None;
         self.is_refused = false;
-        self.counted = 0;
+        self.gathered = Gathered::NOTHING;
         self.touch = None;
         self.dropped.clear();
         self.written = 0;

@@ -14,6 +14,15 @@ pub(crate) enum Reservation {
     Admitted { bytes: usize },
 }
 
+impl Reservation {
+    pub(crate) const fn admitted_bytes(self) -> usize {
+        match self {
+            Self::Admitted { bytes } => bytes,
+            Self::None | Self::Waiting => 0,
+        }
+    }
+}
+
 /// How much may be reserved in all. One client is admitted whatever it needs, unless there is no room at all.
 pub(crate) type Room = Option<usize>;
 
@@ -50,9 +59,17 @@ impl Reservations {
     }
 
     pub(crate) fn end(&mut self, reservation: Reservation) {
-        if let Reservation::Admitted { bytes } = reservation {
-            self.reserved_bytes -= bytes;
-        }
+        self.reserved_bytes -= reservation.admitted_bytes();
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_waiting(&self, client: ClientId) -> bool {
+        self.waiting.iter().any(|(waiting, _)| *waiting == client)
     }
 
     #[inline]

@@ -1,18 +1,19 @@
 //! One client connection: its socket, partial input and outstanding replies. This module does no routing.
 
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
-use servers::clock::Micros;
 use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::binary::conversation::Conversation;
 use super::dropped::Dropped;
+use super::flow::{Flow, Hold, Resume};
 use super::follower::Followed;
-use super::multiget_keys::Rest;
+use super::meter::{Booking, Usage};
+use super::multiget_keys::{Earlier, Rest};
 use super::reads::OpenGets;
 use super::replies::ReplyQueue;
 use super::reservations::Reservation;
@@ -35,8 +36,6 @@ const COST_MAX_BYTES: usize = 8 * 1024 * 1024;
 const BUFFER_KEPT_BYTES: usize = 64 * 1024;
 /// Maximum number of spare output buffers.
 const BUFFERS_KEPT: usize = 256;
-/// A client makes progress each time that it has sent or read this much.
-const PROGRESS_BYTES: usize = 64 * 1024;
 
 /// A client's protocol. Its first byte decides this for the whole connection.
 #[derive(Debug, Default)]
@@ -75,24 +74,19 @@ pub(crate) struct Client {
     pub input: BytesMut,
     pub writes: Writes,
     pub gets: OpenGets,
-    /// The key whose in-flight writes block the client's next request. An empty key means all writes.
-    pub waits_for: Option<Bytes>,
+    pub flow: Flow,
+    pub memory: Booking,
     /// Whether the next request is an `incr` or `decr` that has waited for an earlier write of its key.
     pub has_waited: bool,
-    /// The number of keys that the next request waits for, because a delete by prefix covers them.
-    pub clearing: usize,
+    /// Whether the next request has waited for the clearing of its keys. It does so only once.
     pub has_awaited_clearing: bool,
     /// The memory for the long request at the start of the input.
-    pub upload: Reservation,
+    upload: Reservation,
     pub dropped: Dropped,
-    /// Since when the client has held memory without progress.
-    pub holds_since: Option<Micros>,
-    /// The bytes that the client has sent or read towards its next progress.
-    transferred: usize,
-    /// The remaining keys of a multiget that is sent in portions. Later requests wait until it ends.
-    pub rest: Option<Rest>,
-    /// The streamed reply that the client is receiving. Later requests wait until it ends.
-    pub relay: Option<Relay>,
+    /// The remaining keys of a multiget that is sent in portions.
+    rest: Option<Rest>,
+    /// The streamed reply that the client is receiving.
+    relay: Option<Relay>,
     pub queue: ReplyQueue,
     /// The outstanding gets that are counted by prefix.
     pub samples: Vec<Sample>,
@@ -101,15 +95,10 @@ pub(crate) struct Client {
     pub sent: usize,
     /// Whether the client is in the list of clients to flush.
     pub dirty: bool,
-    /// Whether reading is paused, for example because the client has too many unread or outstanding replies.
-    pub paused: bool,
     /// The measurement window of `batch_delay` in which this client last sent a request.
     pub sent_in: u32,
     /// Whether reading has stopped for good. The connection closes once all replies are sent.
     pub closing: bool,
-    /// The number of failed writes whose pending deletes must be saved and announced to other routers before
-    /// this client gets its replies.
-    pub withheld: u32,
     /// Whether the client has closed its connection. Its replies are dropped, but writes that it already sent
     /// are still executed.
     pub hung_up: bool,
@@ -123,14 +112,6 @@ pub(crate) struct Client {
     pub multiplexes: bool,
     /// The size that the servers expect of the reply to the client's last request.
     pub expected_bytes: usize,
-    /// Whether the client is paused because it sends faster than a server accepts.
-    pub is_held_up: bool,
-    /// Bytes of values buffered for the client's unfinished multigets.
-    pub gathered: usize,
-    /// The client's memory use as last added to the worker's total, in bytes.
-    pub counted: usize,
-    /// The part of `counted` that holds replies.
-    pub counted_replies: usize,
 }
 
 impl Client {
@@ -144,14 +125,12 @@ impl Client {
             input: BytesMut::new(),
             writes: Writes::default(),
             gets: OpenGets::default(),
-            waits_for: None,
+            flow: Flow::default(),
+            memory: Booking::default(),
             has_waited: false,
-            clearing: 0,
             has_awaited_clearing: false,
             upload: Reservation::None,
             dropped: Dropped::default(),
-            holds_since: None,
-            transferred: 0,
             rest: None,
             relay: None,
             queue: ReplyQueue::default(),
@@ -159,20 +138,14 @@ impl Client {
             out: Vec::new(),
             sent: 0,
             dirty: false,
-            paused: false,
             sent_in: 0,
             closing: false,
-            withheld: 0,
             hung_up: false,
             from,
             is_router: false,
             sender: None,
             multiplexes: false,
             expected_bytes: 0,
-            is_held_up: false,
-            gathered: 0,
-            counted: 0,
-            counted_replies: 0,
         }
     }
 
@@ -181,26 +154,102 @@ impl Client {
         self.out.len() - self.sent + self.queue.stashed()
     }
 
-    /// The client's buffer memory, in bytes.
     #[inline]
-    pub(crate) fn holds(&self) -> usize {
-        let rest = self.rest.as_ref().map_or(0, Rest::len_bytes);
-        self.input.capacity() + self.reply_bytes() + rest
-    }
-
-    /// The memory of the replies that the client has not read, in bytes.
-    #[inline]
-    pub(crate) fn reply_bytes(&self) -> usize {
-        self.out.capacity() + self.queue.stashed() + self.gathered
-    }
-
-    /// Records that `bytes` of a long request or reply were transferred.
-    pub(crate) fn note_transfer(&mut self, bytes: usize, now: Micros) {
-        self.transferred += bytes;
-        if self.transferred >= PROGRESS_BYTES {
-            self.transferred = 0;
-            self.holds_since = Some(now);
+    pub(crate) fn usage(&self) -> Usage {
+        Usage {
+            request_bytes: self.input.capacity() + self.rest.as_ref().map_or(0, Rest::len_bytes),
+            reply_bytes: self.out.capacity() + self.queue.stashed() + self.memory.gathered_bytes(),
+            has_output: !self.out.is_empty(),
         }
+    }
+
+    pub(crate) const fn upload(&self) -> Reservation {
+        self.upload
+    }
+
+    /// Returns the reservation that `upload` replaces. The client is held while it waits for memory.
+    pub(crate) fn set_upload(&mut self, upload: Reservation) -> Reservation {
+        let before = std::mem::replace(&mut self.upload, upload);
+        if before == Reservation::Waiting {
+            self.flow.release(Hold::Memory);
+        }
+        if upload == Reservation::Waiting {
+            self.flow.hold(Hold::Memory);
+        }
+        before
+    }
+
+    #[inline]
+    pub(crate) const fn has_rest(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    pub(crate) fn keep_rest(&mut self, rest: Rest) {
+        self.rest = Some(rest);
+        self.flow.hold(Hold::Portion);
+    }
+
+    /// Records what the portions before the rest have found.
+    pub(super) const fn note_portions(&mut self, earlier: Earlier) {
+        if let Some(rest) = &mut self.rest {
+            rest.earlier = Some(earlier);
+        }
+    }
+
+    pub(crate) fn take_rest(&mut self) -> Option<Rest> {
+        self.rest.take().inspect(|_| self.flow.release(Hold::Portion))
+    }
+
+    #[inline]
+    pub(crate) const fn relay(&self) -> Option<&Relay> {
+        self.relay.as_ref()
+    }
+
+    pub(crate) fn begin_relay(&mut self, relay: Relay) {
+        self.relay = Some(relay);
+        self.flow.hold(Hold::Relay);
+    }
+
+    /// Moves the chunks of a streamed reply to the output, while less than `max_bytes` of that are unsent.
+    pub(crate) fn take_chunks(&mut self, max_bytes: usize) {
+        while let Some(relay) = &mut self.relay
+            && self.out.len() - self.sent < max_bytes
+        {
+            match relay.chunks.poll_recv(&mut Context::from_waker(&self.waker)) {
+                Poll::Ready(Some(chunk)) => self.out.extend_from_slice(&chunk),
+                Poll::Ready(None) => self.end_relay(),
+                Poll::Pending => break,
+            }
+        }
+    }
+
+    pub(crate) fn end_relay(&mut self) {
+        if self.relay.take().is_some() {
+            self.flow.release(Hold::Relay);
+        }
+    }
+
+    /// Holds the client, and returns true, if one of its writes that run as tasks may affect `key`.
+    pub(crate) fn awaits_write(&mut self, key: &[u8]) -> bool {
+        let is_written = self.writes.include(key);
+        if is_written {
+            self.flow.hold_for_write(key);
+        }
+        is_written
+    }
+
+    /// Records the end of a write that ran as a task. Returns false if the next request still waits for other writes.
+    pub(crate) fn end_write(&mut self, key: &[u8], len_bytes: usize) -> bool {
+        self.writes.end(key, len_bytes);
+        let (hold, is_over) = match self.flow.written_key() {
+            Some(key) => (Hold::Write, !self.writes.include(key)),
+            None if self.flow.is_held_by(Hold::AllWrites) => (Hold::AllWrites, self.writes.is_empty()),
+            None => return true,
+        };
+        if is_over {
+            self.flow.release(hold);
+        }
+        is_over
     }
 
     /// Whether the client awaits more than one part in `parts` of the replies that it may.
@@ -211,38 +260,30 @@ impl Client {
             && (places >= PLACES_MAX || places * self.expected_bytes >= share_bytes / PIPELINED_PART)
     }
 
-    /// Whether the client must pause, because it is over a limit, or a reply of it is unfinished.
+    /// Whether the client must pause before its next request, because it is held or has too many replies.
     #[inline]
     pub(crate) fn is_ahead(&self, share_bytes: usize) -> bool {
-        self.rest.is_some()
-            || self.relay.is_some()
-            || self.is_held_up
-            || !self.dropped.gaps.is_empty()
+        !self.flow.takes_requests()
             || self.awaits_many(share_bytes, 1)
             || self.unread() > UNREAD_MAX_BYTES
             || self.queue.cost() > COST_MAX_BYTES
     }
 
-    /// Whether a paused client may resume. It must be at half the limits or below, so that it does not pause
-    /// again immediately.
-    pub(crate) fn may_go_on(&self, share_bytes: usize) -> bool {
-        if self.is_held_up
-            || self.waits_for.is_some()
-            || self.relay.is_some()
-            || !self.dropped.gaps.is_empty()
-        {
-            return false;
-        }
-        if self.upload == Reservation::Waiting || self.clearing > 0 {
-            return false;
-        }
-        // One portion of a large multiget can fail the whole multiget. Request the next portion only after
-        // the previous one has its reply.
-        let has_place = match self.rest {
-            Some(_) => self.queue.is_empty(),
-            None => self.queue.len() < PLACES_MIN || !self.awaits_many(share_bytes, 2),
+    /// How a paused client goes on now. Its replies must be at half their limits, so that it does not pause again
+    /// immediately.
+    #[inline]
+    pub(crate) fn resume(&self, share_bytes: usize) -> Resume {
+        let resume = self.flow.resume();
+        let has_place = match resume {
+            Resume::Nothing => return resume,
+            // One portion can fail the whole multiget, so the next one waits for its reply.
+            Resume::NextPortion => self.queue.is_empty(),
+            Resume::Reading => self.queue.len() < PLACES_MIN || !self.awaits_many(share_bytes, 2),
         };
-        has_place && self.unread() <= UNREAD_MAX_BYTES / 2 && self.queue.cost() <= COST_MAX_BYTES / 2
+        match has_place && self.unread() <= UNREAD_MAX_BYTES / 2 && self.queue.cost() <= COST_MAX_BYTES / 2 {
+            true => resume,
+            false => Resume::Nothing,
+        }
     }
 
     /// Whether the client has read most of what it can read.
@@ -307,8 +348,8 @@ impl Client {
     /// Marks the client as unable to receive. Requests that it already sent may still be read.
     fn hang_up(&mut self) {
         self.hung_up = true;
-        self.relay = None;
-        self.rest = None;
+        self.end_relay();
+        self.take_rest();
         self.ready.queue();
     }
 }

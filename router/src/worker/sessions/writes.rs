@@ -46,16 +46,6 @@ impl Writes {
         }
     }
 
-    /// Whether the client still has an in-flight write to the key `waited`, for which its next request must
-    /// wait. An empty key stands for all writes.
-    pub(crate) fn hold_up(&self, waited: &[u8]) -> bool {
-        if waited.is_empty() {
-            !self.is_empty()
-        } else {
-            self.include(waited)
-        }
-    }
-
     /// Whether an in-flight write may affect `key`.
     pub(crate) fn include(&self, key: &[u8]) -> bool {
         !self.keys.is_empty() && (self.keys.contains_key(key) || self.keys.contains_key(&[][..]))

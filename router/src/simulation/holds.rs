@@ -1,0 +1,126 @@
+//! Makes a client wait for each reason. It must get its replies, and the worker's audit must notice a missing release.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::Link;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::plan::{Cluster, ServerKind};
+use super::runner::catching;
+use super::script::{SECOND, cluster, in_edited_cluster, set_links};
+use super::talk::Talk;
+use super::world::World;
+use crate::admin::deletes_prefix;
+use crate::args::Options;
+use crate::worker::sessions::flow::{Hold, Step};
+
+const MOMENT: Duration = Duration::from_millis(20);
+
+/// Leaves room for one long request, five large values, and four unanswered requests with `noreply`.
+fn narrow(options: &mut Options) {
+    (options.client_memory, options.max_inflight) = (2 << 20, 16);
+}
+
+fn cluster_for(hold: Hold) -> (Cluster, fn(&mut Options)) {
+    let memcached = Cluster {
+        server_kind: ServerKind::Memcached,
+        ..cluster(1, 1)
+    };
+    match hold {
+        Hold::Write | Hold::AllWrites => (cluster(1, 2), |_| {}),
+        Hold::Clearing => (memcached, |_| {}),
+        Hold::Memory | Hold::Server | Hold::Dropped => (cluster(2, 1), narrow),
+        Hold::Portion | Hold::Relay | Hold::Unsaved => (cluster(1, 1), |_| {}),
+    }
+}
+
+fn each(count: usize, text: impl Fn(usize) -> String) -> String {
+    (0..count).map(text).collect()
+}
+
+async fn meet(hold: Hold, world: Rc<World>) {
+    let mut talk = Talk::with(&world, 0).await;
+    let set_all_links = |link| (0..3).for_each(|server| set_links(&world, server, link));
+    let (requests, replies, lines) = match hold {
+        Hold::Write => ("set a 0 0 1~x~get a~".to_owned(), 2, 4),
+        Hold::AllWrites => ("set a 0 0 1~x~flush_all~".to_owned(), 2, 2),
+        Hold::Clearing => {
+            talk.ask("set user:1 0 0 1~x~", 1).await;
+            set_all_links(Link::Slow(5 * MOMENT));
+            let world = Rc::clone(&world);
+            spawn_local(async move {
+                let delete = world.ask(0, async |running| deletes_prefix(&running.shared, "user:").await);
+                delete.await
+            });
+            sleep(MOMENT).await;
+            ("get user:1~".to_owned(), 1, 1)
+        }
+        Hold::Memory => {
+            let (mut first, value) = (Talk::with(&world, 0).await, "x".repeat(400_000));
+            for talk in [&mut first, &mut talk] {
+                talk.ask("set a 0 0 400000~", 0).await;
+                sleep(MOMENT).await;
+            }
+            assert_eq!(first.ask(&format!("{value}~"), 1).await.0, ["STORED"]);
+            (format!("{value}~get a~"), 2, 4)
+        }
+        Hold::Server => (each(50, |_| "set a 0 0 1 noreply~x~".to_owned()) + "get a~", 1, 3),
+        Hold::Portion => (
+            format!("get{}~version~", each(600, |key| format!(" k{key}"))),
+            2,
+            2,
+        ),
+        Hold::Relay => ("lru_crawler metadump all~version~".to_owned(), 2, 2),
+        Hold::Dropped => {
+            // Another router stores the values, so that their size is a surprise.
+            let (mut other, value) = (Talk::with(&world, 1).await, "x".repeat(100_000));
+            for key in 0..15 {
+                other.ask(&format!("set k{key} 0 0 100000~{value}~"), 1).await;
+            }
+            (format!("get{}~", each(15, |key| format!(" k{key}"))), 1, 31)
+        }
+        Hold::Unsaved => {
+            talk.ask("get a~", 1).await;
+            set_all_links(Link::Holds);
+            ("set a 0 0 1~x~version~".to_owned(), 2, 2)
+        }
+    };
+    let (reply, took) = talk.ask(&requests, replies).await;
+    assert!(
+        reply.len() == lines && took < 5 * SECOND,
+        "{} lines in {took:?}",
+        reply.len()
+    );
+}
+
+fn panic_of(hold: Hold, without: Option<Step>) -> Option<String> {
+    let without = without.map(|step| format!("{step:?}"));
+    catching(|| {
+        in_edited_cluster(without, cluster_for(hold), async move |world| {
+            meet(hold, world).await
+        })
+    })
+    .1
+}
+
+#[test]
+fn a_client_goes_on_after_each_hold() {
+    assert_eq!(
+        Hold::ALL.map(|hold| (hold, panic_of(hold, None))),
+        Hold::ALL.map(|hold| (hold, None))
+    );
+}
+
+#[test]
+fn the_audit_notices_each_missing_release() {
+    let is_noticed = |hold: &Hold| {
+        let panic = panic_of(*hold, Some(Step::Release(*hold)));
+        panic.is_some_and(|panic| panic.contains(&format!("nothing will release {hold:?}")))
+    };
+    assert_eq!(
+        Vec::from_iter(Hold::ALL.into_iter().filter(is_noticed)),
+        Hold::ALL
+    );
+}
