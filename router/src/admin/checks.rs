@@ -17,9 +17,10 @@ use serde_json::Value;
 use servers::health::ServerState;
 
 use super::latency::Latencies;
-use super::page::{Recorder, routers};
+use super::page::routers;
 use super::peers::{self, ASKED_MAX, Other, Unanswered};
 use super::probe::{probe, round_trip};
+use super::recorder::Recorder;
 use super::typed::typed;
 use super::{Admin, answer, change, changes};
 use crate::route::pool::checked::PoolView;

@@ -6,10 +6,13 @@ mod changes;
 mod checks;
 mod delete;
 mod edit;
+mod forecast;
 mod former;
 mod key;
 mod latency;
 mod lost_router;
+mod mask;
+mod misses;
 mod new_address;
 mod obstacles;
 mod overload;
@@ -18,6 +21,7 @@ mod peers;
 mod prefix;
 mod preview;
 mod probe;
+mod recorder;
 mod typed;
 mod unkept;
 
@@ -54,6 +58,7 @@ use crate::wire::request::Op;
 use body::Posted;
 #[cfg(test)]
 pub(crate) use delete::deletes_prefix;
+use recorder::Recorder;
 
 /// The state that the admin handlers use.
 #[derive(Clone)]
@@ -96,7 +101,7 @@ impl Admin {
 
 /// Builds the admin server's routes.
 pub(crate) fn router(admin: Admin) -> Router {
-    let recorder = page::Recorder::start(&admin.shared);
+    let recorder = Recorder::start(&admin.shared);
     let latencies = latency::Latencies::start(&admin.shared);
     Router::new()
         .route("/", get(page::page))
@@ -201,7 +206,7 @@ async fn readyz(State(admin): State<Admin>) -> Response {
     }
 }
 
-async fn page(State(admin): State<Admin>, recorder: Extension<Arc<page::Recorder>>) -> Exposition {
+async fn page(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Exposition {
     let mut page = metrics::page(&admin.shared);
     metrics::servers_needed(&mut page, &recorder.servers_needed(&admin.shared));
     let explained = recorder.explained();

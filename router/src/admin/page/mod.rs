@@ -1,16 +1,7 @@
 //! The live status page on the admin port: one self-contained HTML file, and its data as JSON.
 
-mod events;
-mod forecast;
-mod mask;
-mod misses;
-mod needed;
-mod poll;
-mod recorder;
 pub(super) mod routers;
 mod summed_history;
-mod traffic;
-mod watch;
 
 use std::sync::{Arc, LazyLock};
 
@@ -21,22 +12,21 @@ use axum::response::{IntoResponse, Response};
 use cluster::Placement;
 use serde_json::{Value, json};
 
-pub(crate) use recorder::Recorder;
-
 use servers::limited::{self, Lack};
 use service::admin::internal::Sees;
 use service::admin::pages;
 use service::charts::{Page, dashboard};
 
 use super::Admin;
+use super::forecast::{self, Keys};
+use super::mask::Mask;
+use super::misses::events::is_down;
+use super::recorder::Recorder;
 use crate::counters::ConnectionCounters;
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
-use events::is_down;
-use forecast::Keys;
-use mask::Mask;
 
 /// Serves the HTML of the router's status page.
 pub(crate) async fn page() -> Response {

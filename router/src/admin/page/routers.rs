@@ -14,13 +14,13 @@ use servers::health::ServerState;
 use service::admin::internal::Sees;
 use service::admin::pages::{self, HistoryQuery};
 
-use super::Recorder;
-use super::mask::Mask;
-use super::misses::report;
 use super::summed_history::add_history;
-use super::traffic::Traffic;
 use crate::admin::Admin;
+use crate::admin::mask::Mask;
+use crate::admin::misses::report;
 use crate::admin::peers::{ask_all, others, unlisted};
+use crate::admin::recorder::Recorder;
+use crate::admin::recorder::traffic::Traffic;
 use crate::admin::typed::typed;
 
 /// What a router says about itself.

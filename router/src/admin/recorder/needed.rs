@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use super::forecast::{Answer, Estimate};
+use crate::admin::forecast::{Answer, Estimate};
 
 /// A pool is large enough if it has at most this multiple of the misses that it would have with `REFERENCE`
 /// times its memory.

@@ -8,39 +8,39 @@ use service::history::Tone;
 
 /// A snapshot of the router state that matters to operators.
 #[derive(Debug, Default, Clone, PartialEq)]
-pub(super) struct Snapshot {
+pub(in crate::admin) struct Snapshot {
     /// The version number of the configuration in use.
-    pub(super) epoch: u64,
+    pub(in crate::admin) epoch: u64,
     /// Addresses of servers by pool and name.
-    pub(super) pools: Arc<BTreeMap<String, BTreeMap<String, String>>>,
+    pub(in crate::admin) pools: Arc<BTreeMap<String, BTreeMap<String, String>>>,
     /// The servers that are ejected from their rings, as pool and name.
-    pub(super) ejected: Arc<BTreeSet<(String, String)>>,
-    pub(super) servers: BTreeMap<String, ServerSnapshot>,
+    pub(in crate::admin) ejected: Arc<BTreeSet<(String, String)>>,
+    pub(in crate::admin) servers: BTreeMap<String, ServerSnapshot>,
     /// A hash of the configuration without the servers of its pools.
-    pub(super) config: u64,
-    pub(super) refused_configs: u64,
+    pub(in crate::admin) config: u64,
+    pub(in crate::admin) refused_configs: u64,
     /// The names of the servers that an operator has drained.
-    pub(super) drained: BTreeSet<String>,
+    pub(in crate::admin) drained: BTreeSet<String>,
     /// Whether keys are being moved to other servers.
-    pub(super) is_changing: bool,
+    pub(in crate::admin) is_changing: bool,
     /// The reasons why a change of servers is delayed.
-    pub(super) delays: BTreeSet<String>,
+    pub(in crate::admin) delays: BTreeSet<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
-pub(super) struct ServerSnapshot {
-    pub(super) is_down: bool,
+pub(in crate::admin) struct ServerSnapshot {
+    pub(in crate::admin) is_down: bool,
     /// How often the server was marked TKO.
-    pub(super) failures: u64,
+    pub(in crate::admin) failures: u64,
 }
 
-pub(super) const fn is_down(state: ServerState) -> bool {
+pub(in crate::admin) const fn is_down(state: ServerState) -> bool {
     matches!(state, ServerState::SoftTko | ServerState::HardTko)
 }
 
 /// Something to mark on the charts.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Event {
+pub(in crate::admin) struct Event {
     pub tone: Tone,
     pub text: String,
     pub cause: Cause,
@@ -48,7 +48,7 @@ pub(super) struct Event {
 
 /// How an event can cost hits.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Cause {
+pub(in crate::admin) enum Cause {
     None,
     /// The server with this name gets no requests from now on, got none for a moment, or gets them again.
     Down(String),
@@ -62,7 +62,7 @@ pub(super) enum Cause {
 }
 
 impl Cause {
-    pub(super) fn server(&self) -> Option<&str> {
+    pub(in crate::admin) fn server(&self) -> Option<&str> {
         match self {
             Self::Down(name) | Self::Blip(name) | Self::Up(name) => Some(name),
             Self::None | Self::Servers(_) | Self::Ejection(_) | Self::Routes => None,
@@ -83,7 +83,7 @@ impl Events {
 /// If a change affects more servers than this, its event gives their number instead of their names.
 const NAMED_MAX: usize = 3;
 
-pub(super) fn listed(names: &[&str]) -> String {
+pub(in crate::admin) fn listed(names: &[&str]) -> String {
     match names {
         [] => String::new(),
         [only] => (*only).to_owned(),
@@ -94,7 +94,7 @@ pub(super) fn listed(names: &[&str]) -> String {
 
 /// Compares two snapshots of the router's state, and returns the events to mark on the status page's charts,
 /// such as a new configuration.
-pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event> {
+pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event> {
     let mut events = Events::default();
     let has_new_servers = servers_changed(before, now, &mut events);
     if now.config != before.config {

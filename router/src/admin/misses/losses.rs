@@ -11,12 +11,12 @@ use miss_reason::internal::Tick;
 use servers::server::{Address, Server};
 use service::history::{History, MarkId, Tone};
 
+use super::events::{Cause, Event, listed};
 use super::judge::{Keys, Loss, REFILL_SECONDS};
 use super::past::LOST_SECONDS;
 use super::places::Rings;
 use super::witness::{Change, Signs};
-use crate::admin::page::events::{Cause, Event, listed};
-use crate::admin::page::mask;
+use crate::admin::mask;
 
 /// The most events that later misses can be blamed on. Each can keep a ring in memory.
 const LOSSES_MAX: usize = 32;

@@ -1,5 +1,9 @@
 //! Reads the router's counters every ten seconds for the charts, and keeps what the servers report.
 
+mod needed;
+pub(super) mod traffic;
+mod watch;
+
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,15 +25,15 @@ use super::misses::past::Past;
 use super::misses::report::{self, Explained};
 use super::misses::servers::Visit;
 use super::misses::{Explainer, News};
-use super::needed::{self, Needed, Traffic};
-use super::traffic::{self, Reading, Readings};
-use super::watch::Watcher;
-use crate::admin::overload;
+use super::overload;
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
+use needed::{Needed, Traffic};
+use traffic::{Reading, Readings};
+use watch::Watcher;
 
 /// How often the router checks whether a step of the charts has ended.
 const TICK: Duration = Duration::from_secs(1);

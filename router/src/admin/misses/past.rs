@@ -13,7 +13,7 @@ const SLACK_SECONDS: u64 = 1;
 pub(super) const LOST_SECONDS: u32 = 3600;
 
 #[derive(Debug, Default)]
-pub(in crate::admin::page) struct Past {
+pub(in crate::admin) struct Past {
     /// The first and the last time at which each server is known to have answered.
     answered: HashMap<String, (u64, u64)>,
     /// The share of the gets that missed.
@@ -21,7 +21,7 @@ pub(in crate::admin::page) struct Past {
 }
 
 impl Past {
-    pub(in crate::admin::page) fn of(history: &History) -> Self {
+    pub(in crate::admin) fn of(history: &History) -> Self {
         let mut past = Self::default();
         for (subject, points) in history.last_hour() {
             if subject.kind == Kind::All {

@@ -16,7 +16,7 @@ const LINES_MAX: usize = 10_000;
 
 /// The part of a server's `stats` that the page uses.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Figures {
+pub(in crate::admin) struct Figures {
     pub pid: u64,
     pub uptime_seconds: u64,
     /// The server's own clock, in Unix seconds.
@@ -70,7 +70,7 @@ impl Figures {
 
 /// How far a router has read the sample of a node, on the node's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Bookmark {
+pub(in crate::admin) struct Bookmark {
     /// The notes from before this time were read.
     since: Tick,
     /// The place at which an unfinished pass goes on, and when that pass began.
@@ -79,24 +79,24 @@ pub(super) struct Bookmark {
 
 impl Bookmark {
     /// Whether the whole sample was read once.
-    pub(super) fn has_read_all(&self) -> bool {
+    pub(in crate::admin) fn has_read_all(&self) -> bool {
         self.since > Tick(0)
     }
 
-    pub(super) const fn has_rest(&self) -> bool {
+    pub(in crate::admin) const fn has_rest(&self) -> bool {
         self.rest.is_some()
     }
 }
 
 /// A connection for these questions.
-pub(super) struct Line(pub(super) Connection);
+pub(in crate::admin) struct Line(pub(super) Connection);
 
 fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
 impl Line {
-    pub(super) async fn open(server: &Server, tls: &Tls, patience: Duration) -> io::Result<Self> {
+    pub(in crate::admin) async fn open(server: &Server, tls: &Tls, patience: Duration) -> io::Result<Self> {
         connection(server, tls, patience).await.map(Self)
     }
 
@@ -119,7 +119,7 @@ impl Line {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    pub(super) async fn figures(&mut self) -> io::Result<Figures> {
+    pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
         let mut figures = Figures::default();
         self.0.ask_for_lines(b"stats\r\n").await?;
         self.reply(|name, value| figures.read(name, value)).await?;
@@ -127,7 +127,7 @@ impl Line {
     }
 
     /// What a node has found at the last miss of each key.
-    pub(super) async fn findings(&mut self, hashes: &[KeyHash]) -> io::Result<Vec<Finding>> {
+    pub(in crate::admin) async fn findings(&mut self, hashes: &[KeyHash]) -> io::Result<Vec<Finding>> {
         let (mut questions, mut findings) = (String::new(), Vec::new());
         for some in hashes.chunks(HASHES_PER_LINE) {
             questions += "stats findings";
@@ -146,7 +146,7 @@ impl Line {
 
     /// Reads the next part of the notes that a node has made since `bookmark`, and passes them to `each` on the clock
     /// that shows `now`. Returns their number.
-    pub(super) async fn notes(
+    pub(in crate::admin) async fn notes(
         &mut self,
         bookmark: &mut Bookmark,
         (level, now): (u32, Tick),

@@ -8,10 +8,12 @@
 //!
 //! A round takes the misses first, and then asks for events and evidence. It thus knows all that came before them.
 
+pub(super) mod events;
 mod judge;
 mod losses;
 pub(super) mod past;
 mod places;
+mod poll;
 mod prices;
 pub(super) mod report;
 pub(super) mod servers;
@@ -30,10 +32,10 @@ use parking_lot::Mutex;
 use service::history::{History, MarkId};
 
 use self::servers::{Plan, Servers, Visit, now};
-use super::events::Event;
 use crate::counters::misses::{Miss, MissLog};
 use crate::route::tree::Config;
 use crate::shared::Shared;
+use events::Event;
 use judge::{Blame, Case};
 use losses::{Losses, Scene};
 use past::{LOST_SECONDS, Past};

@@ -2,7 +2,7 @@
 
 use miss_reason::internal::Tick;
 
-use crate::admin::page::poll::Figures;
+use super::poll::Figures;
 
 /// Tolerance for a server's start time, which is derived from whole seconds.
 const START_SLACK_SECONDS: u64 = 4;

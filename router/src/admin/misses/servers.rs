@@ -12,9 +12,9 @@ use servers::health::ServerState;
 use servers::server::{Address, Server};
 use tokio::time::timeout;
 
+use super::poll::{Bookmark, Figures, Line};
 use super::witness::{Change, Own, Sighting, Signs, Witness};
-use crate::admin::page::forecast;
-use crate::admin::page::poll::{Bookmark, Figures, Line};
+use crate::admin::forecast;
 use crate::counters::ConnectionCounters;
 use crate::shared::Shared;
 use crate::wire::reply::Kind;
@@ -51,7 +51,7 @@ pub(super) struct Plan<'p> {
 }
 
 /// The result of a visit to a server that has answered.
-pub(in crate::admin::page) struct Visit {
+pub(in crate::admin) struct Visit {
     pub figures: Figures,
     pub forecast: Option<forecast::Answer>,
     pub(super) change: Option<Change>,

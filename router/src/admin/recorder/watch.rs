@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::events::{Event, ServerSnapshot, Snapshot, between, is_down};
+use crate::admin::misses::events::{Event, ServerSnapshot, Snapshot, between, is_down};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 

@@ -10,7 +10,7 @@ use miss_reason::internal::{Causes, add_causes, sentence};
 use serde::{Deserialize, Serialize};
 use service::history::Counted;
 
-use super::misses::report;
+use crate::admin::misses::report;
 use crate::counters::hot_keys::{FOLLOW_EVERY, HotKey};
 use crate::counters::large_keys::Carried;
 use crate::counters::prefixes::ByPrefix;
@@ -21,7 +21,7 @@ const KEYS_SHOWN: usize = 20;
 
 /// A router's counters at one time.
 #[derive(Debug, Clone)]
-pub(super) struct Reading {
+pub(in crate::admin) struct Reading {
     pub at: Instant,
     pub all: Counted,
     pub prefixes: ByPrefix,
@@ -29,17 +29,17 @@ pub(super) struct Reading {
 
 /// The readings of the last minute, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Readings(VecDeque<Reading>);
+pub(in crate::admin) struct Readings(VecDeque<Reading>);
 
 impl Readings {
-    pub(super) fn add(&mut self, reading: Reading) {
+    pub(in crate::admin) fn add(&mut self, reading: Reading) {
         self.0.retain(|old| reading.at <= old.at + WINDOW);
         self.0.push_back(reading);
     }
 
     /// The traffic between the oldest reading and `now`. `reasons` has the misses per second of each prefix.
     #[expect(clippy::cast_precision_loss, reason = "rates")]
-    pub(super) fn until(
+    pub(in crate::admin) fn until(
         &self,
         now: &Reading,
         (hot_keys, large_keys): (&[HotKey], &BTreeMap<Vec<u8>, Carried>),
@@ -97,7 +97,7 @@ impl Readings {
 
 /// The traffic of one prefix or key, estimated from samples. A key's hits and misses are not counted.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Share {
+pub(in crate::admin) struct Share {
     /// The prefix or key, with escapes for bytes that cannot be printed. It is empty for all other keys.
     name: String,
     requests_per_second: f64,
@@ -134,7 +134,7 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    pub(super) fn sum(parts: &[&Self]) -> Self {
+    pub(in crate::admin) fn sum(parts: &[&Self]) -> Self {
         let sum = |of: fn(&Self) -> f64| parts.iter().fold(0.0, |sum, part| sum + of(part));
         let mut miss_causes = Causes::new();
         for part in parts {
@@ -153,13 +153,13 @@ impl Traffic {
     }
 
     /// Why reads miss, and what helps.
-    pub(super) fn sentence(&self) -> Option<String> {
+    pub(in crate::admin) fn sentence(&self) -> Option<String> {
         let gets = self.hits_per_second + self.misses_per_second;
         sentence(&self.miss_reasons, &self.miss_causes, gets)
     }
 
     /// `None` without gets.
-    pub(super) fn hit_rate(&self) -> Option<f64> {
+    pub(in crate::admin) fn hit_rate(&self) -> Option<f64> {
         let gets = self.hits_per_second + self.misses_per_second;
         (gets > 0.0).then(|| self.hits_per_second / gets)
     }

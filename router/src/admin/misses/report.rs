@@ -15,7 +15,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 const SAME_EVENT_SECONDS: u64 = 15;
 
 /// Misses by the prefix under which their keys are counted.
-pub(in crate::admin::page) type ByPrefix = BTreeMap<Box<[u8]>, ByReason>;
+pub(in crate::admin) type ByPrefix = BTreeMap<Box<[u8]>, ByReason>;
 
 /// What the rounds have found so far.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Explained {
     }
 
     /// The misses per second in the last minute.
-    pub(in crate::admin::page) fn recent(&self) -> (ByPrefix, Causes) {
+    pub(in crate::admin) fn recent(&self) -> (ByPrefix, Causes) {
         let seconds = self.recent.front().zip(self.recent.back());
         let seconds = seconds.map_or(0.0, |(first, last)| (last.0 - first.0).as_secs_f64()) + 1.0;
         let mut rates = ByPrefix::new();
@@ -62,12 +62,7 @@ impl Explained {
     }
 
     /// The answer of this router alone.
-    pub(in crate::admin::page) fn report(
-        &self,
-        history: &History,
-        now_unix: u64,
-        gets_per_second: f64,
-    ) -> Misses {
+    pub(in crate::admin) fn report(&self, history: &History, now_unix: u64, gets_per_second: f64) -> Misses {
         let events = history.marks_with_costs().map(|(mark, cost)| {
             let price = cost.map(|cost| {
                 build!(Price {
@@ -101,14 +96,14 @@ impl Explained {
     }
 }
 
-pub(in crate::admin::page) fn sum(parts: impl IntoIterator<Item = ByReason>) -> ByReason {
+pub(in crate::admin) fn sum(parts: impl IntoIterator<Item = ByReason>) -> ByReason {
     let mut sum = ByReason::default();
     parts.into_iter().for_each(|part| sum += part);
     sum
 }
 
 /// Adds the answer of another router. Of its events, only those with a price count.
-pub(in crate::admin::page) fn add(sum: &mut Misses, other: Misses) {
+pub(in crate::admin) fn add(sum: &mut Misses, other: Misses) {
     sum.per_second += other.per_second;
     sum.gets_per_second += other.gets_per_second;
     add_causes(&mut sum.causes_per_second, &other.causes_per_second, 1.0);
