@@ -1,10 +1,7 @@
 //! What a pool's record says about each server that holds copies.
 
 use serde::{Deserialize, Serialize};
-
-/// The tolerance when comparing two readings of a server's start time. Each is computed from two values in
-/// whole seconds, so they may differ slightly.
-const START_ERROR_SECONDS: u64 = 2;
+use servers::internal::{Process, is_same_start};
 
 /// Identifies a server's process and flush count, as read from its `stats`. If this value changes, the server
 /// has lost items.
@@ -20,22 +17,21 @@ pub struct Run {
 impl Run {
     /// Reads a server's `stats`. `stat` returns the value with a name.
     pub fn of<'s>(stat: impl Fn(&str) -> Option<&'s String>) -> Self {
-        let text = |name| stat(name).map_or("", String::as_str);
-        let number = |name| text(name).parse::<u64>().unwrap_or(0);
-        let started = number("time").saturating_sub(number("uptime"));
-        let (id, started) = match text("contents_id") {
+        let process = Process::of(&stat);
+        let text = |number: Option<u64>| number.map_or_else(String::new, |number| number.to_string());
+        let (pid, started) = (text(process.pid), process.started().unwrap_or(0));
+        let (id, started) = match process.contents_id {
+            Some(id) => (format!("{id}/{}", text(process.generation)), 0),
             // memcached takes both times from one counter, so its start time is exact.
-            "" if stat("libevent").is_some() => (format!("{}/{started}", text("pid")), 0),
-            "" => (text("pid").to_owned(), started),
-            id => (format!("{id}/{}", text("contents_generation")), 0),
+            None if process.is_memcached => (format!("{pid}/{started}"), 0),
+            None => (pid, started),
         };
-        let flushes = number("cmd_flush");
+        let flushes = stat("cmd_flush").and_then(|text| text.parse().ok()).unwrap_or(0);
         Self { id, started, flushes }
     }
 
     pub fn is_same(&self, other: &Self) -> bool {
-        (&self.id, self.flushes) == (&other.id, other.flushes)
-            && self.started.abs_diff(other.started) <= START_ERROR_SECONDS
+        (&self.id, self.flushes) == (&other.id, other.flushes) && is_same_start(self.started, other.started)
     }
 }
 

@@ -27,6 +27,7 @@ pub use host::clock;
 
 mod host_name;
 pub mod login;
+mod process;
 pub mod stream;
 
 pub mod tls;
@@ -49,6 +50,7 @@ pub mod proxy;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::key_list::probe::{exact_key_list, refuses_key_lists};
+    pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
 
     /// The window of the router's own work.

@@ -7,10 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-/// The tolerance when comparing server start times, which are computed from whole seconds. memcached also
-/// overstates its uptime by 2 s.
-pub(crate) const START_ERROR_SECONDS: u64 = 4;
+use servers::internal::{Process, is_same_start};
 
 /// Which program a server runs, as far as its `stats` show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,20 +86,20 @@ impl Sighting {
     /// Reads a server's identity from its `stats`. `run` is the id in its reply to `hearth hello`.
     pub(crate) fn read(stats: &Stats, run: Option<&str>) -> Option<Self> {
         let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
-        let uptime_seconds = number("uptime")?;
+        let process = Process::of(|name| stats.get(name));
+        let (uptime_seconds, is_restored) = (process.uptime_seconds?, process.is_restored);
         let identity = match Kind::of(stats) {
             Kind::Node => Identity::Node {
-                id: stats.get("contents_id")?.clone(),
-                generation: number("contents_generation")?,
+                id: process.contents_id?,
+                generation: process.generation?,
                 run: run?.to_owned(),
             },
             Kind::Memcached => Identity::Memcached {
-                pid: number("pid")?,
-                started: number("time")?.saturating_sub(uptime_seconds),
+                pid: process.pid?,
+                started: process.started()?,
             },
             Kind::Other | Kind::Silent => return None,
         };
-        let is_restored = number("contents_restored") == Some(1);
         let savers = stats.get("contents_savers").or(stats.get("contents_saved_by"));
         Some(Self {
             identity,
@@ -124,7 +121,7 @@ pub(crate) fn has_restarted(before: &Identity, now: &Identity) -> bool {
                 pid: other,
                 started: now,
             },
-        ) => pid != other || started.abs_diff(*now) > START_ERROR_SECONDS,
+        ) => pid != other || !is_same_start(*started, *now),
         _ => before != now,
     }
 }

@@ -289,14 +289,14 @@ impl<'e> Explainer<'e> {
             let (figures, now_unix) = (&visit.figures, clock::unix().as_secs());
             let is_inherited = self
                 .past
-                .has_restarted(&server.name, figures.uptime_seconds, now_unix);
+                .has_restarted(&server.name, figures.uptime_seconds(), now_unix);
             Some(losses::Report {
                 server,
                 is_inherited,
                 change: visit
                     .change
                     .or(is_inherited.then(|| witness::restarted(figures)))?,
-                uptime_seconds: visit.figures.uptime_seconds,
+                uptime_seconds: visit.figures.uptime_seconds(),
                 before: visit.before,
                 is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.before.1),
             })
@@ -339,7 +339,7 @@ impl<'e> Explainer<'e> {
             losses: &self.losses.all,
         };
         let (reason, blame) = case.judge();
-        let is_young = |visit: &Visit| visit.figures.uptime_seconds < LOST_SECONDS.into();
+        let is_young = |visit: &Visit| visit.figures.uptime_seconds() < LOST_SECONDS.into();
         let young = (reason == Reason::Compulsory && answered().any(is_young)).then_some(Cause::YoungServer);
         (reason, case.cause(reason).or(young), blame)
     }

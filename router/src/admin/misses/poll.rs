@@ -1,10 +1,12 @@
 //! Asks one server for its statistics, and a `cache-node` also for what its sample of keys knows.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io;
 use std::time::Duration;
 
 use miss_reason::internal::{Finding, KeyHash, Note, Tick};
+use servers::internal::Process;
 use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
@@ -17,13 +19,7 @@ const LINES_MAX: usize = 10_000;
 /// The part of a server's `stats` that the page uses.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::admin) struct Figures {
-    pub pid: u64,
-    pub uptime_seconds: u64,
-    /// The server's own clock, in Unix seconds.
-    pub time: u64,
-    /// Names the items of a `cache-node`. It changes when the node starts empty.
-    pub contents_id: Option<String>,
-    pub is_restored: bool,
+    pub process: Process,
     /// The level of the sample of keys, if the server has one.
     pub sample_level: Option<u32>,
     pub gets: u64,
@@ -41,30 +37,40 @@ pub(in crate::admin) struct Figures {
 }
 
 impl Figures {
-    fn read(&mut self, name: &str, value: &str) {
-        let number = || value.parse::<u64>().unwrap_or_default();
-        match name {
-            "pid" => self.pid = number(),
-            "uptime" => self.uptime_seconds = number(),
-            "time" => self.time = number(),
-            "contents_id" => self.contents_id = Some(value.to_owned()),
-            "contents_restored" => self.is_restored = number() == 1,
-            "hearth_sample_level" => self.sample_level = value.parse().ok(),
-            "cmd_get" => self.gets = number(),
-            "get_misses" => self.misses = number(),
-            "cmd_set" => self.stores = number(),
-            "delete_hits" => self.deletes = number(),
-            "cmd_flush" => self.flushes = number(),
-            "evictions" => self.evictions = number(),
-            "get_expired" | "expired_unfetched" | "reclaimed" | "crawler_reclaimed" => {
-                self.expirations = self.expirations.saturating_add(number());
-            }
-            "curr_items" => self.items = number(),
+    fn of(stats: &HashMap<String, String>) -> Self {
+        let number = |name: &str| {
+            stats
+                .get(name)
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0_u64)
+        };
+        let expirations = [
+            "get_expired",
+            "expired_unfetched",
+            "reclaimed",
+            "crawler_reclaimed",
+        ];
+        Self {
+            process: Process::of(|name| stats.get(name)),
+            sample_level: stats
+                .get("hearth_sample_level")
+                .and_then(|text| text.parse().ok()),
+            gets: number("cmd_get"),
+            misses: number("get_misses"),
+            stores: number("cmd_set"),
+            deletes: number("delete_hits"),
+            flushes: number("cmd_flush"),
+            evictions: number("evictions"),
+            expirations: expirations.into_iter().map(number).fold(0, u64::saturating_add),
+            items: number("curr_items"),
             // A `cache-node` also reports the memory that its own page shows, with the index and free room in segments.
-            "bytes" | "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
-            "limit_maxbytes" => self.limit_bytes = number(),
-            _ => {}
+            used_bytes: number("bytes").max(number("total_malloced")),
+            limit_bytes: number("limit_maxbytes"),
         }
+    }
+
+    pub(in crate::admin) fn uptime_seconds(&self) -> u64 {
+        self.process.uptime_seconds.unwrap_or(0)
     }
 }
 
@@ -120,10 +126,11 @@ impl Line {
     }
 
     pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
-        let mut figures = Figures::default();
+        let mut stats = HashMap::new();
         self.0.ask_for_lines(b"stats\r\n").await?;
-        self.reply(|name, value| figures.read(name, value)).await?;
-        Ok(figures)
+        self.reply(|name, value| drop(stats.insert(name.to_owned(), value.to_owned())))
+            .await?;
+        Ok(Figures::of(&stats))
     }
 
     /// What a node has found at the last miss of each key.

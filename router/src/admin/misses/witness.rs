@@ -4,8 +4,6 @@ use miss_reason::internal::Tick;
 
 use super::poll::Figures;
 
-/// Tolerance for a server's start time, which is derived from whole seconds.
-const START_SLACK_SECONDS: u64 = 4;
 /// The stores or deletes per second that the routers' own items can cause.
 const OWN_ITEMS_PER_SECOND: u64 = 3;
 /// How long another client's last store leaves this router's notes in doubt.
@@ -83,21 +81,11 @@ pub(super) struct Witness {
     pub signs: Signs,
 }
 
-fn restart(old: &Figures, new: &Figures) -> Option<Change> {
-    let started = |figures: &Figures| figures.time.saturating_sub(figures.uptime_seconds);
-    let has_new_start = started(old).abs_diff(started(new)) > START_SLACK_SECONDS;
-    let is_younger = new.uptime_seconds < old.uptime_seconds;
-    if old.pid == new.pid && old.contents_id == new.contents_id && !is_younger && !has_new_start {
-        return None;
-    }
-    Some(restarted(new))
-}
-
 /// How a server has come back from a restart.
 pub(super) fn restarted(new: &Figures) -> Change {
     // A warm restart of memcached keeps its uptime. Its items are then more than it has stored.
-    let has_items = match new.contents_id {
-        Some(_) => new.is_restored,
+    let has_items = match new.process.contents_id {
+        Some(_) => new.process.is_restored,
         None => new.items > new.stores,
     };
     if has_items {
@@ -122,7 +110,8 @@ impl Witness {
             signs.had_items = now.filter(|_| has_unseen && !new.is_busy);
             return None;
         };
-        let restart = restart(&last.figures, &new.figures);
+        let has_restarted = new.figures.process.has_restarted_since(&last.figures.process);
+        let restart = has_restarted.then(|| restarted(&new.figures));
         // A restart or `stats reset` lets a counter begin again.
         let gained = |of: fn(&Figures) -> u64| {
             let gained = of(&new.figures).checked_sub(of(&last.figures));
@@ -162,8 +151,9 @@ mod tests {
             at: Tick::START,
             ..Sighting::default()
         };
-        (sighting.figures.time, sighting.figures.uptime_seconds) = (1000, 100);
-        (sighting.figures.flushes, sighting.figures.pid) = (7, 1);
+        let process = &mut sighting.figures.process;
+        (process.pid, process.time, process.uptime_seconds) = (Some(1), Some(1000), Some(100));
+        sighting.figures.flushes = 7;
         let mut witness = Witness::default();
         assert_eq!(witness.observe(sighting.clone()), None);
         (sighting.at, sighting.figures.stores) = (Tick::START.plus(1), 1000);
@@ -182,10 +172,10 @@ mod tests {
         assert_eq!(change(|figures| figures.flushes = 0), None);
         assert_eq!(change(|figures| figures.flushes = 8), Some(Change::Flushed));
         assert_eq!(
-            change(|figures| figures.uptime_seconds = 99),
+            change(|figures| figures.process.uptime_seconds = Some(99)),
             Some(Change::RestartedEmpty)
         );
-        let warm = change(|figures| (figures.pid, figures.items) = (2, 5000));
+        let warm = change(|figures| (figures.process.pid, figures.items) = (Some(2), 5000));
         assert_eq!(warm, Some(Change::RestartedWithItems));
     }
 

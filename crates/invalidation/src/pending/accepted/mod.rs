@@ -13,8 +13,9 @@
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
+use servers::internal::{START_ERROR_SECONDS, is_same_start};
 
-use crate::pending::contents::{Identity, START_ERROR_SECONDS, Sighting, has_restarted};
+use crate::pending::contents::{Identity, Sighting, has_restarted};
 
 /// How many earlier origins of items an entry remembers.
 const EARLIER_MAX: usize = 3;
@@ -127,7 +128,7 @@ impl Accepted {
                 now > generation && (seen.savers.contains(run) || is_list_cut && !self.has_forked)
             }
             (Identity::Memcached { started, .. }, Identity::Memcached { started: now, .. }) => {
-                started.abs_diff(*now) <= START_ERROR_SECONDS || began_empty_since
+                is_same_start(*started, *now) || began_empty_since
             }
             (_, Identity::Memcached { .. }) => began_empty_since,
             (_, Identity::Node { .. }) => {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use admin_api::misses::Misses;
+use servers::internal::Process;
 
 use super::reports::{Known, Report};
 use crate::measure::causes::{Clue, Kind, Notice, Sightings};
@@ -38,10 +39,10 @@ struct Outage {
 }
 
 /// The last answer to `stats`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Counters {
     at: f64,
-    uptime: u64,
+    process: Process,
     flushes: u64,
     evictions: u64,
     /// Whether the sum of evictions has fallen, because a server behind the router is missing from it.
@@ -245,19 +246,19 @@ impl Diary {
     pub(super) fn stats(&mut self, server: Option<&str>, stats: &Stats, now: f64) {
         let number = |name: &str| stats.get(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let name = server.unwrap_or_default();
-        let before = self.counters.get(name).copied();
+        let before = self.counters.remove(name);
         let evictions = number("evictions");
-        let has_fallen = |before: Counters| {
+        let has_fallen = |before: &Counters| {
             evictions < before.evictions || (before.has_fallen && evictions == before.evictions)
         };
         let counters = Counters {
             at: now,
-            uptime: number("uptime"),
+            process: Process::of(|name| stats.get(name)),
             flushes: number("cmd_flush"),
             evictions,
-            has_fallen: server.is_none() && before.is_some_and(has_fallen),
+            has_fallen: server.is_none() && before.as_ref().is_some_and(has_fallen),
         };
-        self.counters.insert(name.to_owned(), counters);
+        self.counters.insert(name.to_owned(), counters.clone());
         let Some(before) = before else {
             return;
         };
@@ -268,9 +269,8 @@ impl Diary {
         if counters.flushes > before.flushes {
             self.report(Report::flush(server, now), now, lead);
         }
-        // Servers count their uptime in whole seconds.
         if let Some(server) = server
-            && (counters.uptime as f64) < before.uptime as f64 + now - before.at - 2.5
+            && counters.process.has_restarted_since(&before.process)
         {
             self.report(Report::restart(server, now), now, lead);
         }
