@@ -43,8 +43,38 @@ pub struct Event {
     pub times: u32,
     /// `None` for an event that cannot remove items.
     pub price: Option<Price>,
+    /// What an event with a price has hit. Earlier releases do not say, and a router's restart forgets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub about: Option<About>,
     #[serde(flatten)]
     pub more: crate::More,
+}
+
+impl Event {
+    /// Whether both say the same, apart from their times and costs. Two routers may use other words for that.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        let kind = |event: &Self| event.price.as_ref().map(|price| price.kind);
+        match (&self.about, &other.about) {
+            (Some(own), Some(theirs)) => own == theirs && kind(self) == kind(other),
+            _ => self.text == other.text,
+        }
+    }
+}
+
+/// What an event has hit. With none of this, it is the whole cache.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct About {
+    /// The names of the servers of an outage, a restart or a flush, in order.
+    pub servers: Vec<String>,
+    /// The pool whose keys have moved.
+    pub pool: Option<String>,
+    /// The patterns of deleted keys, such as `user:*`. They are masked like other keys.
+    pub keys: Vec<String>,
+    /// Whether a router has emptied the server, which has not restarted.
+    pub is_emptied: bool,
 }
 
 /// What an event has cost so far.

@@ -190,6 +190,11 @@ impl History {
         self.marks.iter().zip(self.costs.iter().map(Option::as_ref))
     }
 
+    /// The names of the events, oldest first.
+    pub fn mark_ids(&self) -> impl Iterator<Item = MarkId> {
+        (self.dropped_marks..).map(MarkId).take(self.marks.len())
+    }
+
     /// The events, oldest first.
     #[must_use]
     pub fn marks(&self) -> &VecDeque<Mark> {

@@ -28,7 +28,7 @@ impl Mask<'_> {
         self.each(rows, field, |key| Some(self.kind(&key_text::read(key)) + HIDDEN));
     }
 
-    /// Masks the prefixes in the texts of events, unless they are whole kinds of keys.
+    /// Masks the prefixes in events, unless they are whole kinds of keys.
     pub(super) fn events(&self, events: &mut Value) {
         let masked = |pattern: &str| {
             let start = pattern.split('*').next().unwrap_or_default();
@@ -38,6 +38,14 @@ impl Mask<'_> {
                 false => kind + HIDDEN,
             }
         };
+        let rows = events.as_array_mut().filter(|_| self.0 == Sees::MaskedKeys);
+        let keys = rows
+            .into_iter()
+            .flatten()
+            .filter_map(|event| event.pointer_mut("/about/keys")?.as_array_mut());
+        for pattern in keys.flatten() {
+            *pattern = masked(pattern.as_str().unwrap_or_default()).into();
+        }
         self.each(events, "text", |text| {
             // A long text has lost its end.
             let patterns = text.strip_prefix(DELETED.0)?.trim_end_matches(DELETED.1);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::misses::{Event, EventKind, Misses};
+use admin_api::build;
+use admin_api::misses::{About, Event, EventKind, Misses};
 
 use crate::measure::causes::Kind;
 
@@ -60,22 +61,18 @@ impl Report {
 
     /// `None` for an event that costs nothing, or that the run sees sooner by itself.
     fn of_router(event: &Event, noticed: f64) -> Option<Self> {
-        let text = event.text.replace(char::is_control, " ");
-        let named = |list: &str| {
-            let names = list.split(' ').filter(|word| *word != "and");
-            Some(names.map(|name| name.trim_end_matches(',').to_owned()).collect())
-        };
-        let flushed = text
-            .strip_prefix("A client emptied ")
-            .and_then(|rest| rest.strip_suffix(" (flush_all)"))
-            .or(text.strip_suffix(" was emptied"));
-        let (kind, servers, has_words) = match (event.price.as_ref()?.kind, flushed) {
-            (EventKind::Flush, Some("all servers")) => (Kind::Flush, None, false),
-            (EventKind::Flush | EventKind::Restart, Some(list)) if !list.ends_with(" servers") => {
-                (Kind::Flush, named(list), false)
-            }
-            (EventKind::Flush, _) => (Kind::Flush, None, true),
-            (EventKind::Restart, _) => (Kind::Restart, text.split(' ').next().and_then(named), true),
+        let (text, kind) = (
+            event.text.replace(char::is_control, " "),
+            event.price.as_ref()?.kind,
+        );
+        let about = event.about.clone().or_else(|| about_in_words(kind, &text));
+        let names = about.iter().flat_map(|about| &about.servers);
+        let servers = BTreeSet::from_iter(names.map(|name| name.replace(char::is_control, " ")));
+        let servers = Some(servers).filter(|servers| !servers.is_empty());
+        let (kind, servers, has_words) = match (kind, about) {
+            (EventKind::Flush, about) => (Kind::Flush, servers, about.is_none()),
+            (EventKind::Restart, Some(about)) if about.is_emptied => (Kind::Flush, servers, false),
+            (EventKind::Restart, _) => (Kind::Restart, servers, true),
             (EventKind::DeleteByPrefix, _) => (Kind::DeleteByPrefix, None, true),
             (EventKind::ColdChange | EventKind::Ejection | EventKind::Configuration, _) => {
                 (Kind::Change, None, true)
@@ -141,6 +138,26 @@ impl Report {
     }
 }
 
+/// What a flush or a restart has hit, from the text of a router that does not say so. `None` if that gives no names.
+fn about_in_words(kind: EventKind, text: &str) -> Option<About> {
+    let emptied = text.strip_suffix(" was emptied");
+    let list = match kind {
+        EventKind::Flush => text
+            .strip_prefix("A client emptied ")?
+            .strip_suffix(" (flush_all)")?,
+        EventKind::Restart => emptied.or(text.split(' ').next())?,
+        _ => return None,
+    };
+    if list.ends_with(" servers") {
+        return (list == "all servers").then(About::default);
+    }
+    let names = list.split(' ').filter(|word| *word != "and");
+    Some(build!(About {
+        servers: names.map(|name| name.trim_end_matches(',').to_owned()).collect(),
+        is_emptied: emptied.is_some(),
+    }))
+}
+
 /// The routers' events that the run has read. An event is missing from an answer while its router does not answer.
 #[derive(Debug, Default)]
 pub(super) struct Known(Option<Vec<Event>>);
@@ -156,7 +173,7 @@ impl Known {
         let (mut unmatched, mut news) = (Vec::from_iter(0..known.len()), Vec::new());
         for event in events {
             let is_same =
-                |old: &Event| old.at.abs_diff(event.at) <= CLOCK_SLACK_SECONDS && old.text == event.text;
+                |old: &Event| old.at.abs_diff(event.at) <= CLOCK_SLACK_SECONDS && old.is_like(event);
             // An entry that stands for several events has the time of the first.
             let age_seconds = match unmatched.iter().position(|place| is_same(&known[*place])) {
                 Some(found) => {
@@ -188,5 +205,42 @@ fn clause(text: String) -> String {
             crate::text::lower_first(&text)
         }
         _ => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::Report;
+
+    #[test]
+    fn an_event_is_read_from_its_fields_or_else_from_the_words_of_an_earlier_release() {
+        let read = |event: Value| {
+            let report = Report::of_router(&from_value(event).unwrap(), 0.0).unwrap();
+            (report.kind, report.servers)
+        };
+        for (kind, about, text) in [
+            ("flush", json!({}), "A client emptied all servers (flush_all)"),
+            (
+                "flush",
+                json!({"servers": ["a", "b"]}),
+                "A client emptied a and b (flush_all)",
+            ),
+            (
+                "restart",
+                json!({"servers": ["b"], "is_emptied": true}),
+                "b was emptied",
+            ),
+            ("restart", json!({"servers": ["b"]}), "b restarted empty"),
+        ] {
+            let typed = read(json!({"text": "Other words", "price": {"kind": kind}, "about": about}));
+            assert_eq!(
+                typed,
+                read(json!({"text": text, "price": {"kind": kind}})),
+                "{text}"
+            );
+            assert_eq!(typed.1.is_some(), about != json!({}), "{text}");
+        }
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use admin_api::key_text;
-use admin_api::misses::EventKind;
+use admin_api::misses::{About, EventKind};
+use admin_api::{build, key_text};
 use invalidation::Pattern;
 use miss_reason::Reason;
 use miss_reason::internal::Tick;
@@ -39,21 +39,21 @@ pub(super) struct Scene<'s> {
     /// The signs of all servers together, from before this round.
     pub signs: Signs,
     /// The events that were marked with a cost.
-    pub opened: Vec<(MarkId, EventKind)>,
+    pub opened: Vec<(MarkId, EventKind, About)>,
 }
 
 impl Scene<'_> {
     /// Marks an event that happened at `at`.
-    fn mark(&mut self, at: Tick, tone: Tone, text: String, kind: EventKind) -> MarkId {
+    fn mark(&mut self, at: Tick, tone: Tone, text: String, (kind, about): (EventKind, About)) -> MarkId {
         let ago = self.now.0.saturating_sub(at.0) / Tick::PER_SECOND;
         let unix = self.now_unix.saturating_sub(ago.into());
         let mark = self.history.mark_with_cost(unix, tone, text, kind.name());
-        self.opened.push((mark, kind));
+        self.opened.push((mark, kind, about));
         mark
     }
 
     /// Marks a restart from before the router's start, unless its last run has done that.
-    fn mark_earlier_restart(&mut self, seconds_ago: u32, tone: Tone, text: String) -> MarkId {
+    fn mark_earlier_restart(&mut self, seconds_ago: u32, tone: Tone, text: String, about: About) -> MarkId {
         let (unix, kind) = (
             self.now_unix.saturating_sub(seconds_ago.into()),
             EventKind::Restart,
@@ -62,7 +62,7 @@ impl Scene<'_> {
             .history
             .find_mark(&text, unix.saturating_sub(SAME_RESTART_SECONDS));
         let mark = known.unwrap_or_else(|| self.history.mark_with_cost(unix, tone, text, kind.name()));
-        self.opened.push((mark, kind));
+        self.opened.push((mark, kind, about));
         mark
     }
 
@@ -70,6 +70,18 @@ impl Scene<'_> {
         let server = self.servers.iter().find(|server| server.name == name);
         server.map(|server| &server.address)
     }
+}
+
+fn about_servers(names: &[&str]) -> About {
+    let mut servers = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
+    servers.sort();
+    build!(About { servers })
+}
+
+fn about_pool(pool: &str) -> About {
+    build!(About {
+        pool: Some(pool.to_owned())
+    })
 }
 
 /// What a server's statistics have shown in this round.
@@ -159,18 +171,16 @@ impl Losses {
         });
         let mut moved = BTreeMap::from_iter(moved);
         let is_warm = |pool: &str| warm.get(pool) == Some(&true);
-        let kind = |pool: &str| {
-            if is_warm(pool) {
-                EventKind::WarmChange
-            } else {
-                EventKind::ColdChange
-            }
+        let kind = |pool: &str| match is_warm(pool) {
+            true => (EventKind::WarmChange, about_pool(pool)),
+            false => (EventKind::ColdChange, about_pool(pool)),
         };
         for Event { tone, text, cause } in events {
             let server = cause.server().and_then(|name| scene.address(name)).cloned();
             match (cause, server) {
                 (cause @ (Cause::Down(_) | Cause::Blip(_)), Some(server)) => {
-                    let mark = scene.mark(now, tone, text, EventKind::Outage);
+                    let about = about_servers(cause.server().as_slice());
+                    let mark = scene.mark(now, tone, text, (EventKind::Outage, about));
                     self.outages.insert(
                         server.clone(),
                         Outage {
@@ -188,7 +198,7 @@ impl Losses {
                     self.end_outage(scene, &server);
                 }
                 (Cause::Ejection(pool), _) if moved.contains_key(&pool) => {
-                    let mark = scene.mark(now, tone, text, EventKind::Ejection);
+                    let mark = scene.mark(now, tone, text, (EventKind::Ejection, about_pool(&pool)));
                     let keys = moved.remove(&pool).expect("it is there");
                     self.add(mark, now, keys, Reason::Remapped, scene.signs);
                 }
@@ -212,7 +222,7 @@ impl Losses {
                     (loss.is_certain, loss.could_be_warm) = (is_certain, is_certain && !is_any_down);
                 }
                 (Cause::Routes, _) => {
-                    let mark = scene.mark(now, tone, text, EventKind::Configuration);
+                    let mark = scene.mark(now, tone, text, (EventKind::Configuration, About::default()));
                     self.add(mark, now, Keys::All, Reason::Remapped, scene.signs)
                         .is_certain = false;
                 }
@@ -271,7 +281,7 @@ impl Losses {
             at,
             Tone::Warn,
             "A client emptied all servers (flush_all)".to_owned(),
-            EventKind::Flush,
+            (EventKind::Flush, About::default()),
         );
         self.add(mark, at, Keys::All, Reason::Invalidated, scene.signs);
     }
@@ -295,7 +305,8 @@ impl Losses {
                 .iter()
                 .map(|one| Vec::from_iter(one.0.iter().map(written)).join("*")),
         );
-        let mark = scene.mark(at, Tone::Warn, mask::deleted(&shown), EventKind::DeleteByPrefix);
+        let (text, about) = (mask::deleted(&shown), build!(About { keys: shown }));
+        let mark = scene.mark(at, Tone::Warn, text, (EventKind::DeleteByPrefix, about));
         self.add(
             mark,
             at,
@@ -334,12 +345,14 @@ impl Losses {
             let at = at.max(report.before.1.unwrap_or_default());
             let is_certain = report.change != Change::RestartedWithItems;
             let (tone, mut signs) = (if is_certain { Tone::Warn } else { Tone::Plain }, report.before.0);
+            let mut about = about_servers(&[name]);
+            about.is_emptied = report.change == Change::Flushed;
             let mark = match report.is_inherited {
                 true => {
                     signs.had_items = Some(scene.now);
-                    scene.mark_earlier_restart(ago, tone, text)
+                    scene.mark_earlier_restart(ago, tone, text, about)
                 }
-                false => scene.mark(at, tone, text, EventKind::Restart),
+                false => scene.mark(at, tone, text, (EventKind::Restart, about)),
             };
             let keys = self.keys_of(scene, &[report]);
             let loss = self.add(mark, at, keys, Reason::NodeCold, signs);
@@ -353,7 +366,12 @@ impl Losses {
             _ => {
                 let names = Vec::from_iter(flushed.iter().map(|report| report.server.name.as_str()));
                 let text = format!("A client emptied {} (flush_all)", listed(&names));
-                let mark = scene.mark(scene.now, Tone::Warn, text, EventKind::Flush);
+                let mark = scene.mark(
+                    scene.now,
+                    Tone::Warn,
+                    text,
+                    (EventKind::Flush, about_servers(&names)),
+                );
                 let keys = self.keys_of(scene, &flushed);
                 self.add(mark, scene.now, keys, Reason::Invalidated, scene.signs);
             }

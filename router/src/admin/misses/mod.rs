@@ -275,10 +275,12 @@ impl<'e> Explainer<'e> {
             opened: Vec::new(),
         };
         work(&mut self.losses, &mut scene);
-        for (mark, kind) in scene.opened {
+        for (mark, kind, about) in scene.opened {
             self.prices.open(mark, scene.now);
             self.log.expect_losses(scene.now);
-            self.explained.lock().events.entry(kind).or_default().0 += 1;
+            self.explained
+                .lock()
+                .add_event(scene.history, (mark, kind, about));
         }
     }
 

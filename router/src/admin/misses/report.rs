@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use admin_api::build;
-use admin_api::misses::{Event, EventKind, Misses, Price};
+use admin_api::misses::{About, Event, EventKind, Misses, Price};
 use miss_reason::internal::{Cause, Causes, Tally, add_causes, sentence};
 use miss_reason::{ByReason, Reason};
 use serde_json::json;
-use service::history::History;
+use service::history::{History, MarkId};
 
 const WINDOW: Duration = Duration::from_secs(60);
 /// Two routers notice the same event within this many seconds. An idle router asks its servers every ten.
@@ -27,9 +27,18 @@ pub(crate) struct Explained {
     pub(super) is_server_down: bool,
     /// The events since the start, and the hits that they have cost.
     pub events: BTreeMap<EventKind, (u64, u64)>,
+    /// What each of them has hit, while the history has it.
+    about: BTreeMap<MarkId, About>,
 }
 
 impl Explained {
+    pub(super) fn add_event(&mut self, history: &History, (mark, kind, about): (MarkId, EventKind, About)) {
+        self.events.entry(kind).or_default().0 += 1;
+        self.about.insert(mark, about);
+        let oldest = history.mark_ids().next();
+        self.about.retain(|mark, _| Some(*mark) >= oldest);
+    }
+
     pub(super) fn add_round(&mut self, now: Instant, misses: ByPrefix, causes: Causes) {
         self.recent.retain(|(at, ..)| now < *at + WINDOW);
         self.recent.push_back((now, misses, causes));
@@ -63,22 +72,26 @@ impl Explained {
 
     /// The answer of this router alone.
     pub(in crate::admin) fn report(&self, history: &History, now_unix: u64, gets_per_second: f64) -> Misses {
-        let events = history.marks_with_costs().map(|(mark, cost)| {
-            let price = cost.map(|cost| {
-                build!(Price {
-                    kind: EventKind::named(cost.kind()),
-                    hits_lost: cost.hits_lost,
-                    normal_after_seconds: cost.normal_after_seconds.map(u64::from),
+        let events = history
+            .mark_ids()
+            .zip(history.marks_with_costs())
+            .map(|(id, (mark, cost))| {
+                let price = cost.map(|cost| {
+                    build!(Price {
+                        kind: EventKind::named(cost.kind()),
+                        hits_lost: cost.hits_lost,
+                        normal_after_seconds: cost.normal_after_seconds.map(u64::from),
+                    })
+                });
+                build!(Event {
+                    at: mark.at,
+                    text: mark.text.clone(),
+                    times: mark.times,
+                    price,
+                    about: self.about.get(&id).cloned(),
+                    more: admin_api::more! {"tone": json!(mark.tone)},
                 })
             });
-            build!(Event {
-                at: mark.at,
-                text: mark.text.clone(),
-                times: mark.times,
-                price,
-                more: admin_api::more! {"tone": json!(mark.tone)},
-            })
-        });
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|event| event.at);
         let (by_prefix, causes_per_second) = self.recent();
@@ -121,7 +134,7 @@ pub(in crate::admin) fn add(sum: &mut Misses, other: Misses) {
         let same = unmatched
             .iter()
             .copied()
-            .filter(|place| sum.events[*place].text == event.text);
+            .filter(|place| sum.events[*place].is_like(&event));
         let Some(place) = same
             .filter(|place| apart(place) <= SAME_EVENT_SECONDS)
             .min_by_key(apart)
@@ -226,5 +239,23 @@ mod tests {
             "b restarted empty: about 1,230,000 hits lost so far",
         ];
         assert_eq!(Vec::from_iter(texts), expected);
+    }
+
+    #[test]
+    fn routers_merge_events_by_what_they_have_hit_and_not_by_their_words() {
+        let count = |own: (&str, &str), theirs: (&str, &str)| {
+            let [mut sum, other] = [own, theirs].map(|(text, server)| {
+                let event =
+                    json!({"text": text, "price": {"kind": "outage"}, "about": {"servers": [server]}});
+                from_value::<Misses>(json!({"events": [event]})).unwrap()
+            });
+            add(&mut sum, other);
+            sum.events.len()
+        };
+        assert_eq!(
+            count(("b does not answer", "b"), ("b did not answer for a moment", "b")),
+            1
+        );
+        assert_eq!(count(("the same words", "a"), ("the same words", "b")), 2);
     }
 }
