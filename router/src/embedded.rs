@@ -2,24 +2,20 @@
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
-use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use config_file::twemproxy;
-use coordination::etcd::Login;
-use service::admin::Token;
 use service::mistake;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::args::{Options, log};
-use crate::database::{Database, sample};
+use crate::args::{CommandLine, Options, log};
+use crate::database::sample;
 use crate::net::inherited;
-use crate::route::pool::checked::PoolView;
-use crate::route::tree::Config;
 use crate::startup;
 use crate::startup::running::{Running, Signals};
+use crate::tools::check_config;
 
 /// A running router. Dropping the handle stops it. [`Handle::shutdown`] first answers the open requests.
 pub struct Handle {
@@ -60,7 +56,7 @@ impl Handle {
 /// # Errors
 /// A bad configuration, or an address that cannot be listened on.
 pub fn start(options: Options) -> anyhow::Result<Handle> {
-    let running = startup::start(options, Signals::Ignore)?;
+    let running = startup::start(options.into(), Signals::Ignore)?;
     Ok(Handle { running })
 }
 
@@ -73,8 +69,8 @@ where
     I: IntoIterator<Item = T>,
     T: Into<OsString> + Clone,
 {
-    let mut options = match Options::read(args) {
-        Ok(options) => options,
+    let mut line = match CommandLine::read(args.into_iter().map(Into::into)) {
+        Ok(line) => line,
         Err(error) => {
             use clap::error::ErrorKind::{DisplayHelp, DisplayVersion};
             if matches!(error.kind(), DisplayHelp | DisplayVersion) {
@@ -88,20 +84,30 @@ where
             return ExitCode::from(BAD_CONFIG);
         }
     };
-    if let Some(output) = one_shot_output(&options) {
-        return match output {
-            Ok(text) => answer(&text),
+    if let Some(output) = one_shot_output(&line.options) {
+        return output.map_or_else(|why| refuse(&why), |text| answer(&text));
+    }
+    if line.options.check_config {
+        return match check_config::check(&line.options) {
+            Ok(checked) if line.is_strict && !checked.unkept.is_empty() => {
+                eprintln!(
+                    "router: --strict: these routes and options are not {}",
+                    checked.unkept.join(" and not ")
+                );
+                ExitCode::FAILURE
+            }
+            Ok(checked) => answer(&checked.text),
             Err(why) => refuse(&why),
         };
     }
     if let Err(why) = log_to_stderr() {
         return refuse(&why);
     }
-    if options.inherited_sockets().is_empty() {
+    if line.options.inherited_sockets().is_empty() {
         let systemds = inherited::systemds(std::process::id(), |name| std::env::var(name).ok());
-        options.listen_sock_fd.extend(systemds);
+        line.options.listen_sock_fd.extend(systemds);
     }
-    match startup::start(options, Signals::Obey) {
+    match startup::start(line, Signals::Obey) {
         Ok(mut running) => {
             let mut ready = "ready".to_owned();
             if let Some(tcp) = running.addr {
@@ -170,109 +176,10 @@ fn one_shot_output(options: &Options) -> Option<Result<String, String>> {
             text
         }));
     }
-    if let Some([table, row]) = options.row_keys.as_deref() {
-        return Some(sample::keys(options.invalidation_rules.as_deref(), table, row));
-    }
-    let checked = || {
-        check_places(options)?;
-        let config = configuration(options)?;
-        eprint!("{}", config.promises());
-        for region in &config.regions {
-            eprintln!(
-                "router: pool {} has the routers of another region, and gets a queue of deletes",
-                region.pool
-            );
-        }
-        let ignored = config.ignored.iter().map(|what| format!("ignored: {what}\n"));
-        let advice = config.advice.iter().map(|what| format!("advice: {what}\n"));
-        Ok(ignored
-            .chain(["config ok\n".to_owned(), cold(&config)])
-            .chain(advice)
-            .collect())
+    let [table, row] = options.row_keys.as_deref()? else {
+        return None;
     };
-    options.check_config.then(checked)
-}
-
-/// Checks the files, addresses and folders that startup needs, without disturbing a running router.
-fn check_places(options: &Options) -> Result<(), String> {
-    for (flag, file) in [
-        ("--admin-token", &options.admin_token),
-        ("--cluster-key", &options.cluster_key),
-    ] {
-        if let Some(file) = file {
-            Token::new(file).map_err(|error| format!("{flag}: {error}"))?;
-        }
-    }
-    Database::new(options, None, Default::default()).map_err(|error| error.to_string())?;
-    if let Some(file) = &options.coordinator_login {
-        Login::read(file).map_err(|error| {
-            format!(
-                "--coordinator-login {}: {error}",
-                service::secret_file::name(file)
-            )
-        })?;
-    }
-    // Bind any free port, because a running router may hold the configured one.
-    let listens = |flag: &str, host: &str| {
-        let bare = host.trim_matches(['[', ']']);
-        let bound = match bare.parse::<std::net::IpAddr>() {
-            Ok(ip) => service::listen::or_ipv4((ip, 0).into(), TcpListener::bind),
-            Err(_a_name) => TcpListener::bind((bare, 0)),
-        };
-        let advice = |error: std::io::Error| {
-            let more = service::listening_advice(&error);
-            format!("{flag}: cannot listen on {host}: {error}{more}")
-        };
-        bound.map(drop).map_err(advice)
-    };
-    listens("--listen", &options.listen.to_string())?;
-    if let Some((host, _)) = options.admin.as_deref().and_then(|admin| admin.rsplit_once(':')) {
-        listens("--admin", host)?;
-    }
-    let folders = [
-        ("--state", options.spool.as_deref()),
-        (
-            "--unix-socket",
-            options.unix_socket.as_deref().and_then(Path::parent),
-        ),
-    ];
-    for (flag, folder) in folders {
-        // A missing folder will be created, so check its nearest existing ancestor.
-        let there = folder.and_then(|folder| folder.ancestors().find(|folder| folder.exists()));
-        if let Some(there) = there {
-            writable(there).map_err(|error| format!("{flag}: {}: {error}", there.display()))?;
-        }
-    }
-    Ok(())
-}
-
-/// Checks that `folder` is writable by creating and removing a file.
-fn writable(folder: &Path) -> std::io::Result<()> {
-    let probe = folder.join(format!(".check-config-{}", std::process::id()));
-    std::fs::File::create(&probe)?;
-    std::fs::remove_file(&probe)
-}
-
-/// Returns a warning line for each pool in which a change of servers causes misses.
-fn cold(config: &Config) -> String {
-    let hashed = config
-        .pools
-        .iter()
-        .filter(|view| view.hashed.is_some() || view.is_replicated());
-    let cold = hashed.filter(|view| view.ring().is_none() || !config.is_alone(view));
-    let line = |view: &PoolView| {
-        let why = "its keys are placed in more than one way";
-        let also = if view.copies() > 1 {
-            " and its copies are not refilled"
-        } else {
-            ""
-        };
-        format!(
-            "pool {}: a change of its servers causes misses{also}, because {why}\n",
-            view.pool.name
-        )
-    };
-    cold.map(line).collect()
+    Some(sample::keys(options.invalidation_rules.as_deref(), table, row))
 }
 
 fn refuse(why: &str) -> ExitCode {

@@ -10,7 +10,7 @@ use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
 use crate::args::Advertise;
-use crate::args::{FlushPolicy, Options};
+use crate::args::{CommandLine, FlushPolicy, Options};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
@@ -66,7 +66,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(options: &Options, threads: usize, tls: Tls) -> Self {
+    pub(crate) fn new(line: &CommandLine, threads: usize, tls: Tls) -> Self {
+        let options = &line.options;
         let client_memory = (options.client_memory / threads).max(2 * options.max_item_size);
         Self {
             limits: RequestLimits {
@@ -75,7 +76,7 @@ impl Settings {
             },
             upstream: connection::UpstreamConfig {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
-                first_probe_after: options.first_probe_after(),
+                first_probe_after: line.first_probe_after,
                 max_inflight: options.max_inflight.max(1),
                 window_max_bytes: (client_memory / 8)
                     .clamp(1 << 20, 8 << 20)

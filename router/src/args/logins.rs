@@ -1,25 +1,8 @@
-//! Keeps the user names and passwords in command-line URLs out of error messages and debug output.
+//! Keeps the user names and passwords in command-line URLs out of debug output.
 
-use std::ffi::OsString;
 use std::fmt;
 
-use service::logins::without_login;
-
 use super::Options;
-
-/// Returns clap's error for the command line with user names and passwords removed, because clap quotes the
-/// arguments that it rejects.
-pub(super) fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
-    let hidden = args
-        .iter()
-        .map(|arg| without_login(&arg.to_string_lossy()).into());
-    let hidden: Vec<OsString> = hidden.collect();
-    if hidden == args {
-        return error;
-    }
-    let again = Options::read_words(hidden).err();
-    again.unwrap_or_else(|| clap::Error::new(error.kind()))
-}
 
 /// The debug output shows only a few command-line options, because others are URLs that can contain
 /// passwords.

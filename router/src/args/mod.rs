@@ -1,6 +1,7 @@
 //! The command line. This module only reads it. Other modules check the values, and open files and sockets.
 
 mod advertise;
+mod command_line;
 mod coordinator;
 pub(crate) mod log;
 mod logins;
@@ -16,7 +17,8 @@ use std::time::Duration;
 
 pub use advertise::Advertise;
 use clap::builder::StyledStr;
-use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser};
+use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
+pub(crate) use command_line::CommandLine;
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
 use invalidation::SyncPolicy;
@@ -39,6 +41,9 @@ pub(crate) const COPIES_MAX: usize = 16;
 
 /// Stands for `-p off` in `listen_sock_fd`. A new field would break programs that build [`Options`] themselves.
 const NO_PLAIN_PORT: i32 = -1;
+
+/// The id of `--strict`, for which [`Options`] have no field.
+const STRICT: &str = "strict";
 
 /// The section headings of `--help`, in the order in which they appear.
 mod heading {
@@ -855,7 +860,16 @@ fn command() -> Command {
         .short('V')
         .long("version")
         .action(ArgAction::Version);
+    let strict = Arg::new(STRICT)
+        .long(STRICT)
+        .action(ArgAction::SetTrue)
+        .requires("check_config");
+    let about_strict = "Let --check-config fail if a promise is not kept";
     let printed = [
+        strict.hide_short_help(true).help(about_strict).long_help(format!(
+            "{about_strict}\n\nThe exit code is 1 if the check says `fresh: no` or `warm: no`.\n\n\
+             Example: -c router.json --state /var/lib/hearth --check-config --strict"
+        )),
         help.help("Print help: -h in short, --help in full"),
         version.help("Print the version and exit"),
     ];
@@ -912,11 +926,6 @@ pub enum FlushPolicy {
 }
 
 impl Options {
-    /// For how long a server stays marked down at least.
-    pub(crate) fn first_probe_after(&self) -> Duration {
-        mcrouter::first_probe_after(&self.notes)
-    }
-
     /// Parses a command line that begins with the program's name. It may contain mcrouter's options.
     ///
     /// # Errors
@@ -926,56 +935,7 @@ impl Options {
         I: IntoIterator<Item = T>,
         T: Into<OsString> + Clone,
     {
-        let args = service::arguments::normalize_with(
-            command(),
-            args.into_iter().map(Into::into),
-            mcrouter::takes_value,
-        );
-        Self::read_words(args.clone()).map_err(|error| logins::error_without_logins(&args, error))
-    }
-
-    fn read_words(mut args: Vec<OsString>) -> Result<Self, clap::Error> {
-        let mut notes = Vec::new();
-        let words: Option<Vec<String>> = args
-            .iter()
-            .skip(1)
-            .map(|arg| arg.to_str().map(str::to_owned))
-            .collect();
-        // Only paths can be invalid UTF-8. mcrouter's options are always UTF-8.
-        if let Some(words) = words {
-            let translated = mcrouter::translate(words)
-                .map_err(|why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, why))?;
-            args.truncate(1);
-            args.extend(translated.args.into_iter().map(OsString::from));
-            notes = translated.notes;
-        }
-        let matches = command().try_get_matches_from(args)?;
-        let mut options = Self::from_arg_matches(&matches)?;
-        options.notes = notes;
-        if matches
-            .get_raw("port")
-            .into_iter()
-            .flatten()
-            .any(|port| port.to_str().is_some_and(values::is_off))
-        {
-            options.listen_sock_fd.push(NO_PLAIN_PORT);
-        }
-        for list in [
-            &mut options.sharded,
-            &mut options.replicated,
-            &mut options.join,
-            &mut options.admin_host,
-        ] {
-            *list = list.iter().map(|name| name.trim().to_owned()).collect();
-            // A trailing comma in a list leaves an empty name, which is dropped.
-            if list.len() > 1 {
-                list.retain(|name| !name.is_empty());
-            }
-        }
-        if options.asynclog_disable {
-            options.spool = None;
-        }
-        Ok(options)
+        CommandLine::read(args.into_iter().map(Into::into)).map(|line| line.options)
     }
 
     /// Whether the router accepts clients on TCP without TLS. `-p off` turns that off.

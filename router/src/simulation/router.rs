@@ -196,7 +196,7 @@ impl RouterProcess {
         let mut options = options(&start, machine);
         (start.edit_options)(&mut options);
         let disk = Disk::start().map_err(StartError::Thread)?;
-        let checked = Checked::new(&options, start.cluster.workers, &[], &disk)?;
+        let checked = Checked::new(&options.clone().into(), start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
         let ledger = ledger::open(&options, &checked.settings.tls, &disk)?;
         let disk_of_records = Disk::start().map_err(StartError::Thread)?;

@@ -21,7 +21,7 @@ use servers::clock;
 
 use super::error::StartError;
 use super::{cluster, configuration};
-use crate::args::Options;
+use crate::args::{CommandLine, Options};
 use crate::control::{ConfigFile, CopyLimit, Driver, Place, Saved};
 use crate::database::Database;
 use crate::route::config::live_state::LiveState;
@@ -58,12 +58,13 @@ pub(crate) struct Assembled {
 impl Checked {
     /// Reads the files that the options name. It uses the embedded `nodes` if no other servers are given.
     pub(crate) fn new(
-        options: &Options,
+        line: &CommandLine,
         threads: usize,
         nodes: &[Handle],
         disk: &Disk,
     ) -> Result<Self, StartError> {
-        let settings = Arc::new(Settings::new(options, threads, options.load_tls()?));
+        let options = &line.options;
+        let settings = Arc::new(Settings::new(line, threads, options.load_tls()?));
         let live = LiveState::new(options, &settings.tls);
         let database = Database::new(options, live.positions.clone(), Arc::clone(&live.markers))?;
         let users = users(options)?;

@@ -93,7 +93,7 @@ pub(super) fn check(options: &Options) -> Result<Config, StartError> {
     let embedded: Vec<String> = (1..=options.embedded.unwrap_or(0))
         .map(|number| format!("node{number}=127.0.0.1:{number}"))
         .collect();
-    let settings = Settings::new(options, 1, options.load_tls()?);
+    let settings = Settings::new(&options.clone().into(), 1, options.load_tls()?);
     let origin = origin(options, &settings, &embedded)?;
     let live = LiveState::new(options, &settings.tls);
     Config::check(origin.source, &settings.defaults, &live, 1)

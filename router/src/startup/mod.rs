@@ -25,7 +25,7 @@ use running::{Running, Signals, Stop, Vital};
 use service::admin::{Access, Token};
 use tracing::{info, warn};
 
-use crate::args::{Options, warnings};
+use crate::args::{CommandLine, Options, warnings};
 use crate::route::tree::Config;
 pub(crate) use error::StartError;
 
@@ -36,14 +36,15 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 }
 
 /// Starts the router with all its threads. The router is accepting clients when this returns.
-pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, StartError> {
-    let warn_of_file_limit = sockets::raise_file_limit(&mut options);
-    let warn_of_memory_limit = container::fit_memory(&mut options);
-    options.notes.iter().for_each(|note| info!("{note}"));
-    let threads = workers::count(&options);
-    let nodes = embedded_nodes(&options)?;
+pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, StartError> {
+    let warn_of_file_limit = sockets::raise_file_limit(&mut line.options);
+    let warn_of_memory_limit = container::fit_memory(&mut line.options);
+    line.options.notes.iter().for_each(|note| info!("{note}"));
+    let threads = workers::count(&line.options);
+    let nodes = embedded_nodes(&line.options)?;
     let disk = Disk::start().map_err(StartError::Thread)?;
-    let checked = Checked::new(&options, threads, &nodes, &disk)?;
+    let checked = Checked::new(&line, threads, &nodes, &disk)?;
+    let options = line.options;
 
     let access = Access {
         token: options.admin_token.as_deref().map(Token::new).transpose()?,

@@ -7,6 +7,7 @@
 mod options;
 
 use std::iter::Peekable;
+use std::time::Duration;
 
 use options::OptionMapping::{
     As, FirstProbe, Millis, Moot, MootSwitch, No, Renamed, RenamedSwitch, Switch, Threads,
@@ -19,14 +20,16 @@ pub(super) struct McrouterArgs {
     pub args: Vec<String>,
     /// Notes for the log: options without effect, and options with a new name.
     pub notes: Vec<String>,
+    /// The last value of `--probe-timeout-initial`.
+    pub first_probe_after: Duration,
 }
 
-/// Begins the note that has the value of `--probe-timeout-initial`. `Options` cannot get a field for it, because
-/// programs that name all its fields would break.
+/// Begins the note that has the value of `--probe-timeout-initial`.
 const FIRST_PROBE: &str = "a server that is marked down gets its first probe after ";
 
-/// The last value of `--probe-timeout-initial` in the `notes` of a translation, or else 0.
-pub(super) fn first_probe_after(notes: &[String]) -> std::time::Duration {
+/// The last value of `--probe-timeout-initial` in the `notes` of a translation, or else 0. The public `Options` have
+/// no field for it, so this is for programs that start a router with them.
+pub(super) fn first_probe_after(notes: &[String]) -> Duration {
     let written = notes.iter().rev().find_map(|note| note.strip_prefix(FIRST_PROBE));
     written
         .and_then(|time| service::amount::time(time).ok())
@@ -196,6 +199,7 @@ impl McrouterArgs {
                     value
                 });
                 let time = time.map_err(|why| format!("--{name}: {why}"))?;
+                self.first_probe_after = time;
                 self.notes.push(format!("{FIRST_PROBE}{}ms", time.as_millis()));
             }
             Threads => {

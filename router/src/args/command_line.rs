@@ -1,0 +1,94 @@
+//! Reads a whole command line. The public [`Options`] are a part of it: a new field there would break their users.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::FromArgMatches as _;
+use service::logins::without_login;
+
+use super::{NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
+
+/// All options of a router.
+#[derive(Debug, Clone)]
+pub(crate) struct CommandLine {
+    pub options: Options,
+    /// For how long a server stays marked down at least.
+    pub first_probe_after: Duration,
+    /// Whether `--check-config` fails if a promise is not kept.
+    pub is_strict: bool,
+}
+
+impl From<Options> for CommandLine {
+    fn from(options: Options) -> Self {
+        Self {
+            first_probe_after: mcrouter::first_probe_after(&options.notes),
+            is_strict: false,
+            options,
+        }
+    }
+}
+
+impl CommandLine {
+    /// `args` begin with the program's name, and may contain mcrouter's options.
+    pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
+        let args = service::arguments::normalize_with(command(), args, mcrouter::takes_value);
+        Self::read_words(args.clone()).map_err(|error| error_without_logins(&args, error))
+    }
+
+    fn read_words(mut args: Vec<OsString>) -> Result<Self, clap::Error> {
+        let mut translated = mcrouter::McrouterArgs::default();
+        let words = args.iter().skip(1).map(|arg| arg.to_str().map(str::to_owned));
+        // Only paths can be invalid UTF-8. mcrouter's options are always UTF-8.
+        if let Some(words) = words.collect::<Option<Vec<String>>>() {
+            translated = mcrouter::translate(words)
+                .map_err(|why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, why))?;
+            args.truncate(1);
+            args.extend(translated.args.iter().map(OsString::from));
+        }
+        let matches = command().try_get_matches_from(args)?;
+        let mut options = Options::from_arg_matches(&matches)?;
+        options.notes = translated.notes;
+        if matches
+            .get_raw("port")
+            .into_iter()
+            .flatten()
+            .any(|port| port.to_str().is_some_and(values::is_off))
+        {
+            options.listen_sock_fd.push(NO_PLAIN_PORT);
+        }
+        for list in [
+            &mut options.sharded,
+            &mut options.replicated,
+            &mut options.join,
+            &mut options.admin_host,
+        ] {
+            *list = list.iter().map(|name| name.trim().to_owned()).collect();
+            // A trailing comma in a list leaves an empty name, which is dropped.
+            if list.len() > 1 {
+                list.retain(|name| !name.is_empty());
+            }
+        }
+        if options.asynclog_disable {
+            options.spool = None;
+        }
+        Ok(Self {
+            options,
+            first_probe_after: translated.first_probe_after,
+            is_strict: matches.get_flag(STRICT),
+        })
+    }
+}
+
+/// Returns clap's error for the command line with user names and passwords removed, because clap quotes the
+/// arguments that it rejects.
+fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
+    let hidden = args
+        .iter()
+        .map(|arg| without_login(&arg.to_string_lossy()).into());
+    let hidden: Vec<OsString> = hidden.collect();
+    if hidden == args {
+        return error;
+    }
+    let again = CommandLine::read_words(hidden).err();
+    again.unwrap_or_else(|| clap::Error::new(error.kind()))
+}
