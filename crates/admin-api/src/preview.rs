@@ -36,6 +36,9 @@ pub struct Server {
     pub address: String,
     pub change: Role,
     pub error: Option<String>,
+    /// Whether the error is only that the look-up of its host name is still running.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_being_resolved: bool,
     pub is_proxy: bool,
     pub foreign_items: u64,
     /// Whether only those of them are deleted that have a prefix of `--own-keys`.

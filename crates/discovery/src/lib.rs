@@ -71,7 +71,8 @@ const FAILURES_WITHOUT_PAUSE: u32 = 120;
 const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
 /// The most lookups that wait for the system at a time. Each takes a thread.
 const SYSTEM_LOOKUPS_MAX: usize = 64;
-/// How long a name that is not in use stays known after a caller has asked for it, as in a dry run.
+/// How long a name that is not in use stays known after a caller has asked for it, as in a dry run. Its first
+/// lookup may take four times as long.
 const UNWANTED_LASTS: Duration = Duration::from_secs(30);
 
 /// The error of a lookup whose source lists nothing.
@@ -86,6 +87,7 @@ pub struct LookupState {
     /// The lookup in flight may be outdated, so repeat it as soon as it returns.
     ask_again: bool,
     failures: u32,
+    has_answered: bool,
     /// When a caller last asked for a query that is not in use. `None` for a query in use.
     unwanted_since: Option<Instant>,
     /// The latest server list, and since when it has been unchanged.
@@ -271,6 +273,15 @@ impl Resolver {
         }
         let (members, _) = standing.latest.as_ref()?;
         Some(members.iter().map(|member| member.name.clone()).collect())
+    }
+
+    /// Whether the first lookup of `query` is still running.
+    pub fn is_looking_up(&self, query: &Query) -> bool {
+        self.0
+            .standings
+            .lock()
+            .get(query)
+            .is_some_and(|state| !state.has_answered)
     }
 
     /// The clusters that this router is a member of.
@@ -531,16 +542,18 @@ impl Inner {
         standings.values().filter_map(|standing| standing.due).min()
     }
 
+    /// A query that was only asked for stays until [`Inner::forget_unwanted`] drops it.
     fn want(&self, queries: &BTreeSet<Query>) {
-        {
-            let mut standings = self.standings.lock();
-            standings.retain(|query, _| queries.contains(query));
-            self.edit_table(&standings, |table| table.keep(queries));
-        }
-        let is_wanted = |name: &str| queries.contains(&Query::Members(Source::Cluster(name.to_owned())));
-        self.clusters.keep(is_wanted);
+        let mut standings = self.standings.lock();
+        standings.retain(|query, state| queries.contains(query) || state.unwanted_since.is_some());
+        let kept = BTreeSet::from_iter(queries.iter().chain(standings.keys()).cloned());
+        self.edit_table(&standings, |table| table.keep(&kept));
+        drop(standings);
+        let is_kept = |name: &str| kept.contains(&Query::Members(Source::Cluster(name.to_owned())));
+        self.clusters.keep(is_kept);
         let _all = self.add(queries.iter().cloned().collect());
-        for state in self.standings.lock().values_mut() {
+        let mut standings = self.standings.lock();
+        for (_, state) in standings.iter_mut().filter(|(query, _)| queries.contains(query)) {
             state.unwanted_since = None;
         }
     }
@@ -548,9 +561,8 @@ impl Inner {
     /// Drops the queries that were asked for a while ago, and have not come into use.
     fn forget_unwanted(&self, now: Instant) {
         let is_over = |state: &LookupState| {
-            state
-                .unwanted_since
-                .is_some_and(|since| since + UNWANTED_LASTS <= now)
+            let lasts = UNWANTED_LASTS * if state.has_answered { 1 } else { 4 };
+            state.unwanted_since.is_some_and(|since| since + lasts <= now)
         };
         let mut standings = self.standings.lock();
         let over = Vec::from_iter(
@@ -608,6 +620,9 @@ impl Inner {
         };
         let now = clock::now();
         let ask_again = std::mem::take(&mut standing.ask_again);
+        if !std::mem::replace(&mut standing.has_answered, true) {
+            standing.unwanted_since = standing.unwanted_since.and(Some(now));
+        }
         match answer {
             Ok((found, until)) => {
                 let ttl = until.saturating_duration_since(now).clamp(TTL_MIN, TTL_MAX);

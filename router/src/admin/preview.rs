@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use admin_api::build;
 use admin_api::preview::{self as api, Role};
+use discovery::table::Query;
 use futures_util::future::join_all;
 use servers::server::{Address, Server};
 
@@ -69,7 +70,11 @@ pub(super) async fn of(
         })
     });
     let lacks = join_all(lacks).await;
+    // The answer may also have come since the configuration was checked.
+    let is_asked_for = |query: &Query| shared.names.is_looking_up(query) || shared.names.table().knows(query);
     let described = servers.iter().enumerate().map(|(place, server)| {
+        let host = server.address.host();
+        let is_being_resolved = server.at.is_empty() && is_asked_for(&Query::Host(host.to_owned()));
         build!(api::Server {
             name: server.name.clone(),
             address: server.address.to_string(),
@@ -78,7 +83,11 @@ pub(super) async fn of(
                 (true, false) => Role::Leaves,
                 (true, true) => Role::Stays,
             },
-            error: reports[place].as_ref().err().map(ToString::to_string),
+            error: match is_being_resolved {
+                true => Some(format!("the look-up of {host} is still running")),
+                false => reports[place].as_ref().err().map(ToString::to_string),
+            },
+            is_being_resolved,
             is_proxy: proxies[place],
             lacks: lacks[place],
             foreign_items: foreign_items(place),

@@ -110,5 +110,8 @@ pub(super) async fn socket_addresses(server: &Server) -> BTreeSet<SocketAddr> {
         return BTreeSet::new();
     };
     let found = timeout(PATIENCE, lookup_host(address.as_str())).await;
-    found.into_iter().flatten().flatten().collect()
+    match found {
+        Ok(found) => found.into_iter().flatten().collect(),
+        Err(_slow) => server.at.iter().copied().collect(),
+    }
 }

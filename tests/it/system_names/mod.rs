@@ -187,3 +187,21 @@ fn the_coordinator_is_reached_while_name_servers_are_down() {
     etcd.put("/servers", r#"["127.0.0.1:1", "127.0.0.1:2"]"#);
     expect_name(&router, "etcd+/servers", "heard", |found| found.len() == 2);
 }
+
+#[test]
+fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
+    const ZONE: Zone = &[("new.second.test", &[1])];
+    // Each of the two search domains waits for the first name server. That is longer than a dry run waits.
+    let resolv =
+        "nameserver 127.0.0.2\nnameserver 127.0.0.3\nsearch first.test second.test\noptions timeout:4";
+    if !is_inside("127.0.0.1 old", resolv) {
+        return;
+    }
+    let [first, _second] = ["127.0.0.2", "127.0.0.3"].map(|ip| NameServer::without_tcp(ip, ZONE));
+    first.silence();
+    let nodes = crate::operator_mistakes::nodes(2);
+    let router = router(&format!("a=old:{}", nodes[0].addr().port()));
+    let (code, said) =
+        crate::operator::hearth(&router, &format!("add b=new:{} --yes", nodes[1].addr().port()));
+    assert!(code == 0 && said.contains("The change is complete"), "{said}");
+}

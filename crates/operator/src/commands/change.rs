@@ -18,6 +18,8 @@ use crate::{args, cures, preview};
 const POLL: Duration = Duration::from_millis(200);
 /// How long a new server may take to answer. It has often just been started.
 const START_PATIENCE: Duration = Duration::from_secs(5);
+/// How long the look-up of its name may take. Each name server that is down adds seconds for each search domain.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(90);
 /// How long the router may be away during a change, for example for a restart.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// How often the progress is printed if there is no terminal.
@@ -171,10 +173,23 @@ fn is_used(topology: &Value, address: &str) -> bool {
 
 /// Previews a change until its new servers answer. A mistyped address thus leaves no change that waits for ever.
 fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Value, Preview), Failure> {
-    let until = clock::now() + START_PATIENCE;
+    let (began, mut has_remarked) = (clock::now(), false);
     loop {
         let answer = session.post(path, body)?;
         let preview: Preview = read(&answer)?;
+        if let Some(server) = preview::joining(&preview).find(|server| server.is_being_resolved) {
+            let why = server.error.as_deref().unwrap_or_default();
+            if began + LOOKUP_PATIENCE <= clock::now() {
+                return Err(Failure::Failed(format!(
+                    "{why}. Nothing was changed. Check the router's name servers"
+                )));
+            }
+            if !std::mem::replace(&mut has_remarked, true) {
+                session.remark(&paragraph("Waiting: ", why));
+            }
+            pause(POLL);
+            continue;
+        }
         let silent = preview::joining(&preview).find_map(|server| {
             let (name, address, why) = (&server.name, &server.address, server.error.as_ref()?);
             Some(format!(
@@ -183,7 +198,7 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
         });
         match silent {
             None => return Ok((answer, preview)),
-            Some(why) if until <= clock::now() => return Err(Failure::Failed(why)),
+            Some(why) if began + START_PATIENCE <= clock::now() => return Err(Failure::Failed(why)),
             Some(_) => session.draw("Waiting for the new server"),
         };
         pause(POLL);
