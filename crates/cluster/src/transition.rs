@@ -88,6 +88,9 @@ const ON_DEMAND: &str = " (only keys in use)";
 
 /// The limit on the total number of servers in a pool's former server lists. It keeps the record small.
 const FORMER_SERVERS_MAX: usize = 2000;
+/// The most servers that a record remembers after their lists are gone. One that is forgotten and returns counts as a
+/// stranger, so it is not used with its items.
+const UNLISTED_SERVERS_MAX: usize = 1000;
 
 /// A pool's earlier server lists. They show which stale keys a server may still hold until it is cleaned.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -376,6 +379,12 @@ impl ResizeRecord {
         former.lists.retain(|list| list != left);
         former.lists.push(left.to_vec());
         former.prune(&steady.unclean);
+        let recent = &addresses(&servers) | &addresses(left);
+        for address in (&former.unknown - &recent).iter().skip(UNLISTED_SERVERS_MAX) {
+            former.unknown.remove(address);
+            steady.unclean.remove(address);
+            steady.unproven.remove(address);
+        }
         steady.former = Some(former);
         Self {
             format: FORMAT,
@@ -561,6 +570,22 @@ mod tests {
         assert_eq!(former.lists.len(), FORMER_SERVERS_MAX / 300);
         assert_eq!(placed(&record, "n0"), "any", "it left too long ago");
         assert_ne!(placed(&record, "n317"), "any");
+    }
+
+    #[test]
+    fn a_record_stays_small_although_each_server_has_a_new_address() {
+        let many =
+            |round: usize| Vec::from_iter((0..300).map(|number| format!("n{round}-{number}"))).join(" ");
+        let mut record = ResizeRecord::first(1, "h".to_owned(), servers(&many(0)), "flags".to_owned());
+        for round in 1..30 {
+            record = changed(&record, &many(round));
+        }
+        let remembered = record.unclean.len().max(record.unproven.len());
+        assert!(
+            remembered <= FORMER_SERVERS_MAX + super::UNLISTED_SERVERS_MAX,
+            "{remembered}"
+        );
+        assert!(addresses(&servers(&many(28))).is_subset(&record.unclean));
     }
 
     #[test]
