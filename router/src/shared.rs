@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use admin_api::checks::Unready;
 use arc_swap::ArcSwap;
-use cluster::transition::{Phase, ResizeRecord, Server};
+use cluster::transition::{Phase, ResizeRecord};
 use coordination::records::Delay;
 use coordination::records::internal::Causes;
 use coordination::status::Cluster;
@@ -111,8 +111,8 @@ pub(crate) struct Progress {
     pub notes: BTreeSet<String>,
     /// The copies of each pool that has several, by pool name.
     pub copies: BTreeMap<String, PoolCopies>,
-    /// The servers in force of each pool for which the file or command line lists others.
-    pub unwritten: BTreeMap<String, Vec<Server>>,
+    /// The pools for which the file or command line lists other servers than those in force.
+    pub unwritten: BTreeMap<String, admin_api::change::Unwritten>,
 }
 
 /// The old servers of a change that do not list their keys. Only the leading router knows them.

@@ -33,8 +33,24 @@ pub struct Change {
     pub copies: BTreeMap<String, Copies>,
     pub differing_lists: Vec<String>,
     pub unlike_configuration: Vec<String>,
+    /// How each of these pools differs. Earlier releases do not say.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unwritten: BTreeMap<String, Unwritten>,
     #[serde(flatten)]
     pub more: crate::More,
+}
+
+/// The edits that would give a pool the servers of a router's configuration. Without any, only their order or their
+/// weights differ.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Unwritten {
+    /// Servers as `NAME=HOST:PORT`.
+    pub add: Vec<String>,
+    pub replace: Vec<String>,
+    /// Names of servers.
+    pub remove: Vec<String>,
 }
 
 /// The phase of the least advanced pool.
@@ -139,8 +155,27 @@ pub struct Cluster {
     pub wanted: BTreeMap<String, Value>,
     pub trouble: Option<String>,
     pub trouble_code: Option<Trouble>,
+    /// The admin address of the other router that is the coordinator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coordinating_router: Option<String>,
+    /// How many routers serve with the same servers, and are not registered at this router's coordinator.
+    pub unregistered_routers: usize,
     #[serde(flatten)]
     pub more: crate::More,
+}
+
+impl Cluster {
+    /// The steps to take if the coordinator is another router, and does not answer.
+    #[must_use]
+    pub fn way_without_coordinating_router(&self) -> Option<String> {
+        let is_away = self.trouble_code == Some(Trouble::Coordinator);
+        let address = self.coordinating_router.as_ref().filter(|_| is_away)?;
+        Some(format!(
+            "The router at {address} is the coordinator. Start it again with its --state folder. If it is gone for good: \
+             1. Restart one router with --coordinator own. 2. Restart each other router with --coordinator http://HOST:PORT, \
+             the admin address of that one. Each router keeps its --state folder."
+        ))
+    }
 }
 
 /// Why a router does not follow its cluster.

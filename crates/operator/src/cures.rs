@@ -27,7 +27,9 @@ pub(crate) const fn of(delay: &Delay) -> &'static str {
         }
         (Obstacle::CoordinatorUnreachable, _) => "Check the coordinator, and the router's --coordinator.",
         (Obstacle::RouterUnregistered, _) => "Restart that router with the same --coordinator, or stop it.",
-        (Obstacle::RouterTooOld, _) => "Upgrade that router, or run `hearth abort`.",
+        (Obstacle::RouterTooOld, _) => {
+            "Upgrade that router. If you have requested a change, `hearth abort` cancels it."
+        }
         (Obstacle::StateUnwritable, _) => "Free some space in the folder, or repair it.",
         (Obstacle::ExpectedRoutersUnknown, _) => {
             "If the router has just started, wait. Otherwise check the source of --expect-routers."

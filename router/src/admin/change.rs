@@ -148,6 +148,7 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         notes: progress.notes.iter().cloned().collect(),
         copies: copies.collect(),
         unlike_configuration: progress.unwritten.keys().cloned().collect(),
+        unwritten: progress.unwritten.clone(),
         differing_lists: shared.server_lists.differing(&shared.config.load()),
         more: more! {
             "process": shared.terms.id,
@@ -170,8 +171,17 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
     change
 }
 
-fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
-    let mut cluster: api::Cluster = typed(&shared.cluster.as_ref()?.to_json(), &["trouble_code"]);
+pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
+    let known = shared.cluster.as_ref()?;
+    let mut cluster: api::Cluster = typed(&known.to_json(), &["trouble_code", "unregistered_routers"]);
+    cluster
+        .coordinating_router
+        .clone_from(&shared.settings.coordinating_router);
+    if cluster.trouble.is_none() {
+        let (view, peers) = (known.asked_view(), shared.invalidations.peers());
+        let is_unregistered = |process: &&String| !view.routers.contains_key(*process);
+        cluster.unregistered_routers = peers.borrow().out_of_touch.iter().filter(is_unregistered).count();
+    }
     let apply_error = shared.status.lock().apply_error.clone();
     cluster.trouble_code = cluster
         .trouble

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_api::change::Trouble;
 use axum::extract::State;
 use axum::http::StatusCode;
 use coordination::records::host_of;
@@ -12,7 +13,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::body::Posted;
-use super::{Admin, Answer, Refusal, answer, bad, peers};
+use super::{Admin, Answer, Refusal, answer, bad, change, peers};
 
 /// How long the request waits for the router's session to end, and then for its record to go.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -31,11 +32,7 @@ struct Request {
 
 pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
     let Request { router, dry_run } = body.read()?;
-    if admin.shared.cluster.is_none() {
-        return Err(bad(
-            "this router has no coordinator, so it waits for no other router",
-        ));
-    }
+    expect_coordinator(&admin)?;
     let named = || {
         let others = peers::others(&admin).into_iter();
         others.filter(|other| other.record.name == router || host_of(&other.record.name) == router)
@@ -58,6 +55,7 @@ pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
         Vec::from_iter(lost.map(|other| other.process))
     };
     if !comes_true(|| !lost().is_empty() || named().next().is_none()).await {
+        expect_coordinator(&admin)?;
         let why = format!("the router {router} still runs: stop it first");
         return Err(Refusal(StatusCode::CONFLICT, why));
     }
@@ -75,6 +73,25 @@ pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
     Ok(answer(
         StatusCode::OK,
         &json!({"router": router, "dry_run": dry_run}),
+    ))
+}
+
+/// Only the coordinator knows whether a router still runs.
+fn expect_coordinator(admin: &Admin) -> Result<(), Refusal> {
+    let Some(cluster) = change::describe_cluster(&admin.shared) else {
+        return Err(bad(
+            "this router has no coordinator, so it waits for no other router",
+        ));
+    };
+    if cluster.trouble_code != Some(Trouble::Coordinator) {
+        return Ok(());
+    }
+    let way = cluster.way_without_coordinating_router();
+    let way = way.as_deref().unwrap_or("Bring the coordinator back first.");
+    let why = format!("this router does not reach its coordinator, so it cannot remove a router. {way}");
+    Err(Refusal(
+        StatusCode::CONFLICT,
+        why.trim_end_matches('.').to_owned(),
     ))
 }
 

@@ -7,7 +7,9 @@ use crate::route::config::check::ConfigError;
 pub(crate) enum ChangeError {
     #[error(transparent)]
     Invalid(#[from] ConfigError),
-    #[error("pool {pool}: its cluster places keys by {agreed}, not by {configured}")]
+    #[error(
+        "pool {pool}: its cluster places keys by {agreed}, not by {configured}. To change that, see \"Change the hash\" in the manual"
+    )]
     OtherHash {
         pool: String,
         agreed: String,

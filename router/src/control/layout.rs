@@ -119,7 +119,7 @@ fn unrecorded_kind(hash: &str, spread: &Spread) -> String {
 }
 
 /// Whether the pool's servers are in a record.
-fn is_recorded(shape: &PoolShape) -> bool {
+pub(super) fn is_recorded(shape: &PoolShape) -> bool {
     !shape.kind.starts_with(LISTED) && shape.servers.is_empty()
 }
 

@@ -6,6 +6,7 @@ mod problems;
 mod regions;
 mod router_problems;
 mod slow;
+mod unwritten;
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@ use admin_api::checks::{Contact, Overview, Report, Server};
 use super::overview::Cluster as _;
 use super::problem::{Problem, problem};
 use super::router_problems::of_router;
-use super::{regions, slow};
+use super::{regions, slow, unwritten};
 use crate::text::{millis, percent, sentence, several};
 
 /// If a larger share of the requests has failed in the last minute, a note says so.
@@ -211,6 +211,7 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
             }
         }
     }
+    notes.extend(unwritten::notes(cluster));
     let sum = |of: fn(&Report) -> f64| cluster.reports().map(|(_, report)| of(report)).sum::<f64>();
     let failed = sum(|report| report.errors_per_second) / sum(|report| report.requests_per_second);
     if failed > FAILED_SHARE_MAX {
@@ -230,7 +231,6 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
         if log.is_some_and(|log| log.gaps > 0) {
             notes.insert("A router has missed changes of the database since its start. It has then deleted all keys with a rule, unless missed_changes is \"report\".".to_owned());
         }
-        // The files of routers with a coordinator matter only for a new cluster.
         for pool in change
             .unlike_configuration
             .iter()

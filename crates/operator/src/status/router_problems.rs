@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::change::Trouble;
+use admin_api::change::{Cluster, Trouble};
 use admin_api::checks::{MovedName, Overview, Report, Unready, Unused};
 
 use super::overview::{Cluster as _, has_just_started};
 use super::problem::{Problem, problem};
 use super::regions;
 use crate::cures;
-use crate::text::{count, time};
+use crate::text::{count, several, time};
 
 /// Pending deletes may wait for this many seconds. Longer is a problem.
 const BEHIND_MAX_SECONDS: u32 = 60;
@@ -53,6 +53,18 @@ fn of_readiness(report: &Report) -> Vec<Problem> {
             format!("the router does not serve: {why}"),
             "Correct the file of this router, or those of the others.",
         ),
+        (Some(why), _)
+            if let Some(way) = change
+                .cluster
+                .as_ref()
+                .and_then(Cluster::way_without_coordinating_router) =>
+        {
+            add(
+                "coordinator_unusable",
+                format!("the router cannot use its coordinator: {why}"),
+                &way,
+            );
+        }
         (Some(why), _) => add(
             "coordinator_unusable",
             format!("the router cannot use its coordinator: {why}"),
@@ -257,6 +269,17 @@ fn of_other_routers(report: &Report) -> Vec<Problem> {
                 "the router {router} is of a release that writes only one copy of a key, so clients may read old values"
             ),
             "Upgrade it or stop it. The other routers then make all further copies again.",
+        );
+    }
+    if let Some(routers @ 1..) = (report.change.cluster.as_ref()).map(|cluster| cluster.unregistered_routers)
+    {
+        add(
+            "routers_unregistered",
+            format!(
+                "this coordinator lacks {} with the same servers, so no change of servers can begin",
+                several(routers, "running router")
+            ),
+            "Restart each router that is missing above with this --coordinator, or stop it. If it has this one already, check its network.",
         );
     }
     for difference in &report.change.differing_lists {

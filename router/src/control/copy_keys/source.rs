@@ -21,7 +21,7 @@ use servers::selection::Forgotten;
 use servers::server::Server;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, sleep_until};
-use tracing::{info, warn};
+use tracing::{debug, info};
 
 use super::batch::{Batches, Missed};
 use super::hits::AllHits;
@@ -165,7 +165,7 @@ impl Source {
             Err(InspectError::Refused(why)) => Outcome::Refused(why),
             Err(InspectError::Unreachable(error)) if invalidation::is_outdated(&error) => Outcome::Outdated,
             Err(error) => {
-                warn!(server = name, %error, "cannot copy items from this server");
+                debug!(server = name, %error, "an attempt to copy has failed");
                 Outcome::Failed(format!("{name} does not answer at {}", self.server.address))
             }
         }

@@ -4,6 +4,7 @@
 mod state;
 
 mod delayed_flush;
+mod new_records;
 mod old_copies;
 mod pods;
 mod refill;
@@ -147,7 +148,7 @@ impl Driver {
             && self.written.is_none()
             && self.rests_until.is_none_or(|rest| rest <= now);
         let mut is_done_at_once = false;
-        let action = decision.action.take();
+        let action = self.renew_earlier_record().or(decision.action.take());
         match may_act.then(|| self.with_entries(action)).flatten() {
             Some(action) => is_done_at_once = self.act(action, &mut decision, requests).await,
             None if may_act && self.seen.heard > 0 => self.set_trouble(None),

@@ -326,11 +326,7 @@ impl Driver {
     /// Fails if `wanted` has other servers for a pool that gets its record only when the routers have switched their
     /// routes. This router would change alone, and the record would then take the change back.
     fn expect_record(&self, name: &str, wanted: &Layout) -> Result<(), ChangeError> {
-        let servers = |layout: &Layout| layout.pools.get(name).map(|pool| addresses(&pool.servers));
-        let is_awaited = self.own.layout.record_of(name) == Some(name)
-            && self.layout.kind_of(name).is_some()
-            && self.layout.record_of(name).is_none();
-        match is_awaited && !self.is_alone() && servers(wanted) != servers(&self.own.layout) {
+        match self.awaits_record(name) && wanted.pools.get(name) != self.own.layout.pools.get(name) {
             true => Err(ChangeError::AwaitsRecord(name.to_owned())),
             false => Ok(()),
         }
@@ -422,6 +418,15 @@ impl Driver {
 
     /// Takes a server out of all its pools. Repeating this changes nothing.
     fn leave(&mut self, name: &str) -> Result<(), ChangeError> {
+        let mut pools = self
+            .own
+            .config
+            .servers()
+            .filter(|(_, server)| server.name == name);
+        if let Some((pool, _)) = pools.find(|(pool, _)| self.awaits_record(pool)) {
+            return Err(ChangeError::AwaitsRecord(pool.to_owned()));
+        }
+        drop(pools);
         self.sources
             .leaving
             .insert(name.to_owned(), clock::now() + LEAVE_MAX);

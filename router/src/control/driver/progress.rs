@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::change::Unwritten;
 use cluster::transition::{Phase, Server};
 use control::{Decision, Job, Outcome};
 use coordination::records::Delay;
 use coordination::records::internal::{self, Cause, Causes};
 use servers::clock;
 use servers::server::unpinned;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::state::{Driver, Waiter};
 use crate::control::layout::Placement;
@@ -24,6 +25,49 @@ fn as_written(servers: &[Server]) -> Vec<Server> {
         ..server.clone()
     };
     servers.iter().map(plain).collect()
+}
+
+/// A server as a configuration or a command names it.
+fn entry(server: &Server) -> String {
+    match server.name == server.address {
+        true => server.address.clone(),
+        false => format!("{}={}", server.name, server.address),
+    }
+}
+
+/// The edits that lead from the list in force to the `written` one.
+fn unwritten(in_force: &[Server], written: &[Server]) -> Unwritten {
+    let address_in = |list: &[Server], name: &str| {
+        let found = list.iter().find(|server| server.name == name);
+        found.map(|server| server.address.clone())
+    };
+    let mut edits = Unwritten::default();
+    for server in written {
+        match address_in(in_force, &server.name) {
+            None => edits.add.push(entry(server)),
+            Some(address) if address != server.address => edits.replace.push(entry(server)),
+            Some(_) => {}
+        }
+    }
+    let gone = in_force
+        .iter()
+        .filter(|server| address_in(written, &server.name).is_none());
+    edits.remove = gone.map(|server| server.name.clone()).collect();
+    edits
+}
+
+/// Logs each reason to wait once, although its text may have a count that changes. Those of a rollout are no warning.
+fn log_new_delays(before: &Progress, now: &Progress) {
+    for Delay { why, .. } in now.delays.difference(&before.delays) {
+        let cause = now.causes.get(why).copied().unwrap_or(Cause::Other);
+        let is_known =
+            |delay: &Delay| before.causes.get(&delay.why) == Some(&cause) && !now.delays.contains(delay);
+        match cause {
+            Cause::ForeignItems if before.delays.iter().any(is_known) => {}
+            Cause::ConfigurationDiffers | Cause::RouterTooOld => info!(why, "a change of servers waits"),
+            _ => warn!(why, "a change of servers waits"),
+        }
+    }
 }
 
 impl Driver {
@@ -92,9 +136,7 @@ impl Driver {
                 false => self.unwritten_lists(&before.unwritten),
             },
         };
-        for delay in progress.delays.difference(&before.delays) {
-            warn!(why = delay.why, "a change of servers waits");
-        }
+        log_new_delays(&before, &progress);
         if !is_waiting && !self.jobs.wanted_names.is_empty() {
             self.jobs.wanted_names.clear();
             self.want_names();
@@ -144,14 +186,8 @@ impl Driver {
     }
 
     /// Finds the lists in force that differ from the file or command line, and logs those that are not in `before`.
-    fn unwritten_lists(&self, before: &BTreeMap<String, Vec<Server>>) -> BTreeMap<String, Vec<Server>> {
-        let entries = |servers: &[Server]| {
-            let entry = |server: &Server| match server.name == server.address {
-                true => server.address.clone(),
-                false => format!("{}={}", server.name, server.address),
-            };
-            Vec::from_iter(servers.iter().map(entry)).join(",")
-        };
+    fn unwritten_lists(&self, before: &BTreeMap<String, Unwritten>) -> BTreeMap<String, Unwritten> {
+        let entries = |servers: &[Server]| Vec::from_iter(servers.iter().map(entry)).join(",");
         let mut found = BTreeMap::new();
         for (pool, written) in self.own.written.iter().filter(|(_, pool)| !pool.is_discovered) {
             let record = self.seen.followed.get(pool);
@@ -160,21 +196,22 @@ impl Driver {
             else {
                 continue;
             };
-            if before.get(pool) != Some(&record.new) {
+            let lists = unwritten(&as_written(&record.new), &as_written(&written.servers));
+            if before.get(pool) != Some(&lists) {
                 let what = match self.is_alone() {
                     true => {
                         "the list in force: it returns to them when the configuration is edited or reloaded"
                     }
                     false => "its cluster: it uses those of the cluster",
                 };
-                warn!(
+                info!(
                     pool,
                     in_force = entries(&record.new),
                     configuration = entries(&written.servers),
                     "this router's configuration has other servers than {what}"
                 );
             }
-            found.insert(pool.clone(), record.new.clone());
+            found.insert(pool.clone(), lists);
         }
         found
     }
@@ -195,6 +232,12 @@ impl Driver {
     /// Returns all reasons to wait. Adds the causes of those that `decision` lacks to `causes`.
     fn delays(&self, decision: &Decision, causes: &mut Causes) -> BTreeSet<Delay> {
         let mut delays = decision.delays.clone();
+        if let Some(why) = self.why_upgrade_waits() {
+            delays.retain(|delay| causes.get(&delay.why) != Some(&Cause::ConfigurationDiffers));
+            causes.insert(why.clone(), Cause::RouterTooOld);
+            let needs_force = false;
+            delays.insert(Delay { why, needs_force });
+        }
         if self.view.leader() != Some(&self.place.terms.id) {
             delays.extend(self.view.delays());
             causes.extend(internal::causes(&self.view));

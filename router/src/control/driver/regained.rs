@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tracing::warn;
+use tracing::info;
 
 use super::state::Driver;
 use crate::control::doubts::{Shares, StaleKeys};
@@ -30,7 +30,7 @@ impl Driver {
             .filter_map(|(pool, keys)| Some((config.pool(pool)?, keys)))
         {
             let pool = &view.pool.name;
-            warn!(
+            info!(
                 pool,
                 "the routes give this pool keys back: deleting their old values there"
             );

@@ -15,7 +15,7 @@ use servers::clock;
 use servers::server::Server;
 use tokio::task::JoinError;
 use tokio::time::sleep_until;
-use tracing::error;
+use tracing::{error, warn};
 
 use super::state::{Driver, Running};
 use crate::control::copy_keys::{Copying, Need, Source, mend};
@@ -272,6 +272,15 @@ impl Driver {
             (Job::Fill { source, .. }, Outcome::Refused(why)) => {
                 let name = self.name_of(source);
                 self.add_notes([format!("other servers cannot be refilled from {name}: {why}")]);
+            }
+            // The job is repeated each second.
+            (Job::Copy { source, .. } | Job::Fill { source, .. }, Outcome::Failed(why))
+                if !self.has_failed(&job) =>
+            {
+                warn!(
+                    server = self.name_of(source),
+                    why, "cannot copy items from this server"
+                );
             }
             _ => {}
         }

@@ -1,0 +1,90 @@
+//! Pools that get their record with the next switch of routes: new ones, and those for which an older build keeps none.
+
+use cluster::transition::{Phase, addresses};
+use control::{Action, Pool};
+use coordination::records::internal::KNOWS_EVERY_POOL;
+use coordination::store::Swap;
+
+use super::state::Driver;
+use crate::control::layout::is_recorded;
+
+impl Driver {
+    /// Whether a pool is in use, and gets its record only when the routers have switched their routes.
+    pub(super) fn awaits_record(&self, pool: &str) -> bool {
+        !self.is_alone()
+            && self.own.layout.record_of(pool) == Some(pool)
+            && self.layout.kind_of(pool).is_some()
+            && self.layout.record_of(pool).is_none()
+    }
+
+    /// Names the routers of an older build, if the waiting switch would only give pools their records.
+    pub(super) fn why_upgrade_waits(&self) -> Option<String> {
+        let (own, used) = (&self.own.layout, &self.layout);
+        let differing = used
+            .shape
+            .0
+            .iter()
+            .filter(|(pool, shape)| own.shape.0.get(*pool) != Some(shape));
+        let is_same_file = self.seen.offer.as_ref()?.moves.is_empty()
+            && own.handles == used.handles
+            && own.shape.0.len() == used.shape.0.len()
+            && differing
+                .clone()
+                .all(|(pool, shape)| own.had_no_record(pool, shape));
+        let older = self
+            .view
+            .routers()
+            .filter(|router| router.knows < KNOWS_EVERY_POOL);
+        let older = Vec::from_iter(older.map(|router| router.name.as_str()));
+        let pools = Vec::from_iter(differing.map(|(pool, _)| pool.as_str()));
+        (is_same_file && !older.is_empty()).then(|| {
+            format!(
+                "the router {} is of an older build, and pool {} can change its servers only when all routers are upgraded",
+                older.join(", "),
+                pools.join(", ")
+            )
+        })
+    }
+
+    /// The write that gives such a pool the list in use, if the store still has a record from an earlier time. The
+    /// switch would otherwise bring back servers that have missed writes since.
+    pub(super) fn renew_earlier_record(&self) -> Option<Action> {
+        let (view, terms) = (&self.view, &self.place.terms);
+        if self.is_alone() || self.seen.offer.is_none() || view.leader() != Some(&terms.id) {
+            return None;
+        }
+        let is_unused = |pool: &str| {
+            let mut shapes = self.routes_in_use().filter_map(|routes| routes.shape.0.get(pool));
+            self.layout.record_of(pool).is_none() && shapes.all(|shape| !is_recorded(shape))
+        };
+        let mut pools = self.own.layout.pools.iter();
+        pools.find_map(|(name, pool)| {
+            let earlier = view
+                .rings
+                .get(name)
+                .filter(|_| !pool.is_discovered && is_unused(name))?;
+            let listed = self.layout.shape.0.get(name).map(|shape| &shape.servers);
+            let servers = listed
+                .filter(|listed| !listed.is_empty())
+                .unwrap_or(&pool.servers);
+            if earlier.record.phase == Phase::Steady && earlier.record.new == *servers {
+                return None;
+            }
+            let servers = servers.clone();
+            let mut record = Pool {
+                servers,
+                ..pool.clone()
+            }
+            .first_record(terms);
+            record.ring.epoch = earlier.record.epoch + 1;
+            let left = &(&earlier.record.unclean | &addresses(&earlier.record.new)) - &addresses(&record.new);
+            record.ring.unclean.extend(left);
+            Some(Action::Write(Swap {
+                key: format!("{}ring/{name}", terms.prefix),
+                expected: earlier.revision,
+                value: serde_json::to_string(&record).ok(),
+                session: None,
+            }))
+        })
+    }
+}
