@@ -60,6 +60,7 @@ mod overload;
 mod packages;
 mod pipelining;
 mod placement;
+mod production;
 mod read_your_writes;
 mod recipes;
 mod records;
