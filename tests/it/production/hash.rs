@@ -1,7 +1,9 @@
 //! Takes a cluster to another hash by the steps of `docs/operate/change-hash.md`.
 
 use std::{
+    env,
     net::SocketAddr,
+    path::Path,
     process::Command,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     thread,
@@ -136,19 +138,19 @@ fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value()
         assert!((0..KEYS).all(|key| client.get(&format!("key:{key}")).is_some()));
     });
 
-    let direct = Command::new("/usr/bin/python3")
+    let libraries = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients");
+    let libraries = env::var_os("HEARTH_CLIENTS_DIR").map_or(libraries, Into::into);
+    let mut python = Command::new(libraries.join("venv/bin/python"));
+    match python
         .args(["-c", DIRECT_CLIENT, &KEYS.to_string()])
         .args(&addresses)
-        .output();
-    match direct
-        .ok()
-        .filter(|direct| !String::from_utf8_lossy(&direct.stderr).contains("No module named"))
+        .output()
     {
-        Some(direct) => assert_eq!(
+        Ok(direct) => assert_eq!(
             String::from_utf8_lossy(&direct.stdout).trim(),
             KEYS.to_string(),
             "{direct:?}"
         ),
-        None => crate::skipped("a client without the router", "no pymemcache"),
+        Err(error) => crate::skipped("pymemcache without the router", &error.to_string()),
     }
 }
