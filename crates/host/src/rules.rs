@@ -53,6 +53,7 @@ pub enum Rule {
     RolesAreCleaned,
     JoiningServersGetWrites,
     ScatteredPoolsAreFenced,
+    GetsWaitWhileMostAreLate,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

@@ -72,7 +72,9 @@ impl ServerConnection {
         self.flight.for_each_awaited(|entry, note| {
             let mut since = entry.sent_at.max(quiet_from);
             // Another server would probably be just as late, and both would do the work.
-            if 2 * usual >= entry.tag.attempt.patience() {
+            if 2 * usual >= entry.tag.attempt.patience()
+                && !host::without(host::Rule::GetsWaitWhileMostAreLate)
+            {
                 since = since.max(now.min(entry.sent_at.max(self.progress_at).after(pause)));
             }
             match entry.tag.attempt.late_at(since) {
