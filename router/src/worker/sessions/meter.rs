@@ -57,6 +57,7 @@ impl Booking {
         self.all_bytes
     }
 
+    #[cfg(test)]
     pub(crate) const fn reply_bytes(&self) -> usize {
         self.reply_bytes
     }
