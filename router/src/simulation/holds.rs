@@ -18,9 +18,10 @@ use crate::worker::sessions::flow::{Hold, Step};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
-/// Leaves room for one long request, five large values, and four unanswered requests with `noreply`.
+/// Leaves room for one long request, two large values, and four unanswered requests with `noreply`.
 fn narrow(options: &mut Options) {
-    (options.client_memory, options.max_inflight) = (2 << 20, 16);
+    (options.client_memory, options.max_item_size) = (256 << 10, 64 << 10);
+    options.max_inflight = 16;
 }
 
 fn cluster_for(hold: Hold) -> (Cluster, fn(&mut Options)) {
@@ -58,9 +59,9 @@ async fn meet(hold: Hold, world: Rc<World>) {
             ("get user:1~".to_owned(), 1, 1)
         }
         Hold::Memory => {
-            let (mut first, value) = (Talk::with(&world, 0).await, "x".repeat(400_000));
+            let (mut first, value) = (Talk::with(&world, 0).await, "x".repeat(40_000));
             for talk in [&mut first, &mut talk] {
-                talk.ask("set a 0 0 400000~", 0).await;
+                talk.ask("set a 0 0 40000~", 0).await;
                 sleep(MOMENT).await;
             }
             assert_eq!(first.ask(&format!("{value}~"), 1).await.0, ["STORED"]);
@@ -72,12 +73,16 @@ async fn meet(hold: Hold, world: Rc<World>) {
             2,
             2,
         ),
-        Hold::Relay => ("lru_crawler metadump all~version~".to_owned(), 2, 2),
+        Hold::Relay => {
+            talk.ask("lru_crawler metadump all~", 0).await;
+            while talk.ask("", 1).await.0[0].starts_with("key=") {}
+            ("version~".to_owned(), 1, 1)
+        }
         Hold::Dropped => {
             // Another router stores the values, so that their size is a surprise.
-            let (mut other, value) = (Talk::with(&world, 1).await, "x".repeat(100_000));
+            let (mut other, value) = (Talk::with(&world, 1).await, "x".repeat(40_000));
             for key in 0..15 {
-                other.ask(&format!("set k{key} 0 0 100000~{value}~"), 1).await;
+                other.ask(&format!("set k{key} 0 0 40000~{value}~"), 1).await;
             }
             (format!("get{}~", each(15, |key| format!(" k{key}"))), 1, 31)
         }

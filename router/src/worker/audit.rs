@@ -7,8 +7,15 @@ use super::sessions::Client;
 use super::sessions::flow::{Hold, Resume};
 use super::sessions::reservations::Reservation;
 
+/// An audit visits each client. For each group of this many, a millisecond passes without one, or spikes would be slow.
+const CLIENTS_PER_PAUSE: u64 = 32;
+
 impl Core {
     pub(super) fn audit(&self) {
+        let period_ms = 1 + self.sessions.clients.len() as u64 / CLIENTS_PER_PAUSE;
+        if !(self.now.0 / 1000).is_multiple_of(period_ms) {
+            return;
+        }
         let (mut all, mut replies, mut gathered, mut uploads, mut downloads) = (0, 0, 0, 0, 0);
         for (_, client) in self.sessions.clients.iter() {
             self.audit_flow(client);
