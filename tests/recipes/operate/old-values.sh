@@ -5,3 +5,7 @@ run 'hearth key'
 says 'All is well' hello pending
 
 run --check-config
+run --strict
+says 'fresh: yes warm: yes'
+run --strict 's/ --state.*"/ || echo "exit code $?"/'
+says 'fresh: no' 'exit code 1'
