@@ -12,16 +12,6 @@ use tests::{
     scrape,
 };
 
-/// Runbook pages that change the pool. They run last and in this order, because each needs the state that the
-/// previous one leaves.
-const LAST: [&str; 5] = [
-    "add-a-node.md",
-    "rolling-restart.md",
-    "remove-a-node.md",
-    "replace-a-node.md",
-    "roll-back-a-change.md",
-];
-
 fn pages() -> Vec<(String, String)> {
     let mut all: Vec<(String, String)> = fs::read_dir(ops().join("runbook"))
         .expect("the runbook")
@@ -31,8 +21,7 @@ fn pages() -> Vec<(String, String)> {
             (name, fs::read_to_string(path).expect("a page"))
         })
         .collect();
-    let place = |name: &str| LAST.iter().position(|last| *last == name).map_or(0, |at| at + 1);
-    all.sort_by_key(|(name, _)| (place(name), name.clone()));
+    all.sort();
     all
 }
 
