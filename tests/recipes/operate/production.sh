@@ -27,8 +27,9 @@ for machine in 1 2 3; do
   become $machine
   run '--check-config --strict' '/^systemctl/d'
   start_service hearth-cache-node
-  server=$!
+  server[machine]=$!
   start_service hearth-router
+  router[machine]=$!
 done
 all_is_well() { eventually prints '3 routers.*3 servers.*All is well' hearth status --router 10.0.0.1:9311; }
 all_is_well
@@ -37,7 +38,7 @@ store_keys 11311
 has_keys 11313
 
 # More memory: the server keeps its items.
-stop "$server"
+stop "${server[3]}"
 sed -i 's/-m 1024/-m 2048/' /etc/default/hearth-cache-node
 start_service hearth-cache-node
 all_is_well
@@ -48,6 +49,23 @@ run 'openssl rand'
 servers 10.0.0.4:11211
 enter 'hearth add web4=10.0.0.4:11211 --router 10.0.0.2:9311'
 has_keys 11311
+
+# The first machine is gone for good, and the coordinator with it.
+stop "${server[1]}" KILL
+stop "${router[1]}" KILL
+for machine in 2 3; do
+  stop "${router[machine]}"
+  become $machine
+  [ $machine -eq 2 ] && coordinator=own || coordinator=http://10.0.0.2:9311
+  sed -i "s,http://10.0.0.1:9311,$coordinator," /etc/default/hearth-router
+  start_service hearth-router
+done
+servers 10.0.0.5:11211
+eventually prints '2 routers' hearth status --router 10.0.0.2:9311
+enter 'hearth replace web1=10.0.0.5:11211 --yes --router 10.0.0.2:9311'
+eventually prints '2 routers.*4 servers.*All is well' hearth status --router 10.0.0.2:9311
+store_keys 11312
+has_keys 11313
 stop_all
 
 # shellcheck source=tests/recipes/chart.sh
