@@ -172,8 +172,9 @@ impl Cluster {
         let address = self.coordinating_router.as_ref().filter(|_| is_away)?;
         Some(format!(
             "The router at {address} is the coordinator. Start it again with its --state folder. If it is gone for good: \
-             1. Restart one router with --coordinator own. 2. Restart each other router with --coordinator http://HOST:PORT, \
-             the admin address of that one. Each router keeps its --state folder."
+             1. Restart one router with --coordinator own, and wait about 6 s until it serves. \
+             2. Restart each other router with --coordinator http://HOST:PORT, the admin address of that one. \
+             Each router keeps its --state folder."
         ))
     }
 }

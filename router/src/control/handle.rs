@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use servers::tls::ReloadMode;
@@ -31,6 +32,8 @@ const MEET_MAX: Duration = Duration::from_secs(5);
 /// How long startup waits for a change of servers to begin, if the server list was edited while the router
 /// was stopped. It applies only without a coordinator.
 const APPLY_MAX: Duration = Duration::from_secs(1);
+/// How long a caller waits for an edited file to be loaded. Its host names may take longer to look up.
+const LOAD_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) struct Control {
@@ -39,6 +42,7 @@ pub(crate) struct Control {
     file: Option<Arc<ConfigFile>>,
     pub workers: Workers,
     editing: Arc<Mutex<()>>,
+    watches_files: Arc<AtomicBool>,
 }
 
 impl Control {
@@ -62,6 +66,7 @@ impl Control {
                 file,
                 workers,
                 editing: Arc::default(),
+                watches_files: Arc::default(),
             },
             work,
         )
@@ -190,6 +195,25 @@ impl Control {
             && let Err(error) = users.reload()
         {
             warn!(file = %users.path().display(), %error, "cannot read the file of users: the router keeps using the old users");
+        }
+    }
+
+    /// Loads each edit of the files, with `pause` between two checks.
+    pub(crate) async fn watch_files(self, pause: Duration) {
+        self.watches_files.store(true, Ordering::Relaxed);
+        loop {
+            self.reread(ReloadMode::IfChanged).await;
+            sleep(pause).await;
+        }
+    }
+
+    /// Makes the next check of [`Control::watch_files`] now.
+    pub(crate) async fn check_files(&self) {
+        if self.watches_files.load(Ordering::Relaxed) {
+            // A check that is dropped halfway would lose the edit, so it gets a task.
+            let control = self.clone();
+            let check = tokio::spawn(async move { control.reread(ReloadMode::IfChanged).await });
+            let _ = timeout(LOAD_MAX, check).await;
         }
     }
 

@@ -97,7 +97,7 @@ impl Background {
         host::spawn(compare_lists(Arc::clone(&self.shared)));
         host::spawn(sample_rates(Arc::clone(&self.shared)));
         if let Some(pause) = self.config_poll {
-            host::spawn(watch_files(control.clone(), pause.max(POLL_MIN)));
+            host::spawn(control.clone().watch_files(pause.max(POLL_MIN)));
         }
         if self.signals == Signals::Obey {
             match SignalStreams::new() {
@@ -133,13 +133,6 @@ async fn send_to_regions(shared: Arc<Shared>, stop: Stop) {
 
 /// Minimum poll interval for the configuration file.
 const POLL_MIN: Duration = Duration::from_millis(10);
-
-async fn watch_files(control: Control, pause: Duration) {
-    loop {
-        control.reread(ReloadMode::IfChanged).await;
-        tokio::time::sleep(pause).await;
-    }
-}
 
 /// Delay until this router first compares its server list with other routers, and the interval afterwards.
 const FIRST_COMPARISON: Duration = Duration::from_secs(30);

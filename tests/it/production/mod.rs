@@ -208,3 +208,28 @@ fn a_pool_that_returns_to_the_routes_gets_the_servers_of_the_file_and_not_of_its
         }
     }
 }
+
+#[test]
+fn wait_covers_an_edit_that_the_router_has_not_noticed_yet() {
+    for (option, is_loaded) in [("--config-poll=1000s", true), ("--disable-reload-configs", false)] {
+        let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let file = path(&folder, "router.json");
+        let save = |count: usize| {
+            let addresses = Vec::from_iter(servers[..count].iter().map(|server| server.addr().to_string()));
+            let config = json!({"pools": {"main": {"servers": addresses}}, "route": "PoolRoute|main"});
+            files::replace(Path::new(&file), config.to_string());
+        };
+        save(1);
+        let router = router(&["-c", &file, "--server-timeout", "10s", option]);
+        write(&mut Client::connect(router.addr()), "kept");
+        save(2);
+        let (code, said) = hearth(&router, "wait");
+        assert_eq!(code, 0, "{said}");
+        let found = read(
+            &mut Client::connect(servers[1].addr()),
+            "kept",
+            "at the new server",
+        );
+        assert_eq!(found > 0, is_loaded, "{option}: {found} keys");
+    }
+}

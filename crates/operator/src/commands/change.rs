@@ -206,6 +206,8 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
 }
 
 pub(super) fn wait(session: &Session, args: &args::Wait) -> Result<(), Failure> {
+    // A script may have edited the file just now.
+    session.get("/change?edits")?;
     await_rest(session, args, Cold::Fails)
 }
 

@@ -30,10 +30,10 @@ pub(super) fn notes(cluster: &Overview) -> Vec<String> {
         let option = (cluster.pools.len() > 1).then(|| format!(" --pool {pool}"));
         let commands = edits.and_then(|edits| commands(edits, &option.unwrap_or_default()));
         let other_way = commands
-            .map(|commands| format!(", or run {commands}"))
+            .map(|commands| format!(" If the configuration is right instead, run {commands}."))
             .unwrap_or_default();
         format!(
-            "The configuration of {whose} has other servers for pool {pool} than the cluster uses. Write the cluster's there{other_way}."
+            "The configuration of {whose} has other servers for pool {pool} than the cluster uses. Write the list in force into it.{other_way}"
         )
     };
     routers.into_iter().map(note).collect()
