@@ -18,7 +18,7 @@ use crate::worker::sessions::flow::{Hold, Step};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
-/// Leaves room for one long request, two large values, and four unanswered requests with `noreply`.
+/// Leaves room for one long request, six large values, and four unanswered requests with `noreply`.
 fn narrow(options: &mut Options) {
     (options.client_memory, options.max_item_size) = (256 << 10, 64 << 10);
     options.max_inflight = 16;
@@ -65,7 +65,7 @@ async fn meet(hold: Hold, world: Rc<World>) {
                 sleep(MOMENT).await;
             }
             assert_eq!(first.ask(&format!("{value}~"), 1).await.0, ["STORED"]);
-            (format!("{value}~get a~"), 2, 4)
+            (format!("{value}~touch a 0~"), 2, 2)
         }
         Hold::Server => (each(50, |_| "set a 0 0 1 noreply~x~".to_owned()) + "get a~", 1, 3),
         Hold::Portion => (
@@ -80,11 +80,11 @@ async fn meet(hold: Hold, world: Rc<World>) {
         }
         Hold::Dropped => {
             // Another router stores the values, so that their size is a surprise.
-            let (mut other, value) = (Talk::with(&world, 1).await, "x".repeat(40_000));
-            for key in 0..15 {
-                other.ask(&format!("set k{key} 0 0 40000~{value}~"), 1).await;
+            let (mut other, value) = (Talk::with(&world, 1).await, "x".repeat(10_000));
+            for key in 0..30 {
+                other.ask(&format!("set k{key} 0 0 10000~{value}~"), 1).await;
             }
-            (format!("get{}~", each(15, |key| format!(" k{key}"))), 1, 31)
+            (format!("get{}~", each(30, |key| format!(" k{key}"))), 1, 61)
         }
         Hold::Unsaved => {
             talk.ask("get a~", 1).await;

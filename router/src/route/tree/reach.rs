@@ -317,7 +317,9 @@ impl Search<'_> {
             Effect::Nothing | Effect::Error => Reach::refused(),
             Effect::ByKey { rule, choices } => Reach::by_key(rule, self.effects(choices)),
             Effect::ByPrefix { prefixes, routes } => {
-                Reach::by_key(&format!("prefixes {prefixes:?}"), self.routes(routes))
+                // Each comparison of two places reads the rule, so its length must not grow with the prefixes.
+                let digest = cluster::spooky64(format!("{prefixes:?}").as_bytes());
+                Reach::by_key(&format!("prefixes {digest:x}"), self.routes(routes))
             }
             Effect::ByRoutingPrefix { names, routes } => {
                 let each = self.routes(routes);
