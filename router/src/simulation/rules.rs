@@ -94,7 +94,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
         plan.cluster.weather == Weather::Rolling
     }),
     (Rule::DeletesClaim, (518, 0), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100421, 43), |plan| {
+    (Rule::ChangesClearOtherOwners, (100421, 13), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::SettingsTravel, (84, 1), |plan| {
@@ -121,7 +121,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::WritesWaitForEarlierGets, (0, 9), |plan| {
         plan.cluster.weather == Weather::Calm && has(plan, lists)
     }),
-    (Rule::ItemsMoveBeforeWrites, (272, 15), |plan| {
+    (Rule::ItemsMoveBeforeWrites, (272, 20), |plan| {
         plan.cluster.weather == Weather::Calm && !plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::WritesTakeTurns, (32, 0), |plan| {
