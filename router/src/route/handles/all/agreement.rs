@@ -117,6 +117,7 @@ async fn send_once(
     }
     let late = Rc::new(Late {
         children: Rc::clone(children),
+        pick,
         replies: RefCell::new(vec![None; children.len()]),
         reply: RefCell::default(),
     });
@@ -291,6 +292,7 @@ impl Write<'_> {
 /// Collects the replies for a handle that answers before all its children have. As a route, it then applies the rule.
 struct Late {
     children: Rc<[Handle]>,
+    pick: Pick,
     replies: RefCell<Vec<Option<Reply>>>,
     /// The client's reply.
     reply: RefCell<Option<Reply>>,
@@ -312,7 +314,11 @@ impl Route for Late {
             let (children, request, cx) = (&*self.children, &request, &cx);
             let replies = Vec::from_iter(self.replies.take().into_iter().flatten());
             let reply = self.reply.take().unwrap_or_else(|| Reply::nothing(request));
-            let behind = counters::behind(children, &replies, request, cx).await;
+            let mut behind = counters::behind(children, &replies, request, cx).await;
+            // A first child that answers all writes has missed none. The others saw a `set` in another order.
+            if self.pick == Pick::First && behind.contains(&0) {
+                behind = Vec::from_iter((1..children.len()).filter(|place| !behind.contains(place)));
+            }
             (Write {
                 children,
                 request,
@@ -511,6 +517,8 @@ mod tests {
             ("AllInitial", ["-", "old"], "add k 0 0 1~x~", "STORED~ x -"),
             ("AllInitial", ["-", "old"], "append k 0 0 1~x~", "NOT_STORED~ - -"),
             ("AllFastest", ["14", "11"], "incr k 1~", "15~ 15 -"),
+            ("AllInitial", ["14", "11"], "incr k 1~", "15~ 15 -"),
+            ("AllInitial", ["11", "14"], "incr k 1~", "12~ 12 -"),
             (
                 "AllMajority",
                 ["-", "lock"],
