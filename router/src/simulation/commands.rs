@@ -16,9 +16,12 @@ use super::client::Client;
 use super::impossible::Situation;
 use super::plan::{Edit, Plan, Process, Weather, What};
 use super::router::CHECKED_PREFIX;
+use super::rules::routes_have;
 use super::world::{Broken, World};
 
 const CLIENTS: usize = 4;
+/// The default of `failover_exptime`, in seconds.
+const FAILOVER_EXPTIME: i64 = 60;
 /// How many times in a row a client sends requests once it is woken.
 const ROUNDS_MAX: usize = 4;
 /// The clients slow down after this time, because simulating traffic costs real time.
@@ -156,6 +159,9 @@ fn allowances(plan: &Plan) -> Allowances {
         has_copies: plan.cluster.has_copies() || changes_copies,
         moves_items: changes_copies
             || plan.has(|what| matches!(what, What::List { .. } | What::SecondList { .. })),
+        failover_ttl: (plan.cluster.weather != Weather::Calm
+            && routes_have(plan, "FailoverWithExptimeRoute"))
+        .then_some(FAILOVER_EXPTIME),
         faults: match plan.cluster.weather {
             Weather::Calm | Weather::Popular => Faults::None,
             Weather::Rolling | Weather::ReplicaAway => Faults::KeepItems,

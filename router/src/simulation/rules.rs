@@ -165,7 +165,7 @@ fn has(plan: &Plan, kind: Kind) -> bool {
 }
 
 /// Whether the plan has a route tree with this text.
-fn routes_have(plan: &Plan, text: &str) -> bool {
+pub(super) fn routes_have(plan: &Plan, text: &str) -> bool {
     let routes = plan.cluster.layout.map(super::layouts::routes);
     routes.is_some_and(|routes| routes.to_string().contains(text))
 }

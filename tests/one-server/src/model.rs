@@ -16,6 +16,8 @@ pub struct Allowances {
     /// Items move between servers. A `cas` may then be refused, and an item that cannot be copied may vanish: one that
     /// is stale, or that `mg` with `N` has created.
     pub moves_items: bool,
+    /// A failover may shorten a time to live to this many seconds.
+    pub failover_ttl: Option<i64>,
     pub faults: Faults,
 }
 
@@ -164,7 +166,13 @@ impl Operation {
         let Value { data, flags, ttl } = &item.value;
         let is_ttl_open =
             self.overlaps_touch && (self.allowances.has_copies || self.servers == Servers::Mirrors);
+        let is_shortened = |left| {
+            self.allowances
+                .failover_ttl
+                .is_some_and(|max| (0..=max).contains(&left))
+        };
         let has_ttl = hit.left.filter(|_| !is_ttl_open).is_none_or(|left| match ttl {
+            _ if is_shortened(left) => true,
             0 => left == -1,
             _ => (ttl * 9 / 10 - AGE_MAX..=ttl + 10).contains(&left),
         });
@@ -199,6 +207,7 @@ impl Operation {
             has_copies,
             moves_items,
             faults,
+            ..
         } = self.allowances;
         let has_faults = faults != Faults::None;
         let is_single = before.is_some_and(|item| !item.can_be_copied);
