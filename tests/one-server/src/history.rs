@@ -120,6 +120,21 @@ impl History {
                 allowances,
                 servers,
             };
+            // A request without a reply may have created the item again, after it had vanished.
+            let creates = matches!(
+                record.command,
+                Command::Lease | Command::Count { initial: Some(_), .. }
+            );
+            if creates && operation.outcome.is_none() && allowances.faults == Faults::LoseItems {
+                let number = self.records.len() + number;
+                let loss = Operation {
+                    number,
+                    command: Command::Delete(None),
+                    ..operation.clone()
+                };
+                actions.push((record.sent.order, number, Action::Call(loss.clone())));
+                actions.push((u64::MAX, number, Action::Response(loss)));
+            }
             actions.push((record.sent.order, number, Action::Call(operation.clone())));
             actions.push((end(record), number, Action::Response(operation)));
         }

@@ -166,7 +166,10 @@ impl FailoverRoute {
     ) -> Reply {
         // After "not found", too, the client must not see the item that the first child still has.
         let is_missing = reply.is_miss() || reply.kind() == Kind::NotStored && request.op != Op::Add;
-        let is_answered = is_missing || is_done(&reply);
+        // Some servers of a child that has failed may have stored the value of an `add` that is now refused.
+        let may_remain =
+            request.op == Op::Add && !reply.failed() && behind.iter().any(|child| self.fans_out[*child]);
+        let is_answered = is_missing || may_remain || is_done(&reply);
         // The router, or a route above this one, may acknowledge a failed write that has left a pending delete.
         let may_count = !forgetting.is_empty() || request.op == Op::Delete;
         let is_hidden = matches!(
@@ -328,6 +331,25 @@ mod tests {
             assert!(
                 !overtaken.contains(&format!("b: {write}")) && overtaken.contains(reply),
                 "{overtaken}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_add_that_a_gutter_refuses_stays_at_no_server_of_the_first_child() {
+        let route = r#"{"type": "FailoverRoute", "children": ["AllSyncRoute|Pool|R", "PoolRoute|B"]}"#;
+        for failure in ["timeout", "tko"] {
+            let stores: &[&str] = &["STORED~", "DELETED~"];
+            let says = [
+                ("x", &[failure][..]),
+                ("y", stores),
+                ("z", stores),
+                ("b", &["NOT_STORED~"]),
+            ];
+            let story = tree(route).play("add k 0 0 1~x~", &says);
+            assert!(
+                story.contains("y: delete k~") && story.contains("z: delete k~"),
+                "{story}"
             );
         }
     }
