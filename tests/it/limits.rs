@@ -111,7 +111,7 @@ fn a_router_hangs_up_on_a_line_that_never_ends() {
 }
 
 /// Checks that a client that sends many gets and reads no replies causes only bounded memory growth.
-fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process) {
+fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process, most_bytes: u64) {
     const STUCK: usize = 20;
     const VALUE: usize = 100_000;
     let mut reader = cluster.client();
@@ -140,7 +140,7 @@ fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process
     }
     let grown = process.rss().saturating_sub(before) / (STUCK as u64);
     assert!(
-        grown < 4 << 20,
+        grown < most_bytes,
         "{} KiB for each client that does not read",
         grown / 1024
     );
@@ -156,15 +156,19 @@ fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process
 #[test]
 fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
     let cluster = Cluster::single(Program::CacheNode, &["-m", "64", "-t", "1"]);
-    a_client_that_does_not_read_costs_little(&cluster, &cluster.servers[0]);
+    a_client_that_does_not_read_costs_little(&cluster, &cluster.servers[0], 4 << 20);
 }
 
 #[test]
 fn a_router_stops_reading_from_a_client_that_does_not_read() {
     // On a busy machine, a short timeout would turn the other client's gets into misses.
     let patient = ["--server-timeout", "30s"];
-    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &patient);
-    a_client_that_does_not_read_costs_little(&cluster, cluster.router());
+    // While memory is free, a client may hold 10 MiB, in a buffer of up to twice that size.
+    for (memory, most_bytes) in [(None, 20 << 20), (Some("--client-memory=64MiB"), 4 << 20)] {
+        let options = Vec::from_iter(patient.into_iter().chain(memory));
+        let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &options);
+        a_client_that_does_not_read_costs_little(&cluster, cluster.router(), most_bytes);
+    }
 }
 
 #[test]
