@@ -174,6 +174,11 @@ impl<R: Clone> Effect<R> {
         }
     }
 
+    /// Whether no pool and no other route lies behind it.
+    pub(crate) const fn is_end(&self) -> bool {
+        matches!(self, Self::Server | Self::Nothing | Self::Error)
+    }
+
     /// The routes that this effect names itself.
     pub(crate) fn routes(&self) -> &[R] {
         match self {

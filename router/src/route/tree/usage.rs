@@ -50,9 +50,7 @@ impl Walk {
     }
 
     fn route(&mut self, route: &Blueprint, op: Op, parts: &[Parts]) {
-        if !matches!(route.effect(), Effect::Server)
-            && self.visited.insert((route.identity(), op, parts.to_vec()))
-        {
+        if !route.effect().is_end() && self.visited.insert((route.identity(), op, parts.to_vec())) {
             self.effect(route.effect(), op, parts);
         }
     }

@@ -86,8 +86,7 @@ struct Search<'b> {
 
 impl<'b> Search<'b> {
     fn route(&mut self, route: &'b Blueprint, way: &Way, keys: &KeyRanges) {
-        let is_open =
-            !keys.is_empty() && !matches!(route.effect(), Effect::Server) && self.visited.len() < VISITS_MAX;
+        let is_open = !keys.is_empty() && !route.effect().is_end() && self.visited.len() < VISITS_MAX;
         if is_open && self.visited.insert((route.identity(), way.clone(), keys.clone())) {
             self.effect(route.effect(), way, keys);
         }
@@ -109,7 +108,8 @@ impl<'b> Search<'b> {
                 self.route(server, way, keys);
             }
             Effect::ByPrefix { prefixes, routes } => {
-                for (route, own) in routes.iter().zip(KeyRanges::by_longest(prefixes)) {
+                let children = routes.iter().zip(KeyRanges::by_longest(prefixes));
+                for (route, own) in children.filter(|(route, _)| !route.effect().is_end()) {
                     self.route(route, way, &own.within(keys));
                 }
             }
