@@ -103,6 +103,8 @@ impl Item {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     item: Option<Item>,
+    /// An item that `mg` with `N` has missed during a fault. It may have stayed, while a gutter got the empty item.
+    missed: Option<Item>,
     /// The last operation of each connection.
     last: BTreeMap<usize, usize>,
 }
@@ -260,7 +262,27 @@ impl Operation {
                 return None;
             }
         }
-        let item = self.allowed(state.item.as_ref())?;
-        Some(State { item, last })
+        let missed = state
+            .missed
+            .as_ref()
+            .and_then(|missed| self.allowed(Some(missed)));
+        let Some(item) = self.allowed(state.item.as_ref()) else {
+            return missed.map(|item| State {
+                item,
+                missed: None,
+                last,
+            });
+        };
+        let has_missed = self.allowances.faults == Faults::LoseItems
+            && matches!(
+                (&self.command, &self.outcome),
+                (Command::Lease, Some(Outcome::Hit(hit))) if hit.has_won && hit.data.is_empty()
+            );
+        let missed = match has_missed {
+            true => state.missed.clone().or_else(|| state.item.clone()),
+            false => missed.flatten(),
+        };
+        let missed = missed.filter(|missed| item.as_ref() != Some(missed));
+        Some(State { item, missed, last })
     }
 }
