@@ -17,6 +17,9 @@ pub struct Change {
     pub pools: BTreeMap<String, Move>,
     /// Whether the router may not know of a change, because it has just started or has lost its coordinator.
     pub uninformed: bool,
+    /// Whether the router is still loading an edit of its file. Only `?edits` tells.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loading: bool,
     /// The share of the items that were examined. `None` if no change runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copied: Option<f64>,

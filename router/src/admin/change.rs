@@ -42,10 +42,13 @@ impl From<ChangeError> for Refusal {
 /// change left on servers. Only the leader copies items, so `?leader` adds its estimate and its notes.
 /// `?edits` first loads an edit of the file that the router has not noticed yet.
 pub(super) async fn progress(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
-    if query.as_deref() == Some("edits") {
-        admin.control.check_files().await;
-    }
     let document = match query.as_deref() {
+        Some("edits") => {
+            let loading = admin.control.check_files().await;
+            let mut change = describe_change(&admin);
+            change.loading = loading;
+            change
+        }
         Some("leader") => with_leaders(&admin).await,
         _ => describe_change(&admin),
     };

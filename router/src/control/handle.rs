@@ -32,7 +32,7 @@ const MEET_MAX: Duration = Duration::from_secs(5);
 /// How long startup waits for a change of servers to begin, if the server list was edited while the router
 /// was stopped. It applies only without a coordinator.
 const APPLY_MAX: Duration = Duration::from_secs(1);
-/// How long a caller waits for an edited file to be loaded. Its host names may take longer to look up.
+/// How long one request waits for an edited file to be loaded. Its host names may take longer to look up.
 const LOAD_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -207,14 +207,20 @@ impl Control {
         }
     }
 
-    /// Makes the next check of [`Control::watch_files`] now.
-    pub(crate) async fn check_files(&self) {
-        if self.watches_files.load(Ordering::Relaxed) {
-            // A check that is dropped halfway would lose the edit, so it gets a task.
-            let control = self.clone();
-            let check = tokio::spawn(async move { control.reread(ReloadMode::IfChanged).await });
-            let _ = timeout(LOAD_MAX, check).await;
-        }
+    /// Makes the next check of [`Control::watch_files`] now. Returns whether a load is still under way.
+    pub(crate) async fn check_files(&self) -> bool {
+        let check = async {
+            // Callers that give up must leave no tasks waiting behind a slow load.
+            if let Some(file) = &self.file {
+                drop(file.turn.lock().await);
+            }
+            if self.watches_files.load(Ordering::Relaxed) {
+                // A check that is dropped halfway would lose the edit, so it gets a task.
+                let control = self.clone();
+                let _ = tokio::spawn(async move { control.reread(ReloadMode::IfChanged).await }).await;
+            }
+        };
+        timeout(LOAD_MAX, check).await.is_err()
     }
 
     /// Reads the configuration file and the certificates again. Errors go to the log and the status.

@@ -1,7 +1,7 @@
 //! The commands that change servers, and that wait for a change.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use admin_api::change::Change;
 use admin_api::checks::Report;
@@ -128,7 +128,13 @@ fn edit(
     let present = present.collect();
     let moving = preview.pools.iter().filter(|pool| pool.moved_share != Some(0.0));
     let mut losses = Losses::in_pools(moving.map(|pool| pool.name.clone()));
-    let (mut result, change) = follow(session, Goal { present, absent }, &args.wait, &mut losses)?;
+    let (mut result, change) = follow(
+        session,
+        Goal { present, absent },
+        &args.wait,
+        clock::now(),
+        &mut losses,
+    )?;
     let free = BTreeSet::from_iter(preview::leaving(&preview).map(|server| (&server.name, &server.address)));
     let free = Vec::from_iter(free.into_iter().filter(|(_, address)| !is_used(&result, address)));
     let mut text = "The change is complete.\n".to_owned();
@@ -206,9 +212,27 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
 }
 
 pub(super) fn wait(session: &Session, args: &args::Wait) -> Result<(), Failure> {
-    // A script may have edited the file just now.
-    session.get("/change?edits")?;
-    await_rest(session, args, Cold::Fails)
+    let (began, mut is_told) = (clock::now(), false);
+    // A script may have edited the file just now. The router delays its answer while it loads.
+    while read::<Change>(&session.get("/change?edits")?)?.loading {
+        if let Some(within) = args.within.filter(|within| began + *within <= clock::now()) {
+            return Err(not_complete(within));
+        }
+        if !std::mem::replace(&mut is_told, true) {
+            session.remark(&paragraph(
+                "Waiting: ",
+                "The router is loading an edit of its file.",
+            ));
+        }
+    }
+    await_rest(session, args, Cold::Fails, began)
+}
+
+fn not_complete(within: Duration) -> Failure {
+    Failure::Failed(format!(
+        "the change is not complete after {}. It goes on: switch off no server before `hearth wait` ends",
+        service::amount::time_text(within)
+    ))
 }
 
 /// What it means for a command that a change ends without some items.
@@ -218,9 +242,9 @@ enum Cold {
     WasAskedFor,
 }
 
-fn await_rest(session: &Session, args: &args::Wait, cold: Cold) -> Result<(), Failure> {
+fn await_rest(session: &Session, args: &args::Wait, cold: Cold, began: Instant) -> Result<(), Failure> {
     let mut losses = Losses::default();
-    let (result, change) = follow(session, Goal::default(), args, &mut losses)?;
+    let (result, change) = follow(session, Goal::default(), args, began, &mut losses)?;
     if cold == Cold::Fails {
         expect_no_losses(&losses, &result)?;
     }
@@ -273,6 +297,7 @@ pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Fai
         session,
         &args.wait,
         if args.cold { Cold::WasAskedFor } else { Cold::Fails },
+        clock::now(),
     )
 }
 
@@ -308,9 +333,10 @@ fn follow(
     session: &Session,
     goal: Goal,
     args: &args::Wait,
+    began: Instant,
     losses: &mut Losses,
 ) -> Result<(Value, Change), Failure> {
-    let (began, mut watch, mut bar) = (clock::now(), Watch::new(goal), Bar::default());
+    let (mut watch, mut bar) = (Watch::new(goal), Bar::default());
     let (mut answered, mut logged, mut told) = (None, began, BTreeSet::new());
     loop {
         let answers = session
@@ -367,10 +393,7 @@ fn follow(
             .within
             .filter(|within| began + *within <= now && !watch.seems_complete())
         {
-            return Err(Failure::Failed(format!(
-                "the change is not complete after {}. It goes on: switch off no server before `hearth wait` ends",
-                service::amount::time_text(within)
-            )));
+            return Err(not_complete(within));
         }
         pause(POLL);
     }
