@@ -23,6 +23,10 @@ use tests::{
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
+/// Runs a program with the `/etc` and `/var` of the current folder. The program may itself lie under `/var`.
+const ENTER: &str = r#"mkdir -p ".${0%/*}"; mount --bind "${0%/*}" ".${0%/*}"
+    mount --bind etc /etc; mount --rbind var /var; exec -a "$1" "$0" "${@:2}""#;
+
 /// Runs a command whose `socket(AF_INET6, …)` fails with `EAFNOSUPPORT`, as on a kernel without IPv6. See seccomp(2).
 const WITHOUT_IPV6: &str = r#"
 import ctypes, os, struct, sys
@@ -131,7 +135,7 @@ impl Host {
         }
         command
             .args(["unshare", "--pid", "--kill-child", "--mount-proc", "bash", "-ec"])
-            .arg(r#"mount --bind etc /etc; mount --bind var /var; exec -a "$1" "$0" "${@:2}""#)
+            .arg(ENTER)
             .arg(binary)
             .args(line.iter().map(AsRef::as_ref))
             .env("KUBERNETES_SERVICE_HOST", "10.0.0.1")
