@@ -2,7 +2,6 @@
 
 mod hash;
 
-use std::net::UdpSocket;
 use std::path::Path;
 
 use serde_json::json;
@@ -233,27 +232,4 @@ fn wait_covers_an_edit_that_the_router_has_not_noticed_yet() {
         );
         assert_eq!(found > 0, is_loaded, "{option}: {found} keys");
     }
-}
-
-#[test]
-fn wait_covers_an_edit_that_takes_long_to_load() {
-    let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
-    let file = path(&folder, "router.json");
-    let save = |count: usize, spare: &str| {
-        let addresses = Vec::from_iter(servers[..count].iter().map(|server| server.addr().to_string()));
-        let pools = json!({"main": {"servers": addresses}, "spare": {"servers": [spare]}});
-        let config = json!({"pools": pools, "route": "PoolRoute|main"});
-        files::replace(Path::new(&file), config.to_string());
-    };
-    let spare = nodes(1);
-    save(1, &spare[0].addr().to_string());
-    let silent = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    let resolver = silent.local_addr().expect("an address").to_string();
-    let router = router(&["-c", &file, "--server-timeout", "10s", "--resolver", &resolver]);
-    write(&mut Client::connect(router.addr()), "kept");
-    save(2, "spare.hearth.test:11211");
-    let (code, said) = hearth(&router, "wait");
-    assert_eq!(code, 0, "{said}");
-    let mut added = Client::connect(servers[1].addr());
-    assert!(read(&mut added, "kept", "at the new server") > 0, "{said}");
 }

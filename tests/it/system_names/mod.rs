@@ -5,11 +5,11 @@ mod name_server;
 
 use std::{env, fs, process::Command, thread, time::Duration};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::{
     etcd::Etcd,
-    eventually,
+    eventually, files,
     process::{Process, Program},
     scrape,
 };
@@ -188,10 +188,10 @@ fn the_coordinator_is_reached_while_name_servers_are_down() {
     expect_name(&router, "etcd+/servers", "heard", |found| found.len() == 2);
 }
 
-#[test]
-fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
+/// Runs `test` where the name `new` takes 8 s to look up, with the ports of an old and a new server.
+fn with_a_slow_name(test: impl FnOnce(u16, u16)) {
     const ZONE: Zone = &[("new.second.test", &[1])];
-    // Each of the two search domains waits for the first name server. That is longer than a dry run waits.
+    // Each of the two search domains waits for the first name server. That is longer than a dry run or a load waits.
     let resolv =
         "nameserver 127.0.0.2\nnameserver 127.0.0.3\nsearch first.test second.test\noptions timeout:4";
     if !is_inside("127.0.0.1 old", resolv) {
@@ -200,8 +200,36 @@ fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
     let [first, _second] = ["127.0.0.2", "127.0.0.3"].map(|ip| NameServer::without_tcp(ip, ZONE));
     first.silence();
     let nodes = crate::operator_mistakes::nodes(2);
-    let router = router(&format!("a=old:{}", nodes[0].addr().port()));
-    let (code, said) =
-        crate::operator::hearth(&router, &format!("add b=new:{} --yes", nodes[1].addr().port()));
-    assert!(code == 0 && said.contains("The change is complete"), "{said}");
+    test(nodes[0].addr().port(), nodes[1].addr().port());
+}
+
+#[test]
+fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
+    with_a_slow_name(|old, new| {
+        let router = router(&format!("a=old:{old}"));
+        let (code, said) = crate::operator::hearth(&router, &format!("add b=new:{new} --yes"));
+        assert!(code == 0 && said.contains("The change is complete"), "{said}");
+    });
+}
+
+#[test]
+fn wait_covers_an_edit_whose_look_up_is_slow() {
+    with_a_slow_name(|old, new| {
+        let folder = TempDir::new().expect("a scratch folder");
+        let file = folder.path().join("router.json");
+        let servers = [format!("a=old:{old}"), format!("b=new:{new}")];
+        let save = |count: usize| {
+            let config = json!({"pools": {"main": {"servers": servers[..count]}}, "route": "PoolRoute|main"});
+            files::replace(&file, config.to_string());
+        };
+        save(1);
+        let router = crate::operator_mistakes::router(&["-c", file.to_str().expect("a plain path")]);
+        save(2);
+        let (code, said) = crate::operator::hearth(&router, "wait --within 2m");
+        let topology = scrape::get(router.admin(), "/topology").1;
+        assert!(
+            code == 0 && topology.contains(&format!("new:{new}")),
+            "{said}{topology}"
+        );
+    });
 }
