@@ -112,9 +112,8 @@ impl Builder {
     /// Adds `config` to the history as the configuration in use. Earlier configurations are dropped unless
     /// `earlier_matter` is set.
     pub(super) fn used(&mut self, config: &Config, earlier_matter: bool) {
-        let json = config.definition.to_json();
         self.earlier
-            .retain(|earlier| earlier_matter && earlier.to_json() != json);
+            .retain(|earlier| earlier_matter && !earlier.is_same(&config.definition));
         self.earlier.push(config.definition.clone());
         self.earlier
             .drain(..self.earlier.len().saturating_sub(EARLIER_MAX));

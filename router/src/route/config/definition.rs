@@ -143,6 +143,13 @@ impl Definition {
         Some(fields)
     }
 
+    /// Whether both are equal with all changes applied. It seldom has to copy a document, which can be large.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let mut changed = self.pools.keys().chain(other.pools.keys());
+        changed.all(|name| self.pool(name) == other.pool(name))
+            && (Arc::ptr_eq(&self.written, &other.written) || self.to_json() == other.to_json())
+    }
+
     /// Returns the document with all changes applied, for display and for the next start.
     pub(crate) fn to_json(&self) -> Value {
         let mut document = Value::clone(&self.written);

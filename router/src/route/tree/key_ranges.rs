@@ -1,6 +1,6 @@
 //! Sets of keys that prefixes describe, such as "all but those that begin with `user:`".
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use ahash::AHashMap;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,7 @@ impl KeyRanges {
     /// For each of `prefixes`, the keys for which it is the longest match. The last set has the other keys.
     pub(crate) fn by_longest(prefixes: &[String]) -> Vec<Self> {
         let places = AHashMap::from_iter(prefixes.iter().map(String::as_bytes).zip(0..));
+        let lengths = BTreeSet::from_iter(prefixes.iter().map(String::len));
         let ranges = prefixes
             .iter()
             .map(|prefix| Self::beginning_with(prefix.as_bytes()));
@@ -35,9 +36,8 @@ impl KeyRanges {
         borders.sort();
         let (mut sets, mut open) = (vec![Self::default(); prefixes.len() + 1], None);
         for border in borders {
-            let longest = (0..=border.len())
-                .rev()
-                .find_map(|length| places.get(&border[..length]));
+            let mut lengths = lengths.range(..=border.len()).rev();
+            let longest = lengths.find_map(|length| places.get(&border[..*length]));
             let place = longest.copied().unwrap_or(prefixes.len());
             if open != Some(place) {
                 for changed in open.replace(place).into_iter().chain([place]) {
@@ -68,16 +68,16 @@ impl KeyRanges {
 
     /// The keys for which the weights of the sets that have them add up to at least `least`.
     fn weighing<'s>(sets: impl IntoIterator<Item = (&'s Self, i64)>, least: i64) -> Self {
-        let mut steps = BTreeMap::<&[u8], i64>::new();
-        for (set, weight) in sets {
-            for (border, sign) in set.0.iter().zip([1, -1].into_iter().cycle()) {
-                *steps.entry(border).or_default() += sign * weight;
-            }
-        }
+        let steps_of =
+            |(set, weight): (&'s Self, i64)| set.0.iter().zip([weight, -weight].into_iter().cycle());
+        let mut steps = Vec::from_iter(sets.into_iter().flat_map(steps_of));
+        // The borders of each set are in order, and this sort only merges such runs.
+        steps.sort_by_key(|(border, _)| *border);
         let (mut borders, mut sum) = (Vec::new(), 0);
-        for (border, step) in steps {
+        for at_border in steps.chunk_by(|one, next| one.0 == next.0) {
+            let step: i64 = at_border.iter().map(|(_, step)| step).sum();
             if (sum >= least) != (sum + step >= least) {
-                borders.push(border.to_vec());
+                borders.push(at_border[0].0.clone());
             }
             sum += step;
         }
