@@ -7,11 +7,20 @@ const fn is_separator(byte: u8) -> bool {
 
 /// A longer part is an identifier.
 const WORD_LEN_MAX: usize = 40;
+/// From this length on, the vowels of a part show whether it consists of words.
+const LONG_PART_LEN: usize = 20;
 
 /// The end of the part that begins at `from`, with its separator. `None` for the last part of a key.
 pub(crate) fn part_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> {
     let ends = |byte: &u8| *byte == delimiter || is_separator(*byte);
     Some(from + key.get(from..)?.iter().position(ends)? + 1)
+}
+
+/// Whether less than a quarter of a text are vowels, or seven bytes in a row are none.
+fn lacks_vowels(text: &[u8]) -> bool {
+    let is_vowel = |byte: &u8| b"aeiouy".contains(&byte.to_ascii_lowercase());
+    4 * text.iter().copied().filter(is_vowel).count() < text.len()
+        || text.split(is_vowel).any(|others| others.len() >= 7)
 }
 
 /// Whether a part is a number, a hash or a random text. `v2`, `oauth2` and `sha256` are words.
@@ -26,6 +35,7 @@ fn is_identifier(part: &[u8]) -> bool {
     let is_hex = || part.iter().all(u8::is_ascii_hexdigit);
     match digits {
         _ if part.len() > WORD_LEN_MAX => true,
+        _ if part.len() >= LONG_PART_LEN && part.is_ascii() && lacks_vowels(part) => true,
         0 => part.len() >= 8 && is_hex(),
         1..=3 => digits == part.len() || part.len() >= 4 && is_hex() || turns() >= 3,
         _ => true,

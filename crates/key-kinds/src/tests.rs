@@ -179,6 +179,12 @@ fn no_name_shows_one_person() {
             "user:",
         ),
         (&["ann:cart", "ann:name", "page:{n}"], " page:"),
+        (&["kqhvbtmrpsoeadgnlucijfbqtm:item:{n}", "page:{n}"], " page:"),
+        (&["aoeiRkTqbZwUuyeN7aoiLpEo:item:{n}", "page:{n}"], " page:"),
+        (
+            &["ProductRecommendationList:{n}", "XMLHttpRequest:{n}"],
+            "ProductRecommendationList: XMLHttpRequest:",
+        ),
     ] {
         assert_eq!(names(forms), expected, "{forms:?}");
     }
