@@ -215,6 +215,37 @@ fn the_page_of_a_cluster_fits_a_phone() {
 }
 
 #[test]
+fn the_tables_of_keys_do_not_contradict_their_headings() {
+    let server = Process::start(Program::CacheNode, &["-t", "1"]);
+    let router = Process::start(
+        Program::Router,
+        &["--sharded", &server_list(std::slice::from_ref(&server))],
+    );
+    let mut client = Client::connect(router.addr());
+    client.set("popular", "x");
+    let mut is_listed = false;
+    eventually(PATIENCE, "a large key is listed, and a miss has a reason", || {
+        if !is_listed {
+            client.set("rare-but-large", &"x".repeat(20_000));
+        }
+        client.exchange("get absent\r\n", "END\r\n");
+        (0..500).for_each(|_| client.exchange("get popular\r\n", "VALUE popular 0 1\r\nx\r\nEND\r\n"));
+        let (_, cluster) = scrape::get(router.admin(), "/cluster");
+        is_listed = cluster.contains("rare-but-large");
+        let is_there = is_listed && cluster.contains("main_reason");
+        is_there.then_some(()).ok_or(cluster)
+    });
+    if let Some(page) = browser::open(router.admin()) {
+        let has_no_reads = page.contains("\"Database reads\">0 /s");
+        let faults = [
+            page.contains("rare-but-large"),
+            has_no_reads && page.contains("not stored yet</td>"),
+        ];
+        assert_eq!(faults, [false; 2], "{page}");
+    }
+}
+
+#[test]
 fn the_page_shows_what_more_or_less_memory_would_change_for_a_pool() {
     let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1", "-m", "64"]));
     let router = Process::start(Program::Router, &["--sharded", &server_list(&servers)]);

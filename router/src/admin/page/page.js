@@ -202,13 +202,16 @@ const drawCluster = (cluster) => {
     /* A hit rate from fewer than 1,000 samples in the minute is uncertain by several points. */
     const samples = (hits + misses) * seconds / 64;
     const rate = samples < READS_MIN ? "–" : samples < 1000 ? `about ${5 * Math.round(20 * hits / (hits + misses))} %` : percent(hits, hits + misses);
-    return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(misses, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
+    /* The reasons rest on a larger sample, and add up to the exact number of misses. */
+    const reads = one.miss_reasons ? Object.values(one.miss_reasons).reduce((sum, part) => sum + part, 0) : misses;
+    return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(reads, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
   });
   const kindsTable = (some) => blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic", "Main reason for misses"], some, ["", "", "", "", "", "text reason"]);
   byId("unlock").hidden = !cluster.are_keys_masked;
   put("unlock-note", sessionStorage.getItem(TOKEN) ? "This is not the router’s admin token." : "Keys can be secrets, so they are masked.");
   byId("prefixes").replaceChildren(kinds.length ? folded("prefixes", kinds, kindsTable) : make("p", "There were too few requests in the last minute.", "dim"));
-  const hot = traffic.keys.slice(0, 8).map((key) => [key.name, barOf(key.requests_per_second / traffic.keys[0].requests_per_second), percent(key.requests_per_second, traffic.requests_per_second)]);
+  /* The list also has keys that are rare but large. */
+  const hot = traffic.keys.filter((key) => key.requests_per_second * seconds >= READS_MIN).slice(0, 8).map((key) => [key.name, barOf(key.requests_per_second / traffic.keys[0].requests_per_second), percent(key.requests_per_second, traffic.requests_per_second)]);
   byId("hot").replaceChildren(hot.length ? tableOf(["Key", "", "Requests"], hot, ["", "bars"]) : make("p", "No key stands out.", "dim"));
 };
 
