@@ -226,7 +226,7 @@ fn the_tables_of_keys_do_not_contradict_their_headings() {
     let mut is_listed = false;
     eventually(PATIENCE, "a large key is listed, and a miss has a reason", || {
         if !is_listed {
-            client.set("rare-but-large", &"x".repeat(20_000));
+            client.set("rare-but-large", "x".repeat(20_000));
         }
         client.exchange("get absent\r\n", "END\r\n");
         (0..500).for_each(|_| client.exchange("get popular\r\n", "VALUE popular 0 1\r\nx\r\nEND\r\n"));
