@@ -16,7 +16,7 @@ pub(crate) fn part_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> 
     Some(from + key.get(from..)?.iter().position(ends)? + 1)
 }
 
-/// Whether less than a quarter of a text are vowels, or seven bytes in a row are none.
+/// Whether vowels make up less than a quarter of a text, or it has seven other bytes in a row.
 fn lacks_vowels(text: &[u8]) -> bool {
     let is_vowel = |byte: &u8| b"aeiouy".contains(&byte.to_ascii_lowercase());
     4 * text.iter().copied().filter(is_vowel).count() < text.len()
