@@ -108,7 +108,7 @@ impl Client {
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.received.extend(chunk.iter().take(count));
+        self.received.extend_from_slice(&chunk[..count]);
         Ok(())
     }
 
