@@ -3,7 +3,7 @@
 
 use admin_api::build;
 use admin_api::promises::Unkept;
-use coordination::records::View;
+use coordination::records::{Routes, View};
 
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -30,7 +30,9 @@ fn other_routes(view: &View) -> Option<(String, &'static str)> {
     let serving = view
         .routers()
         .filter(|router| router.heard > 0 && view.is_alive(router));
-    let mut serving = serving.filter_map(|router| Some((&router.name, router.routes.as_ref()?)));
+    let mut serving = serving
+        .filter_map(|router| Some((&router.name, router.routes.as_ref()?)))
+        .filter(|(_, routes)| !are_left(view, routes));
     let (one, routes) = serving.next()?;
     let (other, _) =
         serving.find(|(_, its)| (&its.shape, &its.handles) != (&routes.shape, &routes.handles))?;
@@ -40,6 +42,12 @@ fn other_routes(view: &View) -> Option<(String, &'static str)> {
         ),
         "give all routers the same routes",
     ))
+}
+
+/// Whether a router has paused for a switch that is decided. It sends no more requests by the routes in its record.
+fn are_left(view: &View, routes: &Routes) -> bool {
+    let switch = view.switches.get(&routes.switch_name());
+    routes.paused != 0 && switch.is_some_and(|switch| switch.record.is_decided)
 }
 
 fn uncleaned_server(shared: &Shared) -> Option<(String, &'static str)> {
@@ -59,4 +67,51 @@ fn uncleaned_server(shared: &Shared) -> Option<(String, &'static str)> {
             "restart it, and allow `lru_crawler metadump` or `flush_all` there",
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use coordination::records::{OnPartition, Router, Seen, Switch};
+    use serde_json::json;
+
+    use super::*;
+
+    fn routes(kind: &str) -> Routes {
+        serde_json::from_value(json!({"shape": {"A": {"kind": kind}}})).unwrap()
+    }
+
+    fn seen<T>(record: T) -> Seen<T> {
+        Seen { revision: 1, record }
+    }
+
+    /// Whether routers with these routes differ, while the switch from sharded to replicated is in this state.
+    fn differ(routers: &[&Routes], is_decided: bool) -> bool {
+        let mut view = View::default();
+        let to = routes("replicated").shape.fingerprint();
+        let switch = seen(Switch { to, is_decided });
+        view.switches.insert(routes("sharded").switch_name(), switch);
+        for (number, routes) in routers.iter().enumerate() {
+            let record = json!({"name": number.to_string(), "session": number, "heard": 1, "confirmed": 1,
+                "on_partition": OnPartition::Serve, "routes": routes});
+            let router: Router = serde_json::from_value(record).unwrap();
+            view.alive.insert(router.session);
+            view.routers.insert(router.name.clone(), seen(router));
+        }
+        other_routes(&view).is_some()
+    }
+
+    #[test]
+    fn only_routers_that_may_serve_by_their_routes_can_differ() {
+        let (old, new) = (routes("sharded"), routes("replicated"));
+        let paused = Routes {
+            offers: Some(new.shape.fingerprint()),
+            paused: 1,
+            ..old.clone()
+        };
+        assert!(!differ(&[&paused, &new], true));
+        assert!(!differ(&[&new, &paused], true));
+        assert!(differ(&[&paused, &new], false), "the attempt may fail");
+        assert!(differ(&[&old, &new], true), "a router has not paused");
+        assert!(differ(&[&paused, &new, &old], true));
+    }
 }

@@ -75,9 +75,5 @@ fn mcrouters_replicas_become_a_replicated_pool_without_losing_hits() {
                 .ok_or(format!("{read:?}"))
         });
     }
-    // A router learns of the other's switch through the coordinator. Until then, their routes differ for it.
-    eventually(PATIENCE, "the new route keeps both promises", || {
-        let unkept = site.unkept();
-        unkept.is_empty().then_some(()).ok_or(format!("{unkept:?}"))
-    });
+    assert_eq!(site.unkept(), [""; 0]);
 }
