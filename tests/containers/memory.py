@@ -1,21 +1,15 @@
 """The programs under the memory limit of a container."""
 
 import os
-import random
 import re
-import resource
-import socket
 import threading
-import time
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from crowd import crowd
 from engine import IMAGE, LOCKED_DOWN, Client, Container, Engine
 
 CLIENTS = 100
-CROWD = 1000
-CROWD_SECONDS = float(os.environ.get("HEARTH_CONTAINER_SECONDS", "5"))
 
 
 def peak_mib(container: Container) -> float:
@@ -51,38 +45,6 @@ def serve_large_values(engine: Engine, memory: int) -> None:
         print(f"       -m {memory}: at most {peak:.0f} MiB")
         assert peak <= 1.1 * memory + 16
         assert "does not fit" not in node.log()
-
-
-def crowd(host: str, port: int = 11211, keys: int = 400) -> Counter[str]:
-    """Lets many clients get and set values of 0.5 to 1 MB, with a pause before each reply. Counts the outcomes."""
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    noise, first = os.urandom(1_000_000), Client(host, port)
-    for number in range(keys):
-        assert first.set(f"key{number}", noise[: 1_000_000 - number]) == b"STORED"
-    together = threading.Barrier(CROWD)
-
-    def work(client: Client) -> Counter[str]:
-        outcomes: Counter[str] = Counter()
-        # Between two machines, sockets take much less of a value than on one.
-        for buffer in (socket.SO_RCVBUF, socket.SO_SNDBUF):
-            client.socket.setsockopt(socket.SOL_SOCKET, buffer, 64 << 10)
-        together.wait()
-        end = time.monotonic() + CROWD_SECONDS
-        try:
-            while outcomes.total() < 2 or time.monotonic() < end:
-                key = f"key{random.randrange(keys)}"
-                if random.random() < 0.5:
-                    outcomes[client.set(key, noise[: random.randint(500_000, 1_000_000)]).decode() or "closed"] += 1
-                else:
-                    client.ask_for([key])
-                    time.sleep(2 * random.random())
-                    outcomes["read" if all(map(noise.startswith, client.values())) else "wrong value"] += 1
-        except (OSError, AssertionError) as error:
-            outcomes[str(error)] += 1
-        return outcomes
-
-    with ThreadPoolExecutor(CROWD) as threads:
-        return sum(threads.map(work, [Client(host, port) for _ in range(CROWD)]), Counter())
 
 
 def a_full_node_lets_a_thousand_clients_with_large_values_wait(engine: Engine) -> None:

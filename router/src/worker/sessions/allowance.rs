@@ -2,9 +2,10 @@
 //!
 //! | part of the worker's memory for clients | use |
 //! |---|---|
-//! | the first half | replies as they come. A client's share shrinks as this half fills |
-//! | the third quarter | values that were [dropped](super::dropped) and are requested again |
-//! | the last quarter | long requests |
+//! | a half | replies as they come. A client's share shrinks as this half fills |
+//! | an eighth | values that were [dropped](super::dropped) and are requested again |
+//! | a quarter | long requests |
+//! | an eighth | what cannot wait: short replies, and the first bytes of the requests that wait for memory |
 
 use super::reservations::Room;
 
@@ -53,7 +54,7 @@ impl Allowance {
     }
 
     pub(crate) fn room_for_dropped(&self) -> Room {
-        (self.limit_bytes / 4 * 3).checked_sub(self.held_bytes)
+        (self.limit_bytes / 8 * 5).checked_sub(self.held_bytes)
     }
 
     /// The room for long requests, while `waiting_bytes` of earlier ones wait for their servers.
@@ -76,8 +77,8 @@ mod tests {
         );
         let allowance = Allowance::new(64 * MIB, 32 * MIB);
         assert_eq!((allowance.share_bytes(), allowance.room_of(0)), (MIB / 4, 0));
-        assert_eq!(allowance.room_for_dropped(), Some(16 * MIB));
-        let allowance = Allowance::new(64 * MIB, 49 * MIB);
+        assert_eq!(allowance.room_for_dropped(), Some(8 * MIB));
+        let allowance = Allowance::new(64 * MIB, 41 * MIB);
         assert_eq!(allowance.room_for_dropped(), None);
     }
 }
