@@ -30,10 +30,14 @@ const REPORT: Duration = Duration::from_secs(10);
 
 impl Core {
     pub(super) fn room_for_requests(&self) -> Room {
-        self.sessions
-            .meter
-            .allowance()
-            .room_for_requests(self.backpressure.waiting_bytes)
+        let dropped_bytes = self.sessions.downloads.reserved_bytes();
+        let allowance = self.sessions.meter.allowance();
+        allowance.room_for_requests(self.backpressure.waiting_bytes, dropped_bytes)
+    }
+
+    pub(super) fn room_for_dropped(&self) -> Room {
+        let request_bytes = self.sessions.uploads.reserved_bytes() + self.backpressure.waiting_bytes;
+        self.sessions.meter.allowance().room_for_dropped(request_bytes)
     }
 
     /// Appends `received` to a client's input, and makes room for the `additional` bytes that its next request then
@@ -108,11 +112,7 @@ impl Core {
                 None => self.sessions.uploads.end(upload),
             }
         }
-        while let Some((id, reservation)) = self
-            .sessions
-            .downloads
-            .next(self.sessions.meter.allowance().room_for_dropped())
-        {
+        while let Some((id, reservation)) = self.sessions.downloads.next(self.room_for_dropped()) {
             self.download(id, reservation);
         }
         let check_at = self.client_memory.check_at.unwrap_or(self.now.after(STALL_CHECK));

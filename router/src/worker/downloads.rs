@@ -63,7 +63,8 @@ impl Core {
                 break;
             }
         }
-        let reservation = downloads.claim(id, sum_bytes, self.sessions.meter.allowance().room_for_dropped());
+        let room = self.room_for_dropped();
+        let reservation = self.sessions.downloads.claim(id, sum_bytes, room);
         self.download(id, reservation);
     }
 

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | a half | replies as they come. A client's share shrinks as this half fills |
 //! | an eighth | values that were [dropped](super::dropped) and are requested again |
-//! | a quarter | long requests |
+//! | an eighth | long requests |
+//! | an eighth | either of these two, whichever needs it first |
 //! | an eighth | what cannot wait: short replies, and the first bytes of the requests that wait for memory |
 
 use super::reservations::Room;
@@ -53,13 +54,24 @@ impl Allowance {
         own.min(self.free_bytes())
     }
 
-    pub(crate) fn room_for_dropped(&self) -> Room {
-        (self.limit_bytes / 8 * 5).checked_sub(self.held_bytes)
+    /// The room for dropped values, while long requests take `request_bytes`.
+    pub(crate) fn room_for_dropped(&self, request_bytes: usize) -> Room {
+        self.part_bytes(5, request_bytes).checked_sub(self.held_bytes)
     }
 
-    /// The room for long requests, while `waiting_bytes` of earlier ones wait for their servers.
-    pub(crate) fn room_for_requests(&self, waiting_bytes: usize) -> Room {
-        (self.limit_bytes / 4).checked_sub(waiting_bytes)
+    /// The room for long requests, while `waiting_bytes` of earlier ones wait for their servers, and `dropped_bytes`
+    /// are reserved for dropped values.
+    pub(crate) fn room_for_requests(&self, waiting_bytes: usize, dropped_bytes: usize) -> Room {
+        self.part_bytes(1, self.held_bytes + dropped_bytes)
+            .checked_sub(waiting_bytes)
+    }
+
+    /// The memory of replies or of requests: their own eighths, and what the other kind leaves of the shared one.
+    fn part_bytes(&self, own_eighths: usize, other_bytes: usize) -> usize {
+        let eighth = self.limit_bytes / 8;
+        (7 * eighth)
+            .saturating_sub(other_bytes)
+            .clamp(own_eighths * eighth, (own_eighths + 1) * eighth)
     }
 }
 
@@ -67,9 +79,10 @@ impl Allowance {
 mod tests {
     use super::Allowance;
 
+    const MIB: usize = 1 << 20;
+
     #[test]
     fn clients_get_less_as_unread_replies_fill_half_of_the_memory() {
-        const MIB: usize = 1 << 20;
         let allowance = Allowance::new(64 * MIB, 0);
         assert_eq!(
             (allowance.share_bytes(), allowance.room_of(MIB)),
@@ -77,8 +90,19 @@ mod tests {
         );
         let allowance = Allowance::new(64 * MIB, 32 * MIB);
         assert_eq!((allowance.share_bytes(), allowance.room_of(0)), (MIB / 4, 0));
-        assert_eq!(allowance.room_for_dropped(), Some(8 * MIB));
-        let allowance = Allowance::new(64 * MIB, 41 * MIB);
-        assert_eq!(allowance.room_for_dropped(), None);
+    }
+
+    #[test]
+    fn dropped_values_and_long_requests_each_get_a_quarter_unless_both_need_it() {
+        let allowance = Allowance::new(64 * MIB, 32 * MIB);
+        for (other_mib, room_mib) in [(0, 16), (8, 16), (12, 12), (16, 8), (100, 8)] {
+            let room = Some(room_mib * MIB);
+            assert_eq!(allowance.room_for_dropped(other_mib * MIB), room);
+            assert_eq!(allowance.room_for_requests(0, other_mib * MIB), room);
+        }
+        let allowance = Allowance::new(64 * MIB, 49 * MIB);
+        assert_eq!(allowance.room_for_dropped(0), None);
+        assert_eq!(allowance.room_for_requests(MIB, 0), Some(7 * MIB));
+        assert_eq!(allowance.room_for_requests(9 * MIB, 0), None);
     }
 }

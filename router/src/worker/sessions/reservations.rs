@@ -62,7 +62,6 @@ impl Reservations {
         self.reserved_bytes -= reservation.admitted_bytes();
     }
 
-    #[cfg(test)]
     pub(crate) const fn reserved_bytes(&self) -> usize {
         self.reserved_bytes
     }
