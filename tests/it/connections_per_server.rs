@@ -36,7 +36,13 @@ fn start(args: &[&str]) -> (Process, Process) {
 fn requests_for_a_key_stay_in_order_across_connections() {
     let (node, router) = start(&[]);
     let mut direct = Client::connect(node.addr());
-    assert_eq!(direct.stat("curr_connections"), LANES + 1);
+    // At its start, the router also reads the node's statistics, over a connection of its own.
+    eventually(PATIENCE, "only the lanes and this test are connected", || {
+        let open = direct.stat("curr_connections");
+        (open == LANES + 1)
+            .then_some(())
+            .ok_or(format!("{open} are open"))
+    });
     let mut client = Client::connect(router.addr());
     let keys: Vec<String> = (0..50).map(|index| format!("counter-{index}")).collect();
     for key in &keys {

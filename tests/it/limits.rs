@@ -3,10 +3,11 @@
 use std::{io::Write as _, time::Duration};
 
 use tests::{
-    client::{Client, REPLY_DEADLINE},
+    client::{Client, REPLY_DEADLINE, is_close, show},
     cluster::{Cluster, Layout},
     eventually,
     process::{Process, Program},
+    scrape,
 };
 
 const MIB: usize = 1 << 20;
@@ -110,14 +111,29 @@ fn a_router_hangs_up_on_a_line_that_never_ends() {
     an_endless_line_is_hung_up_on(&Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]));
 }
 
-/// Checks that a client that sends many gets and reads no replies causes only bounded memory growth.
-fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process, most_bytes: u64) {
+const VALUE: usize = 100_000;
+
+/// Reads 200 replies with the large value. Returns false if the connection is closed before.
+fn gets_its_replies(mut client: Client) -> bool {
+    let reply = format!("VALUE big 0 {VALUE}\r\n{}\r\nEND\r\n", "x".repeat(VALUE));
+    (0..200).all(|_| match client.try_read_exact(reply.len()) {
+        Ok(bytes) if bytes == reply.as_bytes() => true,
+        Ok(bytes) => panic!("a wrong reply: {}", show(&bytes)),
+        Err(error) if is_close(&error) => false,
+        Err(error) => panic!("no reply: {error}"),
+    })
+}
+
+/// Checks that clients that send many gets and read no replies cause only bounded memory growth. Three of them then
+/// start to read, and get their replies. Returns how many of these three were closed instead.
+fn closed_clients_that_do_not_read(cluster: &Cluster, process: &Process, most_bytes: u64) -> usize {
     const STUCK: usize = 20;
-    const VALUE: usize = 100_000;
-    let mut reader = cluster.client();
+    // A client that waits for memory gets it when stalled ones are closed, and each round of that takes 5 s.
+    let connect = || Client::try_connect(cluster.addr(), 12 * REPLY_DEADLINE).expect("a connection");
+    let mut reader = connect();
     reader.set("big", vec![b'x'; VALUE]);
     let before = process.rss();
-    let mut stuck: Vec<Client> = (0..STUCK).map(|_| cluster.client()).collect();
+    let mut stuck: Vec<Client> = (0..STUCK).map(|_| connect()).collect();
     for client in &mut stuck {
         client
             .stream()
@@ -144,31 +160,37 @@ fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process
         "{} KiB for each client that does not read",
         grown / 1024
     );
-    // When a stalled client starts reading, it receives its pending replies.
-    let client = &mut stuck[0];
-    for _ in 0..200 {
-        client.expect(format!("VALUE big 0 {VALUE}\r\n"));
-        client.try_read_exact(VALUE + 2).expect("the value");
-        client.expect("END\r\n");
-    }
+    let served = stuck.into_iter().take(3).map(gets_its_replies);
+    served.filter(|is_served| !is_served).count()
 }
 
 #[test]
 fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
     let cluster = Cluster::single(Program::CacheNode, &["-m", "64", "-t", "1"]);
-    a_client_that_does_not_read_costs_little(&cluster, &cluster.servers[0], 4 << 20);
+    let closed = closed_clients_that_do_not_read(&cluster, &cluster.servers[0], 4 << 20);
+    assert_eq!(closed, 0);
 }
+
+/// On a busy machine, a short timeout would turn the other client's gets into misses.
+const PATIENT: &str = "--server-timeout=30s";
 
 #[test]
 fn a_router_stops_reading_from_a_client_that_does_not_read() {
-    // On a busy machine, a short timeout would turn the other client's gets into misses.
-    let patient = ["--server-timeout", "30s"];
+    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[PATIENT]);
     // While memory is free, a client may hold 10 MiB, in a buffer of up to twice that size.
-    for (memory, most_bytes) in [(None, 20 << 20), (Some("--client-memory=64MiB"), 4 << 20)] {
-        let options = Vec::from_iter(patient.into_iter().chain(memory));
-        let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &options);
-        a_client_that_does_not_read_costs_little(&cluster, cluster.router(), most_bytes);
-    }
+    let closed = closed_clients_that_do_not_read(&cluster, cluster.router(), 20 << 20);
+    assert_eq!(closed, 0);
+}
+
+#[test]
+fn clients_that_do_not_read_stay_within_a_small_client_memory() {
+    let options = [PATIENT, "--client-memory=64MiB"];
+    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &options);
+    let closed = closed_clients_that_do_not_read(&cluster, cluster.router(), 4 << 20);
+    // The router closes stalled clients if others wait for their memory. That depends on the order of the replies.
+    let metrics = scrape::metrics(cluster.router().admin());
+    let counted = scrape::sum(&metrics, "router_client_connections_over_memory_total", &[]);
+    assert!(closed as f64 <= counted, "{closed} closed, {counted} for memory");
 }
 
 #[test]
