@@ -85,7 +85,8 @@ impl Site {
                 let servers = &json_of(router, "/servers")["servers"];
                 let mut states = servers.as_array().expect("a list").iter();
                 let is_ready = scrape::get(router.admin(), "/readyz").0 == 200;
-                (is_ready && states.all(|server| server["state"] == "up"))
+                // A router opens a closed connection only for its next request.
+                (is_ready && states.all(|server| server["state"] == "up" || server["state"] == "closed"))
                     .then_some(())
                     .ok_or(servers.to_string())
             });

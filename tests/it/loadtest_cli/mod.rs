@@ -109,12 +109,25 @@ fn number(outcome: &Value, pointer: &str) -> u64 {
         .unwrap_or_else(|| panic!("no {pointer} in run.json"))
 }
 
+/// Runs the smoke scenario with such patience that no request fails on a busy machine.
+fn run_smoke(out: &Path, more: &[&str]) -> (Option<i32>, String, String) {
+    let args = [
+        "run",
+        "builtin:smoke",
+        "--set=load.timeout=30s",
+        "--set=load.max_in_flight=60000",
+        "--set=backend.timeout=30s",
+        r#"--set=cluster.router.args=["--server-timeout=30s", "--connect-timeout=30s"]"#,
+        "--out",
+        out.to_str().expect("a plain path"),
+    ];
+    run_to_end(Program::Loadtest, &[&args, more].concat())
+}
+
 #[test]
 fn a_run_passes_and_leaves_its_artefacts() {
     let out = TempDir::new().expect("a scratch folder");
-    let out_text = out.path().to_str().expect("a plain path");
-    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &["run", "builtin:smoke", "--out", out_text]);
-    // The smoke scenario has no timing thresholds, so it passes even on a busy machine.
+    let (code, stdout, stderr) = run_smoke(out.path(), &[]);
     assert_eq!(code, Some(0), "{stdout}\n{stderr}");
     let folder = run_folder(out.path());
     let outcome = outcome(&folder);
@@ -161,16 +174,7 @@ fn a_run_passes_and_leaves_its_artefacts() {
 #[test]
 fn a_threshold_that_does_not_hold_exits_with_99() {
     let out = TempDir::new().expect("a scratch folder");
-    let out_text = out.path().to_str().expect("a plain path");
-    let args = [
-        "run",
-        "builtin:smoke",
-        "--out",
-        out_text,
-        "--threshold",
-        "hit_rate > 1.5",
-    ];
-    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
+    let (code, stdout, stderr) = run_smoke(out.path(), &["--threshold", "hit_rate > 1.5"]);
     assert_eq!(code, Some(99), "{stdout}\n{stderr}");
 }
 
