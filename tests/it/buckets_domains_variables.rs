@@ -131,6 +131,8 @@ fn failover_skips_servers_in_the_same_failure_domain() {
     }
     house.nodes[0].kill();
     let mut client = house.client();
+    // Only a failed connect counts against a domain. The first request may still get the old connection.
+    client.get("any:0");
     let mut from_b = |prefix| {
         let answers: Vec<_> = keys(prefix).map(|key| client.get(&key)).collect();
         answers

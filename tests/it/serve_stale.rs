@@ -115,7 +115,8 @@ fn a_value_that_was_deleted_through_the_router_does_not_come_back() {
         cluster.stale_key();
         for ends in [
             "delete KEY",
-            "delete KEY noreply",
+            // The router answers `mn` at once, so only a later reply of the server shows that this delete has run.
+            "delete KEY noreply\r\ndelete other",
             "md KEY",
             "md KEY q",
             "touch KEY -1",
