@@ -15,7 +15,7 @@ use service::admin::{Token, TokenError};
 
 use crate::clients::{Client, Clients, ConnectionMemory, ParkedBuffers, Peer};
 use crate::clock::Clock;
-use crate::config::{Config, Gossip};
+use crate::config::{Additions, Config, Gossip};
 use crate::counters::{Counters, Totals};
 use crate::discovery::Discovery;
 use crate::drives::Drives;
@@ -36,6 +36,7 @@ use crate::watch::Watchers;
 /// The state of a cache node, shared by all its threads.
 pub(crate) struct Node {
     pub(crate) config: Config,
+    pub(crate) additions: Additions,
     pub(crate) store: Store,
     /// The flash tier, which takes items evicted from memory.
     pub(crate) flash: Option<Arc<Drives>>,
@@ -256,6 +257,7 @@ impl Node {
             listeners_paused: AtomicUsize::new(0),
             draining: AtomicBool::new(false),
             baseline: Mutex::default(),
+            additions: Additions::default(),
             config,
         };
         if let Some(drives) = &node.flash {

@@ -62,6 +62,17 @@ impl Jitter {
         // Keep the TTL at one second or more, and below the range where an exptime means a Unix time.
         Exptime((ttl - reach + pick).clamp(1, Exptime::RELATIVE_MAX))
     }
+
+    /// Moves a Unix time closer to `now`. The client has named a deadline, so the mode does not matter.
+    pub(crate) fn advance(self, unix_time: Exptime, now: UnixSeconds, draw: u32) -> Exptime {
+        // The limit of 68 years keeps the products below within 64 bits.
+        let left = unix_time
+            .0
+            .saturating_sub_unsigned(now.0)
+            .clamp(0, i32::MAX.into());
+        let reach = left * i64::from(self.permille.min(1000)) / 1000;
+        Exptime(unix_time.0 - ((i64::from(draw) * (reach + 1)) >> 32))
+    }
 }
 
 #[cfg(test)]

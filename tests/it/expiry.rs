@@ -97,6 +97,22 @@ fn early_jitter_only_shortens() {
 }
 
 #[test]
+fn a_unix_time_is_shortened_with_the_option_for_it() {
+    let cluster = node(&["--ttl-jitter-absolute"]);
+    let mut client = cluster.client();
+    let left = |index: usize| {
+        let key = format!("k{index}");
+        store(
+            &mut client,
+            &key,
+            tests::clock::unix_seconds().cast_signed() + 100 * TTL,
+        );
+        ttl(&mut client, &key).expect("a fresh item") / 100
+    };
+    assert_spread(&Vec::from_iter((0..500).map(left)), 900, 1000);
+}
+
+#[test]
 fn jitter_applies_to_sets_but_not_to_add_or_touch() {
     let cluster = node(&[]);
     let mut client = cluster.client();

@@ -15,10 +15,12 @@ use std::time::Duration;
 
 use crate::ttl::{Jitter, JitterMode};
 
+pub(crate) use flags::parse_with_additions;
 pub use flags::{Detach, Invocation, parse_args};
 pub use flash::FlashFile;
 #[expect(deprecated, reason = "keeps the former paths")]
 pub use former::{KeyFormat, parse_bytes, parse_duration};
+pub(crate) use settings::Additions;
 pub use settings::jitter_share;
 pub use tls::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};
 

@@ -288,6 +288,8 @@ pub(super) struct Settings {
     #[arg(skip)]
     pub(super) accept_any_login: Option<bool>,
     #[arg(skip)]
+    pub(super) ttl_jitter_absolute: Option<bool>,
+    #[arg(skip)]
     pub(super) lock_memory: Option<bool>,
     #[arg(skip)]
     pub(super) core_dumps: Option<bool>,
@@ -317,6 +319,13 @@ fn whole_number(text: &str) -> Result<i64, String> {
             std::num::IntErrorKind::PosOverflow => "the number is too large".to_owned(),
             _ => "expected a whole number, such as 4".to_owned(),
         })
+}
+
+/// The settings that only the command line can make. A new field of [`Config`] would break its users' code.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Additions {
+    /// Whether jitter also shortens expiries that are Unix times (`--ttl-jitter-absolute`).
+    pub(crate) jitters_unix_times: bool,
 }
 
 impl Settings {

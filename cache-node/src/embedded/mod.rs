@@ -12,8 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
+use crate::config::{Additions, Detach, Invocation, parse_with_additions};
 pub use crate::config::{Config, ConfigError, Listen, UnixSocket};
-use crate::config::{Detach, Invocation, parse_args};
 pub use crate::folders::FolderError;
 use crate::log;
 pub use crate::net::StartError;
@@ -86,7 +86,7 @@ impl Drop for Handle {
 
 /// Starts a node. Clients can connect when this returns.
 pub fn start(config: Config) -> Result<Handle, StartError> {
-    let bound = net::bind(config, || Ok(()))?;
+    let bound = net::bind(config, Additions::default(), || Ok(()))?;
     let (addresses, admin_address) = (bound.addresses.clone(), bound.admin_address);
     let (stop, stopped) = oneshot::channel::<()>();
     let thread = std::thread::Builder::new()
@@ -115,7 +115,8 @@ const NOT_SAVED: u8 = 1;
 
 /// Runs the `cache-node` program and returns its exit code. `args` starts with the program name.
 pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let (config, detach, ignored) = match parse_args(args) {
+    let mut additions = Additions::default();
+    let (config, detach, ignored) = match parse_with_additions(args, &mut additions) {
         Ok(Invocation::Run {
             detach: Detach::Asked,
             ..
@@ -162,7 +163,7 @@ pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             Err(error) => refuse(&error),
         };
     }
-    let node = match run(config, detach) {
+    let node = match run(config, additions, detach) {
         Ok(node) => node,
         Err(error) => return refuse(&error),
     };
@@ -187,7 +188,7 @@ fn refuse(error: &dyn std::error::Error) -> ExitCode {
     ExitCode::from(BAD_CONFIG)
 }
 
-fn run(mut config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
+fn run(mut config: Config, additions: Additions, detach: Detach) -> Result<Arc<Node>, StartError> {
     config.admin = config.admin.or_else(|| default_admin::address(&config));
     let (user, pid_path) = (config.user.clone(), config.pid_file.clone());
     let lock_memory = config.lock_memory;
@@ -196,7 +197,7 @@ fn run(mut config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
         resources::allow_core_dumps();
     }
     let mut _pid_file = None;
-    let bound = net::bind(config, || {
+    let bound = net::bind(config, additions, || {
         _pid_file = pid_path.map(PidFile::write).transpose()?;
         if lock_memory {
             resources::allow_locked_memory();

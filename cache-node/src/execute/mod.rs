@@ -226,11 +226,15 @@ impl Context<'_> {
     #[inline]
     fn expires_with_jitter(&mut self, exptime: Exptime) -> Option<Seconds> {
         let jitter = self.node.config.ttl_jitter;
-        // Jitter applies only to relative TTLs, so skip the random number otherwise.
+        // Skip the random number if jitter cannot apply.
         if exptime.0 <= 0 || jitter.permille == 0 {
             return self.expires(exptime);
         }
-        let moved = jitter.apply(exptime, self.rng.next_u32());
+        let draw = self.rng.next_u32();
+        let moved = match exptime.0 > Exptime::RELATIVE_MAX && self.node.additions.jitters_unix_times {
+            true => jitter.advance(exptime, self.now, draw),
+            false => jitter.apply(exptime, draw),
+        };
         if moved != exptime {
             self.counters.ttls_moved.add(1);
             self.counters.ttl_moved_seconds.add(moved.0.abs_diff(exptime.0));

@@ -13,7 +13,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use super::{Bound, BoundListener, StartError};
 use crate::clock::Clock;
-use crate::config::{Config, Listen, OTHER_FILES, UnixSocket};
+use crate::config::{Additions, Config, Listen, OTHER_FILES, UnixSocket};
 use crate::node::{Listener, Node, Secrets};
 use crate::stats::tcp_name;
 
@@ -21,6 +21,7 @@ use crate::stats::tcp_name;
 /// that may need root, and before the `--persist` folder is opened.
 pub(crate) fn bind(
     mut config: Config,
+    additions: Additions,
     give_up_root: impl FnOnce() -> Result<(), StartError>,
 ) -> Result<Bound, StartError> {
     raise_file_limit(&mut config);
@@ -44,6 +45,7 @@ pub(crate) fn bind(
     give_up_root()?;
     let mut node = Node::new(config, secrets, clock)?;
     node.listeners = listeners;
+    node.additions = additions;
     let node = Arc::new(node);
     Ok(Bound {
         node,

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use service::mistake::mistake;
 
-use super::settings::{Settings, heading};
+use super::settings::{Additions, Settings, heading};
 use super::{Config, ConfigError};
 use file::File;
 use foreign::{MemcachedNames, PathOption};
@@ -51,6 +51,14 @@ pub enum Detach {
 
 /// Parses the command line, which starts with the program name, and the configuration file if one is named.
 pub fn parse_args(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, ConfigError> {
+    parse_with_additions(args, &mut Additions::default())
+}
+
+/// Like [`parse_args`], and also writes the settings that [`Config`] lacks to `additions`.
+pub(crate) fn parse_with_additions(
+    args: impl IntoIterator<Item = OsString>,
+    additions: &mut Additions,
+) -> Result<Invocation, ConfigError> {
     let args = service::arguments::normalize(Flags::command(), args);
     let read = command().try_get_matches_from(&args);
     let read = read.and_then(|given| Ok((Flags::from_arg_matches(&given)?, given)));
@@ -86,6 +94,7 @@ pub fn parse_args(args: impl IntoIterator<Item = OsString>) -> Result<Invocation
             .map_or(PathOption::Persist, |_path| PathOption::on(&args));
         settings.persist = Some(foreign::beside_memory_file(path, option, &mut ignored));
     }
+    additions.jitters_unix_times = settings.ttl_jitter_absolute.unwrap_or(false);
     let config = settings.check();
     let config = Box::new(config.map_err(|error| match &file {
         Some(file) => file.locate(error, &given),
@@ -125,6 +134,14 @@ pub fn parse_args(args: impl IntoIterator<Item = OsString>) -> Result<Invocation
 struct Flags {
     #[command(flatten)]
     settings: Settings,
+    /// Also shorten expiries that are sent as Unix times [default: off]
+    ///
+    /// Laravel sends every expiry as a Unix time. With this option, --ttl-jitter shortens the time that is left until
+    /// then. No item outlives its Unix time, whatever the mode is.
+    ///
+    /// Example: --ttl-jitter-absolute
+    #[arg(long, help_heading = heading::MEMORY, hide_short_help = true)]
+    ttl_jitter_absolute: bool,
     /// Refuse to store items when memory is full [default: evict old items]
     ///
     /// Example: -M
@@ -315,6 +332,7 @@ impl Flags {
             (self.enable_ssl, &mut settings.tls.enable, true),
             (self.enable_sasl, &mut settings.enable_sasl, true),
             (self.accept_any_login, &mut settings.accept_any_login, true),
+            (self.ttl_jitter_absolute, &mut settings.ttl_jitter_absolute, true),
             (self.lock_memory, &mut settings.lock_memory, true),
             (self.flash_optional, &mut settings.flash_optional, true),
             (self.enable_coredumps, &mut settings.core_dumps, true),

@@ -195,3 +195,57 @@ fn jitter_leaves_the_ttls_of_add_touch_cas_gat_and_vivify_exact() {
         ));
     }
 }
+
+/// The times to live that are left after `request` has stored 200 keys with the Unix time `seconds` from now.
+fn left_until_unix_time(talk: &mut Talk, request: &str, seconds: u64) -> std::collections::BTreeSet<u64> {
+    let request = request.replace("TIME", &(START.0 + seconds).to_string());
+    let left = |n: u32| {
+        talk.send(format!("delete k{n}\r\n").as_bytes());
+        if !request.starts_with("add") {
+            talk.send(format!("ms k{n} 1 E7\r\na\r\n").as_bytes());
+        }
+        talk.send(request.replace("KEY", &format!("k{n}")).as_bytes());
+        let (reply, _) = talk.send(format!("mg k{n} t\r\n").as_bytes());
+        let reply = String::from_utf8(reply).unwrap();
+        reply.trim_start_matches("HD t").trim_end().parse().unwrap()
+    };
+    (0..200).map(left).collect()
+}
+
+#[test]
+fn a_unix_time_is_shortened_only_on_request_and_never_in_a_copy() {
+    for mode in [JitterMode::Early, JitterMode::Symmetric] {
+        let mut talk = Talk::with(|config| config.ttl_jitter = Jitter { permille: 100, mode });
+        let sets = ["set KEY 0 TIME 1\r\na\r\n", "ms KEY 1 TTIME\r\na\r\n"];
+        assert!(
+            left_until_unix_time(&mut talk, sets[0], 1_000)
+                .iter()
+                .eq(&[1_000])
+        );
+        talk.node.additions.jitters_unix_times = true;
+        for seconds in [1_000, 10_000_000] {
+            for set in sets {
+                let left = left_until_unix_time(&mut talk, set, seconds);
+                let range = seconds / 10 * 9..=seconds;
+                assert!(
+                    left.len() > 60 && left.iter().all(|left| range.contains(left)),
+                    "{left:?}"
+                );
+            }
+            // Routers store each copy with the first of these.
+            for exact in [
+                "ms KEY 1 C7 TTIME\r\na\r\n",
+                "add KEY 0 TIME 1\r\na\r\n",
+                "replace KEY 0 TIME 1\r\na\r\n",
+                "touch KEY TIME\r\n",
+            ] {
+                let left = left_until_unix_time(&mut talk, exact, seconds);
+                assert!(left.iter().eq(&[seconds]), "{exact}: {left:?}");
+            }
+        }
+        talk.play(&format!(
+            "> set k 0 {} 1\\r\\na\n < STORED\n > mg k t\n < EN",
+            START.0 - 1
+        ));
+    }
+}
