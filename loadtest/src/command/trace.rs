@@ -61,17 +61,17 @@ pub fn main(args: &TraceArgs) -> Exit {
         What::Stat(source) | What::Convert { source, .. } => (source, source.limit),
         What::Head { source, rows } => (source, Some(source.limit.unwrap_or(*rows).min(*rows))),
     };
-    let trace = match Trace::open(Path::new(&source.file), limit) {
-        Ok(trace) => trace,
+    let (trace, missed) = match Trace::open_observed(Path::new(&source.file), limit, &mut |_| {}) {
+        Ok(read) => read,
         Err(error) => {
             eprintln!("{}: {error}", program::name());
             return Exit::BadInput;
         }
     };
     match &args.what {
-        What::Stat(_) => super::print(&stat(&trace)),
-        What::Head { .. } | What::Convert { out: None, .. } => super::print(&csv(&trace)),
-        What::Convert { out: Some(path), .. } => match crate::report::write(path, &csv(&trace)) {
+        What::Stat(_) => super::print(&stat(&trace, &missed)),
+        What::Head { .. } | What::Convert { out: None, .. } => super::print(&csv(&trace, &missed)),
+        What::Convert { out: Some(path), .. } => match crate::report::write(path, &csv(&trace, &missed)) {
             Ok(()) => super::print(&format!(
                 "{} rows: {}\n",
                 count(trace.rows.len() as u64),
@@ -85,13 +85,21 @@ pub fn main(args: &TraceArgs) -> Exit {
     }
 }
 
-/// Formats a trace as CSV with the columns `time_s,key,size,op,ttl`.
-fn csv(trace: &Trace) -> String {
-    let mut out = HEADER.to_owned();
+/// Formats a trace as CSV with the columns `time_s,key,size,op,ttl`. A trace that marks its misses gets the column
+/// `value_size` instead of `size`, which is 0 for a miss.
+fn csv(trace: &Trace, missed: &[bool]) -> String {
+    let mut out = match missed {
+        [] => HEADER.to_owned(),
+        _ => HEADER.replace("size", "value_size"),
+    };
     let mut scratch = Vec::new();
-    for row in &trace.rows {
+    for (at, row) in trace.rows.iter().enumerate() {
         let key = trace.keys.text(row.key, &mut scratch);
-        let size = key.len() as u64 + u64::from(row.value_len);
+        let size = match missed.get(at) {
+            None => key.len() as u64 + u64::from(row.value_len),
+            Some(false) => row.value_len.into(),
+            Some(true) => 0,
+        };
         write_row(
             &mut out,
             row.at_ms.into(),
@@ -104,7 +112,7 @@ fn csv(trace: &Trace) -> String {
     out
 }
 
-fn stat(trace: &Trace) -> String {
+fn stat(trace: &Trace, missed: &[bool]) -> String {
     let rows = &trace.rows;
     let n = rows.len() as f64;
     let share = |op: Op| rows.iter().filter(|row| row.op == op).count() as f64 / n;
@@ -153,6 +161,11 @@ fn stat(trace: &Trace) -> String {
             percent(Some(share(Op::Delete)))
         ),
     );
+    if !missed.is_empty() {
+        let misses = missed.iter().filter(|is_miss| **is_miss).count() as f64;
+        let misses = percent(Some(misses / n / share(Op::Get)));
+        line("misses (size 0)", format!("{misses} of the gets"));
+    }
     line(
         "values",
         format!(
@@ -181,7 +194,7 @@ fn stat(trace: &Trace) -> String {
         }),
     );
     out.push_str("\nLRU cache of            hit rate\n");
-    let hits = hits_by_depth(rows, trace.keys.len());
+    let hits = hits_by_depth(rows, missed, trace.keys.len());
     for size in SIZES {
         let (items, rate) = lru(&hits, rows.len(), trace.keys.len(), size);
         let _ = writeln!(
@@ -228,8 +241,8 @@ fn skew(frequencies: &[u32]) -> Option<f64> {
 }
 
 /// Builds a histogram of LRU stack distances (Mattson 1970), using a Fenwick tree over the rows. `hits[d]`
-/// counts the requests with `d` other keys requested since their key's previous request.
-fn hits_by_depth(rows: &[Row], keys: u32) -> Vec<u64> {
+/// counts the requests with `d` other keys requested since their key's previous request. The `missed` rows stay misses.
+fn hits_by_depth(rows: &[Row], missed: &[bool], keys: u32) -> Vec<u64> {
     let mut tree = vec![0_u32; rows.len() + 1];
     let mut last: Vec<Option<usize>> = vec![None; keys as usize];
     let mut hits = vec![0; keys as usize];
@@ -248,7 +261,11 @@ fn hits_by_depth(rows: &[Row], keys: u32) -> Vec<u64> {
         sum
     };
     let mut distinct = 0;
-    for (row, at) in rows.iter().zip(1..) {
+    for (row, at) in rows
+        .iter()
+        .zip(1..)
+        .filter(|(_, at)| missed.get(at - 1) != Some(&true))
+    {
         let key = row.key as usize;
         if let Some(before) = last[key] {
             // The stack distance is the number of keys requested since this key's previous request.
@@ -318,7 +335,7 @@ mod tests {
             })
             .collect();
         let rows = rows(&keys);
-        let hits = hits_by_depth(&rows, 64);
+        let hits = hits_by_depth(&rows, &[], 64);
         for items in [1, 2, 5, 20, 49] {
             assert_eq!(
                 hits.iter().take(items).sum::<u64>(),
@@ -331,7 +348,7 @@ mod tests {
     #[test]
     fn the_packaged_trace_is_what_its_publishers_say() {
         let trace = Trace::twitter_c52(Some(200_000)).unwrap();
-        let told = stat(&trace);
+        let told = stat(&trace, &[]);
         assert!(told.contains("rows                   200,000"), "{told}");
         let alpha = skew(&frequencies(&trace.rows, trace.keys.len())).unwrap();
         assert!((0.6..1.4).contains(&alpha), "{alpha}");
@@ -342,7 +359,22 @@ mod tests {
         let trace = Trace::twitter_c52(Some(500)).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("again.csv");
-        std::fs::write(&path, csv(&trace)).unwrap();
+        std::fs::write(&path, csv(&trace, &[])).unwrap();
         assert_eq!(Trace::open(&path, None).unwrap().rows, trace.rows);
+    }
+
+    #[test]
+    fn misses_and_keys_with_commas_survive_a_conversion() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |text: &str| {
+            std::fs::write(&file, text).unwrap();
+            Trace::open_observed(file.path(), None, &mut |_| {}).unwrap()
+        };
+        let (trace, missed) = read("0,a,1,3,0,1,get,0\n0,a,1,3,0,1,get,0\n1,\"b,2,90,1,get,0\n");
+        assert_eq!(missed, [true, true, false]);
+        let text = csv(&trace, &missed);
+        let (again, missed_again) = read(&text);
+        assert_eq!((&again.rows, csv(&again, &missed_again)), (&trace.rows, text));
+        assert_eq!(hits_by_depth(&trace.rows, &missed, 2), [0, 0]);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::drive::lookaside::{Held, Script};
+use crate::drive::lookaside::{Fate, Held, Script};
 use crate::forecast::{Key, habits};
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::Figures;
@@ -48,7 +48,7 @@ pub(super) struct Start {
     held: Vec<Held>,
     /// The keys that were new in the recording. Each further round has others.
     new: Vec<u32>,
-    unfilled: Vec<bool>,
+    fates: Vec<Fate>,
     hits: Vec<bool>,
     /// The number of items that no request names.
     unread: f64,
@@ -92,6 +92,7 @@ impl Start {
             about,
             copies,
             seen,
+            keeps_misses,
         } = recorded;
         seen.first()?;
         let (keys, _) = habits(trace, seen);
@@ -144,16 +145,18 @@ impl Start {
             about.sum(|server| server.items) * about.share_of_keys() / f64::from(copies.least())
         });
         let rows = trace.rows.iter().zip(&*seen);
-        let unfilled = rows.clone().map(|(row, seen)| match seen.found {
-            Found::Hit => !keys[row.key as usize].is_filled,
-            Found::Filled => false,
-            Found::Miss => row.op == Op::Get,
+        let fates = rows.clone().map(|(row, seen)| match (seen.found, *keeps_misses) {
+            (Found::Hit, _) if keys[row.key as usize].is_filled => Fate::Open,
+            (Found::Filled, false) => Fate::Open,
+            (Found::Hit, _) | (Found::Miss, false) => Fate::Unfilled,
+            (Found::Filled, true) => Fate::MissedAndFilled,
+            (Found::Miss, true) => Fate::Missed,
         });
         let gets = rows.filter(|(row, _)| row.op == Op::Get);
         Some(Self {
             held,
             new,
-            unfilled: unfilled.collect(),
+            fates: fates.collect(),
             hits: gets.map(|(_, seen)| seen.found == Found::Hit).collect(),
             unread: (items - named as f64).max(0.0),
             turnover: about.as_ref().map_or(f64::INFINITY, |about| {
@@ -168,7 +171,6 @@ impl Start {
     /// The start of the trace that [`Trace::amplified`](crate::workload::trace::Trace::amplified) returns.
     pub(super) fn amplified(self, times: u32) -> Self {
         let copies = |key: u32| key * times..(key + 1) * times;
-        let repeated = |flags: &[bool]| flags.iter().flat_map(|flag| (0..times).map(|_| *flag)).collect();
         let held = self.held.iter().flat_map(|held| {
             copies(held.key).map(|key| Held {
                 key,
@@ -179,8 +181,8 @@ impl Start {
         Self {
             held: held.collect(),
             new: self.new.iter().copied().flat_map(copies).collect(),
-            unfilled: repeated(&self.unfilled),
-            hits: repeated(&self.hits),
+            fates: repeated(&self.fates, times),
+            hits: repeated(&self.hits, times),
             unread: self.unread * f64::from(times),
             turnover: self.turnover * f64::from(times),
             ..self
@@ -206,7 +208,7 @@ impl Start {
         let most = UNREAD_MAX
             .0
             .min(UNREAD_MAX.1 / self.item_bytes)
-            .min(UNREAD_MAX.2 * self.unfilled.len() as f64);
+            .min(UNREAD_MAX.2 * self.fates.len() as f64);
         let first = keys.len();
         if unread + named >= FILLED_MIN * room && unread <= most {
             keys.add_unread(unread as u32, (self.item_bytes - 16.0) as u32);
@@ -220,7 +222,7 @@ impl Start {
         Recording {
             script: Arc::new(Script {
                 held: unread.chain(self.held).collect(),
-                unfilled: self.unfilled,
+                fates: self.fates,
                 keep_every: match self.turnover.is_finite() {
                     true => (KEEP_EVERY * self.turnover) as u64,
                     false => 0,
@@ -230,6 +232,10 @@ impl Start {
             is_memcached: self.is_memcached,
         }
     }
+}
+
+fn repeated<T: Copy>(all: &[T], times: u32) -> Vec<T> {
+    all.iter().flat_map(|one| (0..times).map(|_| *one)).collect()
 }
 
 /// Draws the seconds that an item had left when the recording began. 0 means that it does not expire. The item was
@@ -338,5 +344,55 @@ mod tests {
             replayed.abs_diff(recorded as u64) <= 75,
             "{replayed} hits, recorded {recorded}"
         );
+    }
+
+    #[test]
+    fn gets_of_size_0_stay_misses_and_all_other_gets_hit() {
+        let formats = [
+            ("", "TIME,KEY,6,SIZE,1,OP,0"),
+            ("key,op,size,op_count,key_size\n", "KEY,OP,SIZE,1,6"),
+            (
+                "op_time,key,key_size,op,op_count,size,ttl\n",
+                "TIME,KEY,6,OP,1,SIZE,0",
+            ),
+        ];
+        // Keys that never exist, that were there before, that a client fills, and that vanish without a reason.
+        let story = [
+            ("never", "get", 0),
+            ("old", "get", 200),
+            ("new", "get", 0),
+            ("new", "get", 0),
+            ("new", "set", 200),
+            ("new", "get", 200),
+            ("lost", "get", 200),
+            ("lost", "get", 0),
+            ("lost", "get", 200),
+        ];
+        for (heading, form) in formats {
+            let mut text = heading.to_owned();
+            for (round, (key, op, size)) in (0..300).flat_map(|round| story.map(|row| (round, row))) {
+                let row = form.replace("TIME", &(round / 10).to_string());
+                let row = row
+                    .replace("KEY", &format!("{key}{}", round % 40))
+                    .replace("OP", op);
+                text += &(row.replace("SIZE", &size.to_string()) + "\n");
+            }
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, text).unwrap();
+            for load in [r#"mode = "closed""#, "rate = 20"] {
+                let text = format!(
+                    r#"name = "misses"
+                    workload.popularity = {{ dist = "trace", file = {:?} }}
+                    load = {{ {load} }}
+                    phase = [{{ name = "all", kind = "measure", until = "trace_end" }}]"#,
+                    file.path()
+                );
+                let scenario = from_text("misses.toml", &text, &Overrides::default()).unwrap();
+                let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+                let totals = outcome.measured.run.totals;
+                assert_eq!((totals.hits, totals.misses), (1_200, 1_200), "{form}, {load}");
+                assert_eq!(totals.misses_by_reason.evicted, 0, "{form}, {load}");
+            }
+        }
     }
 }

@@ -4,11 +4,13 @@ use std::path::Path;
 
 use super::about::About;
 use super::copies::Copies;
-use super::{HEADER, Seen};
+use super::{Found, HEADER, Seen};
 use crate::workload::trace::{Line, Op, Trace, TraceError};
 
 /// The most bytes of a recording's comments that are read. They describe its servers.
 const COMMENT_BYTES_MAX: usize = 16 << 20;
+/// A set fills a miss if it follows within this time. Published traces count whole seconds.
+const FILL_MS_MAX: u32 = 2_000;
 
 /// A trace, which may be a recording.
 #[derive(Debug)]
@@ -16,8 +18,32 @@ pub(crate) struct Recorded {
     pub(crate) trace: Trace,
     pub(crate) about: Option<About>,
     pub(crate) copies: Copies,
-    /// One entry for each row. Empty for a trace from another program or an older release.
+    /// One entry for each row. Empty for a trace that does not say which gets missed.
     pub(crate) seen: Vec<Seen>,
+    /// Whether the trace marks its misses with a size of 0. It does not say why they missed, so they stay misses.
+    pub(crate) keeps_misses: bool,
+}
+
+/// The result of each request of a trace that marks its misses. A miss was filled if the next request of its key is
+/// a hit, or a set that follows at once.
+fn seen_of(trace: &Trace, missed: &[bool]) -> Vec<Seen> {
+    // For each key: the earliest time of a miss that its next request shows to be filled.
+    let mut filled_from_ms = vec![None; trace.keys.len() as usize];
+    let rows = trace.rows.iter().zip(missed).rev();
+    let seen = rows.map(|(row, is_miss)| {
+        let from_ms = &mut filled_from_ms[row.key as usize];
+        let found;
+        (found, *from_ms) = match (row.op, is_miss) {
+            (Op::Get, false) => (Found::Hit, Some(0)),
+            (Op::Get, true) if from_ms.is_some_and(|from_ms| row.at_ms >= from_ms) => (Found::Filled, None),
+            (Op::Set, _) => (Found::Miss, Some(row.at_ms.saturating_sub(FILL_MS_MAX))),
+            (Op::Get | Op::Delete, _) => (Found::Miss, None),
+        };
+        Seen { found, group: 0 }
+    });
+    let mut seen = Vec::from_iter(seen);
+    seen.reverse();
+    seen
 }
 
 /// Whether a sample has no more keys than it can have by chance. The servers had at most one key for each get.
@@ -50,7 +76,7 @@ impl Recorded {
                 Seen::read(&format!("{},{}", text(row.get(status)?), text(group)))
             })),
         };
-        let trace = Trace::open_observed(file, limit, &mut observe)?;
+        let (trace, missed) = Trace::open_observed(file, limit, &mut observe)?;
         let wrong = |why: String| TraceError::File {
             file: file.display().to_string(),
             why,
@@ -69,12 +95,17 @@ impl Recorded {
             }
             seen.clear();
         }
+        let keeps_misses = seen.is_empty() && !missed.is_empty();
+        if keeps_misses {
+            seen = seen_of(&trace, &missed);
+        }
         let copies = Copies::read(&comments).ok_or_else(|| wrong("line 2 is damaged".to_owned()))?;
         Ok(Self {
             trace,
             about,
             copies,
             seen,
+            keeps_misses,
         })
     }
 }

@@ -106,6 +106,7 @@ pub(super) async fn recorded(
         about,
         copies,
         seen,
+        ..
     }: Recorded,
 ) -> Result<Evidence, String> {
     expect_one_copy(copies)?;

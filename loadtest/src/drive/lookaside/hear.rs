@@ -58,6 +58,11 @@ impl Lookaside {
             .as_ref()
             .map_or((now / SECOND) as u32, |_| ticket.second);
         let mut reason = classify(last, self.map.owner(ticket.key), second);
+        // A miss of the trace itself is not the price of an event.
+        if ticket.fate.is_miss() {
+            let is_explained = matches!(reason, Reason::Compulsory | Reason::Invalidated);
+            return if is_explained { reason } else { Reason::Expired };
+        }
         // Misses at an unreachable node count as cold, whatever the node holds.
         if self.map.is_unreachable(ticket.key) && matches!(reason, Reason::Evicted | Reason::Expired) {
             reason = Reason::NodeCold;
@@ -82,7 +87,7 @@ impl Lookaside {
         if self.fill == Fill::None {
             self.recorder.answered(ticket.intended, now);
             self.open -= 1;
-        } else if state.stays_unfilled && lease.is_none() {
+        } else if ticket.fate.stays_unfilled() && lease.is_none() {
             self.ask(now, ticket, Why::Read);
         } else {
             state.filling = true;

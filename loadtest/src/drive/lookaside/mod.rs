@@ -22,7 +22,7 @@ use client::ReplyKind;
 
 use self::history::History;
 use self::presence::{Presence, Sight};
-pub(crate) use self::replay::{Held, Script};
+pub(crate) use self::replay::{Fate, Held, Script};
 use self::replay::{Preload, TraceTime};
 use super::backing_store::BackingStore;
 use super::shell::{At, Core, Failure, Lines};
@@ -68,8 +68,8 @@ struct KeyState {
     expires_at: u32,
     /// Whether the key waits in [`TraceTime`] for that second.
     is_expiring: bool,
-    /// Whether the recorded clients did not store the key after its latest request.
-    stays_unfilled: bool,
+    /// What a recording says of the key's latest request.
+    fate: Fate,
     stored: bool,
     deleted: bool,
     /// Whether a write to this key has failed since its last hit. If so, a router deletes the key when its
@@ -109,6 +109,7 @@ pub struct Ticket {
     home: Home,
     /// If a trace has times: the second of a get, or the second at which the item of a store expires.
     second: u32,
+    fate: Fate,
 }
 
 impl Ticket {
@@ -126,6 +127,7 @@ impl Ticket {
             ttl: 0,
             home: Home::default(),
             second: 0,
+            fate: Fate::Open,
         }
     }
 
@@ -413,7 +415,7 @@ impl Core for Lookaside {
             return self.unseen_ended(false);
         }
         let state = &self.states[ticket.key as usize];
-        if !self.is_open_loop() && self.fill != Fill::None {
+        if !self.is_open_loop() && self.fill != Fill::None && !ticket.fate.is_miss() {
             if state.filling {
                 self.waiting.entry(ticket.key).or_default().push(ticket);
                 return;

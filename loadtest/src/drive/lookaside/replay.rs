@@ -39,13 +39,36 @@ pub(crate) struct Held {
     pub(crate) kept_until: u64,
 }
 
+/// What a recording says of a get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Fate {
+    /// The servers decide, and a miss is filled.
+    #[default]
+    Open,
+    /// The servers decide, but the recorded clients would not fill a miss.
+    Unfilled,
+    /// The get misses, whatever the servers hold.
+    Missed,
+    MissedAndFilled,
+}
+
+impl Fate {
+    pub(super) fn is_miss(self) -> bool {
+        matches!(self, Self::Missed | Self::MissedAndFilled)
+    }
+
+    pub(super) fn stays_unfilled(self) -> bool {
+        matches!(self, Self::Unfilled | Self::Missed)
+    }
+}
+
 /// What a recording tells beyond its requests.
 #[derive(Debug, Default)]
 pub(crate) struct Script {
     /// The items to store before the first request, in this order.
     pub(crate) held: Vec<Held>,
-    /// For each request, whether a miss stays unfilled. The list repeats with the trace.
-    pub(crate) unfilled: Vec<bool>,
+    /// One entry for each request. The list repeats with the trace.
+    pub(crate) fates: Vec<Fate>,
     /// The requests between two reads of the items that must stay until their first request. 0 means no such reads.
     pub(crate) keep_every: u64,
 }
@@ -171,10 +194,10 @@ impl Lookaside {
             .for_each(|preload| preload.failures += usize::from(has_failed));
     }
 
-    /// Follows the trace to the request that was just taken from it. Returns whether a miss of it stays unfilled.
-    pub(super) fn advance(&mut self, at_ms: u32) -> bool {
+    /// Follows the trace to the request that was just taken from it. Returns what is known of that request.
+    pub(super) fn advance(&mut self, at_ms: u32) -> Fate {
         let Source::Replay { position, .. } = self.source else {
-            return false;
+            return Fate::Open;
         };
         if let Some(time) = &mut self.trace_time {
             if position == 1 {
@@ -182,10 +205,10 @@ impl Lookaside {
             }
             time.passed_ms.1 = time.passed_ms.1.max(at_ms);
         }
-        let unfilled = &self.script.unfilled;
+        let fates = &self.script.fates;
         (position - 1)
-            .checked_rem(unfilled.len())
-            .is_some_and(|row| unfilled[row])
+            .checked_rem(fates.len())
+            .map_or(Fate::Open, |row| fates[row])
     }
 
     /// The second of the trace, or 0 if times to live follow the clock of the run.
@@ -219,10 +242,12 @@ impl Lookaside {
         }
     }
 
-    /// Whether the item that this get has found had expired by the clock of the trace.
+    /// Whether the item that this get has found had expired: by the clock of the trace, or because the trace has a
+    /// miss here.
     pub(super) fn has_expired(&self, ticket: &Ticket) -> bool {
-        self.trace_time.is_some()
-            && (1..=ticket.second).contains(&self.states[ticket.key as usize].expires_at)
+        ticket.fate.is_miss()
+            || (self.trace_time.is_some()
+                && (1..=ticket.second).contains(&self.states[ticket.key as usize].expires_at))
     }
 
     /// Deletes the items that expired a while ago.

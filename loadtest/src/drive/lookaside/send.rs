@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::ttl::draw;
-use super::{KeyState, Kind, Lookaside, NO_TTL, Sight, Ticket};
+use super::{Fate, KeyState, Kind, Lookaside, NO_TTL, Sight, Ticket};
 use crate::drive::shell::{Item, Lines};
 use crate::drive::source::{Op, Request};
 use crate::measure::miss_reason::Home;
@@ -45,7 +45,7 @@ impl Lookaside {
     }
 
     fn note(&mut self, request: &Request) {
-        let stays_unfilled = self.advance(request.at_ms);
+        let fate = self.advance(request.at_ms);
         let lone = self.is_lone(request.key);
         if lone {
             self.saw(request.key, Sight::Absent, 0);
@@ -61,7 +61,7 @@ impl Lookaside {
             };
         }
         (state.value_len, state.ttl) = (request.value_len, request.ttl.unwrap_or(NO_TTL));
-        state.stays_unfilled = stays_unfilled;
+        state.fate = fate;
     }
 
     fn get_ticket(&mut self, key: u32, intended: Nanos, now: Nanos) -> Ticket {
@@ -87,6 +87,7 @@ impl Lookaside {
             ttl: 0,
             home: Home::default(),
             second,
+            fate: state.fate,
         }
     }
 
@@ -204,6 +205,7 @@ impl Lookaside {
             ttl,
             home: self.map.home(key),
             second,
+            fate: Fate::Open,
         };
         let (line, value_len) = (self.line(key), value_len as usize);
         self.name(key, version);
@@ -238,6 +240,7 @@ impl Lookaside {
             ttl: 0,
             home: self.map.home(key),
             second: 0,
+            fate: Fate::Open,
         };
         let line = self.line(key);
         self.name(key, version);

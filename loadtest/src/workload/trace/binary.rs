@@ -8,6 +8,7 @@
 //! | twr | time u32, object u64, key length (10 bits) and value length (22), operation (8 bits) and TTL (24) |
 
 use std::io::{self, BufRead, Read};
+use std::path::Path;
 
 use super::requests::{Request, Requests};
 use super::{Op, Problem, VALUE_LEN_MAX};
@@ -65,7 +66,22 @@ pub(super) fn format(name: &str, start: &[u8]) -> Result<Option<Format>, Problem
     if is_text {
         return Ok(None);
     }
-    let name = name.to_lowercase();
+    let name = Path::new(name).file_name().unwrap_or_default();
+    let name = name.to_string_lossy().to_lowercase();
+    // The format ends a name such as `twr_cluster52.oracleGeneral`. Of two words at one place, the later one wins.
+    let words = [
+        ("oraclegeneral", Format::OracleGeneral),
+        ("twr", Format::Twr),
+        ("twrns", Format::TwrNs),
+    ];
+    let named = words
+        .iter()
+        .filter_map(|(word, format)| Some((name.rfind(word)?, *format)));
+    let named = named.max_by_key(|(at, _)| *at).map(|(_, format)| format);
+    let by_content = words
+        .map(|(_, format)| format)
+        .into_iter()
+        .find(|format| format.fits(start));
     let versions = |at: usize, record: usize| {
         let version = |number: usize| u16_at(start, number * record + at) >> 8;
         (start.len() >= 2 * record).then(|| [version(0), version(1)])
@@ -73,9 +89,8 @@ pub(super) fn format(name: &str, start: &[u8]) -> Result<Option<Format>, Problem
     match () {
         () if versions(2, 40) == Some([2, 2]) => Ok(Some(Format::Vscsi2)),
         () if versions(14, 32) == Some([1, 1]) => Ok(Some(Format::Vscsi1)),
-        () if name.contains("twrns") => Ok(Some(Format::TwrNs)),
-        () if name.contains("twr") => Ok(Some(Format::Twr)),
-        () if name.contains("oraclegeneral") || looks_like_oracle_general(start) => Ok(Some(Format::OracleGeneral)),
+        () if named.is_some_and(|format| format.fits(start)) => Ok(named),
+        () if by_content.or(named).is_some() => Ok(by_content.or(named)),
         () => Err(Problem::File(
             "this is neither text nor a known binary trace; expected CSV, or libCacheSim's oracleGeneral, lcs, vscsi or twr \
              (named so, for example trace.oracleGeneral.zst)"
@@ -84,19 +99,22 @@ pub(super) fn format(name: &str, start: &[u8]) -> Result<Option<Format>, Problem
     }
 }
 
-/// Heuristic for oracleGeneral: non-decreasing times, plausible sizes and a plausible next-access field.
-fn looks_like_oracle_general(start: &[u8]) -> bool {
-    let records: Vec<&[u8]> = start.chunks_exact(24).collect();
-    let rises = records.is_sorted_by_key(|record| u32_at(record, 0));
-    let fits = |record: &&[u8]| {
-        let next = u64_at(record, 16).cast_signed();
-        (1..1 << 30).contains(&u32_at(record, 12))
-            && (next == -1 || next == i64::MAX || (0..1 << 40).contains(&next))
-    };
-    records.len() >= 2 && rises && records.iter().all(fits)
-}
-
 impl Format {
+    /// Whether a file begins like one of oracleGeneral or twr: its times do not fall, and its other fields are plausible.
+    fn fits(self, start: &[u8]) -> bool {
+        let records: Vec<&[u8]> = start.chunks_exact(self.record_len()).collect();
+        let rises = records.is_sorted_by_key(|record| u32_at(record, 0));
+        let fits = |record: &&[u8]| match self {
+            Self::Twr | Self::TwrNs => (1..=14).contains(&record[19]) && u32_at(record, 12) >> 22 <= 250,
+            _ => {
+                let next = u64_at(record, 16).cast_signed();
+                u32_at(record, 12) < 1 << 30 && (next == i64::MAX || (-1..1 << 40).contains(&next))
+            }
+        };
+        let has_size = records.iter().any(|record| u32_at(record, 12) > 0);
+        records.len() >= 2 && rises && has_size && records.iter().all(fits)
+    }
+
     fn record_len(self) -> usize {
         match self {
             Self::OracleGeneral => 24,
@@ -192,6 +210,7 @@ pub(super) fn read<R: BufRead>(
     if matches!(format, Format::Lcs(_)) {
         io::copy(&mut source.by_ref().take(LCS_HEADER as u64), &mut io::sink())?;
     }
+    requests.marks_misses = matches!(format, Format::Twr | Format::TwrNs);
     let mut record = vec![0; format.record_len()];
     let mut number = 0;
     while requests.len() < limit && !source.fill_buf()?.is_empty() {

@@ -124,11 +124,11 @@ fn lacks_a_letter(short: &str, long: &str) -> bool {
 
 impl Columns {
     /// Detects Twitter's headerless format from the first row: seven fields, with a number in the first and
-    /// an operation in the sixth.
+    /// an operation in the last but one. Commas in the key make more fields.
     pub(super) fn without_heading(fields: &[&str]) -> Option<Self> {
-        let is_request = fields.len() == TWITTER.len()
+        let is_request = fields.len() >= TWITTER.len()
             && fields[0].trim().parse::<f64>().is_ok()
-            && super::operation(fields[5].trim().as_bytes()).is_some();
+            && super::operation(fields[fields.len() - 2].trim().as_bytes()).is_some();
         is_request.then(|| Self::by_number(&TWITTER))
     }
 
@@ -229,6 +229,10 @@ impl Columns {
 
     pub(super) fn at(&self, position: usize) -> Option<Column> {
         self.by_position.get(position).copied().flatten()
+    }
+
+    pub(super) fn position(&self, column: Column) -> Option<usize> {
+        self.by_position.iter().position(|other| *other == Some(column))
     }
 
     pub(super) fn has(&self, column: Column) -> bool {

@@ -8,10 +8,12 @@
 mod archive;
 mod binary;
 mod columns;
+mod pipe;
 mod requests;
 mod rounds;
 mod table;
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read};
@@ -52,6 +54,10 @@ pub fn write_row(out: &mut String, at_ms: u64, key: &str, size: u64, op: Op, ttl
         Op::Delete => "delete",
     };
     let ttl = ttl_seconds.map_or(String::new(), |ttl| ttl.to_string());
+    let key: Cow<'_, str> = match key.contains([',', '"']) {
+        true => format!("\"{}\"", key.replace('"', "\"\"")).into(),
+        false => key.into(),
+    };
     let _ = writeln!(
         out,
         "{}.{:03},{key},{size},{op},{ttl}",
@@ -90,6 +96,10 @@ pub struct Trace {
     /// The distinct keys; each with the value length of its first row.
     pub keys: KeySpace,
 }
+
+/// For each row of a trace, whether it is a get that missed. It is empty unless the trace marks its misses with a value
+/// size of 0, as those of Twitter and Meta do.
+pub(crate) type Missed = Vec<bool>;
 
 /// An error in reading a trace. Its message names the file and, where known, the line.
 #[derive(Debug, thiserror::Error)]
@@ -154,20 +164,24 @@ impl Trace {
     /// Loads a trace file, or the built-in trace by its name. The format and compression are detected from
     /// the first bytes.
     pub fn open(path: &Path, limit: Option<u64>) -> Result<Self, TraceError> {
-        Self::open_observed(path, limit, &mut |_| {})
+        Self::open_observed(path, limit, &mut |_| {}).map(|(trace, _)| trace)
     }
 
-    /// Like [`Trace::open`], and shows each line of a text file to `observe`.
+    /// Like [`Trace::open`], but also returns the misses, and shows each line of a text file to `observe`.
     pub(crate) fn open_observed(
         path: &Path,
         limit: Option<u64>,
         observe: &mut dyn FnMut(Line<'_>),
-    ) -> Result<Self, TraceError> {
+    ) -> Result<(Self, Missed), TraceError> {
         if path == Path::new("builtin:twitter-c52") {
-            return Self::twitter_c52(limit);
+            return Ok((Self::twitter_c52(limit)?, Missed::new()));
         }
         let file = path.display().to_string();
-        match File::open(path) {
+        let opened: io::Result<Box<dyn Read>> = match pipe::is_pipe(path) {
+            true => pipe::open(path).map(|pipe| Box::new(pipe) as _),
+            false => File::open(path).map(|file| Box::new(file) as _),
+        };
+        match opened {
             Ok(opened) => read_observed(&file, opened, limit, observe),
             Err(error) => Err(TraceError::File {
                 why: why(&error),
@@ -221,7 +235,7 @@ impl Trace {
 }
 
 fn read(file: &str, source: impl Read, limit: Option<u64>) -> Result<Trace, TraceError> {
-    read_observed(file, source, limit, &mut |_| {})
+    read_observed(file, source, limit, &mut |_| {}).map(|(trace, _)| trace)
 }
 
 fn read_observed(
@@ -229,7 +243,7 @@ fn read_observed(
     source: impl Read,
     limit: Option<u64>,
     observe: &mut dyn FnMut(Line<'_>),
-) -> Result<Trace, TraceError> {
+) -> Result<(Trace, Missed), TraceError> {
     let limit = limit.unwrap_or(ROWS_MAX).min(ROWS_MAX);
     let mut requests = Requests::default();
     let mut is_packed = false;
@@ -242,6 +256,8 @@ fn read_observed(
                     let is_plain = Path::new(file.trim_end_matches(".gz").trim_end_matches(".zst"))
                         .extension()
                         .is_some_and(|extension| extension.eq_ignore_ascii_case("txt"));
+                    // The name of a pipe says nothing.
+                    let is_plain = is_plain || pipe::is_pipe(Path::new(file));
                     table::read(text, is_plain, limit, &mut requests, observe)
                 }
                 None => Ok(()),

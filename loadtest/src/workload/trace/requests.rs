@@ -3,7 +3,7 @@
 
 use ahash::AHashMap;
 
-use super::{Op, Row, Trace};
+use super::{Missed, Op, Row, Trace};
 use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::mix;
 
@@ -41,6 +41,8 @@ pub(super) struct Requests {
     bytes: Vec<u8>,
     ends: Vec<u32>,
     times: Times,
+    /// Whether the format gives a get that missed a value size of 0.
+    pub(super) marks_misses: bool,
 }
 
 /// Statistics on the order of a trace's timestamps, used to detect unsorted traces.
@@ -118,7 +120,19 @@ impl Requests {
         }
     }
 
-    pub(super) fn into_trace(self, name: &str) -> Trace {
+    fn missed(&self) -> Missed {
+        let is_miss = |row: &Row| row.op == Op::Get && row.value_len == UNKNOWN;
+        let any = |is: &dyn Fn(&Row) -> bool| self.rows.iter().any(is);
+        // Some logs give sizes only for sets.
+        let has_sizes = || any(&|row| row.op == Op::Get && !is_miss(row)) || !any(&|row| row.op == Op::Set);
+        match self.marks_misses && any(&is_miss) && has_sizes() {
+            true => self.rows.iter().map(is_miss).collect(),
+            false => Missed::new(),
+        }
+    }
+
+    pub(super) fn into_trace(self, name: &str) -> (Trace, Missed) {
+        let missed = self.missed();
         let Self {
             mut rows,
             bytes,
@@ -126,11 +140,12 @@ impl Requests {
             ..
         } = self;
         let value_lens = fill_in(&mut rows, ends.len());
-        Trace {
+        let trace = Trace {
             name: name.to_owned(),
             rows,
             keys: KeySpace::listed(bytes, ends, value_lens),
-        }
+        };
+        (trace, missed)
     }
 }
 

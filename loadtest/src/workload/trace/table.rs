@@ -33,6 +33,15 @@ struct Form {
     ends: LineEnds,
     heading_row: Option<ByteRecord>,
     comma: Comma,
+    quotes: Quotes,
+}
+
+/// The meaning of a `"` at the start of a field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Quotes {
+    Enclose,
+    /// Twitter's files quote nothing, so the character belongs to a key.
+    AreText,
 }
 
 /// The line ending style, needed to correct line numbers. With `\r\n`, the CSV reader counts a line only when
@@ -97,7 +106,8 @@ pub(super) fn read(
         source,
         left: Rc::clone(&left),
     };
-    let mut reader = reader(form.separator, guarded);
+    let mut reader = reader(form.separator, form.quotes, guarded);
+    requests.marks_misses = form.columns.has(Column::ValueSize);
     let mut row = ByteRecord::new();
     form.heading_row
         .iter()
@@ -125,6 +135,9 @@ pub(super) fn read(
         if is_comment || is_heading_again {
             continue;
         }
+        if let Some(joined) = form.with_whole_key(&row) {
+            row = joined;
+        }
         observe(Line::Request(&row));
         let at = |what| Problem::Row { line, what };
         let (request, times) = form.request(&row).map_err(at)?;
@@ -134,9 +147,10 @@ pub(super) fn read(
     Ok(())
 }
 
-fn reader<R: Read>(separator: u8, source: R) -> Reader<R> {
+fn reader<R: Read>(separator: u8, quotes: Quotes, source: R) -> Reader<R> {
     ReaderBuilder::new()
         .delimiter(separator)
+        .quoting(quotes == Quotes::Enclose)
         .has_headers(false)
         .flexible(true)
         .from_reader(source)
@@ -185,7 +199,7 @@ impl Form {
                 .unwrap_or(start.len())
         };
         let rows = |separator: u8| {
-            let mut reader = reader(separator, &start[..end]);
+            let mut reader = reader(separator, Quotes::Enclose, &start[..end]);
             let rows = std::iter::from_fn(move || {
                 let mut row = ByteRecord::new();
                 reader.read_byte_record(&mut row).ok()?.then_some(row)
@@ -208,9 +222,20 @@ impl Form {
                 }
             }
         }
-        let (heading_row, separator, columns) = match best {
-            Some((row, separator, columns)) => (Some(row), separator, columns),
-            None => {
+        let line = start
+            .trim_ascii_start()
+            .split(|byte| matches!(byte, b'\r' | b'\n'))
+            .next();
+        let line = String::from_utf8_lossy(line.unwrap_or_default());
+        let unquoted = Columns::without_heading(&Vec::from_iter(line.split(',')));
+        let mut quotes = Quotes::Enclose;
+        let (heading_row, separator, columns) = match (best, unquoted) {
+            (Some((row, separator, columns)), _) => (Some(row), separator, columns),
+            (None, Some(columns)) => {
+                quotes = Quotes::AreText;
+                (None, b',', columns)
+            }
+            (None, None) => {
                 let (separator, columns) = Self::without_heading(&rows, is_plain, ends)?;
                 (None, separator, columns)
             }
@@ -223,6 +248,7 @@ impl Form {
             ends,
             heading_row,
             comma: Comma::Unclear,
+            quotes,
         };
         let below = rows(separator).filter(|row| record_of(row) >= first);
         form.comma = form.comma_of(below.take(1_000));
@@ -254,7 +280,9 @@ impl Form {
         let Some((separator, row)) = widest.rev().max_by_key(|(_, row)| row.len()) else {
             return Err(Problem::Empty);
         };
-        if is_plain && row.len() == 1 && rows(separator).take(ROWS_ABOVE_MAX).all(|row| row.len() == 1) {
+        // A few keys may contain a separator.
+        let widths = Vec::from_iter(rows(separator).take(ROWS_ABOVE_MAX).map(|row| row.len()));
+        if is_plain && 2 * widths.iter().filter(|width| **width == 1).count() > widths.len() {
             return Ok((separator, Columns::keys_only()));
         }
         let line = line_of(&row, ends);
@@ -296,6 +324,30 @@ impl Form {
         }
     }
 
+    /// Joins the fields of a key that contains the separator without quotes. Returns `None` if the row is good as it
+    /// is, if this does not mend it, or if the separator may belong to a number beside the key.
+    fn with_whole_key(&self, row: &ByteRecord) -> Option<ByteRecord> {
+        let width = self
+            .heading_row
+            .as_ref()
+            .map_or(self.columns.count, ByteRecord::len);
+        let surplus = row.len().checked_sub(width).filter(|surplus| *surplus > 0)?;
+        let first = self.columns.position(Column::Key)?;
+        let last = first + surplus;
+        let is_number = |at: usize| row[at].trim_ascii().iter().all(u8::is_ascii_digit);
+        let follows_time = first.checked_sub(1).and_then(|at| self.columns.at(at)) == Some(Column::Time);
+        // In Meta's and Twitter's files, the size of the key follows, and times are whole seconds.
+        let precedes_size = matches!(self.columns.at(first + 1), Some(Column::Size | Column::ValueSize));
+        let is_unclear = precedes_size && (is_number(last) || (follows_time && is_number(first)));
+        if is_unclear || self.request(row).is_ok() {
+            return None;
+        }
+        let fields = Vec::from_iter(row);
+        let key = fields[first..=last].join(&self.separator);
+        let joined = ByteRecord::from([&fields[..first], &[&key[..]], &fields[last + 1..]].concat());
+        self.request(&joined).is_ok().then_some(joined)
+    }
+
     /// Parses a row into its request and its repeat count.
     fn request<'r>(&self, row: &'r ByteRecord) -> Result<(Request<'r>, u64), String> {
         let columns = &self.columns;
@@ -313,8 +365,13 @@ impl Form {
         let lacks = (row.len()..columns.count)
             .any(|position| matches!(columns.at(position), Some(column) if !matches!(column, Column::Op | Column::Ttl)));
         if extra || lacks {
+            let hint = if extra {
+                ". Put a key or a number with a comma in quotes"
+            } else {
+                ""
+            };
             return Err(format!(
-                "{} fields, expected {} as in the heading",
+                "{} fields, expected {} as in the heading{hint}",
                 row.len(),
                 columns.count
             ));

@@ -433,3 +433,89 @@ fn a_trace_is_made_larger_by_keys_of_their_own() {
     assert_eq!((trace.rows.len(), trace.keys.len()), (6, 6));
     assert_eq!(trace.keys.text(trace.rows[5].key, &mut Vec::new()), b"b:2");
 }
+
+fn keys_of(trace: &Trace) -> Vec<String> {
+    let text = |key| String::from_utf8_lossy(trace.keys.text(key, &mut Vec::new())).into_owned();
+    (0..trace.keys.len()).map(text).collect()
+}
+
+#[test]
+fn a_key_may_contain_separators_and_quotes_in_any_row() {
+    let formats = [
+        ("", "0,KEY,6,200,1,get,0"),
+        ("key,op,size,op_count,key_size\n", "KEY,GET,200,1,6"),
+        (
+            "op_time,key,key_size,op,op_count,size,cache_hits,ttl\n",
+            "5,KEY,6,GET,1,200,1,0",
+        ),
+        ("time_s,key,size,op,ttl\n", "0,KEY,200,get,"),
+        ("time_s,key,size\n", "0,KEY,200"),
+    ];
+    for (number, (heading, row)) in formats.into_iter().enumerate() {
+        let keys = ["a:b,c", "a,,b,c", "a|b;c", "a\"b", "1,2", "a,", "\"a"];
+        // Beside a size, a number is unclear. Only Twitter's files have no quotes.
+        for key in &keys[..[7, 6, 6, 4, 4][number]] {
+            for keys in [[*key, "plain"], ["plain", *key]] {
+                let rows = keys.map(|key| row.replace("KEY", key)).join("\n");
+                let trace =
+                    parse(&format!("{heading}{rows}\n")).unwrap_or_else(|why| panic!("{rows}: {why}"));
+                assert_eq!(keys_of(&trace), keys);
+            }
+        }
+    }
+    let plain = read("a.txt", &b"a,b\nc\nd\n"[..], None).unwrap();
+    assert_eq!(keys_of(&plain), ["a,b", "c", "d"]);
+    for unclear in ["0,a,1,200", "0,5,a,200"] {
+        let told = parse(&format!("time_s,key,size\n{unclear}\n")).unwrap_err();
+        assert!(told.to_string().contains("in quotes"), "{told}");
+    }
+}
+
+#[test]
+fn a_binary_trace_is_recognised_whatever_its_folder_and_its_name_are() {
+    let file = |record: &dyn Fn(u32) -> Vec<u8>| Vec::from_iter((0..30).flat_map(record));
+    let start = |at: u32| [&(at / 7).to_le_bytes()[..], &u64::from(at % 9).to_le_bytes()].concat();
+    let oracle = file(&|at| [start(at), (at % 3 * 200).to_le_bytes().into(), vec![0xff; 8]].concat());
+    let twr = |at: u32| {
+        [
+            start(at),
+            (10_u32 << 22 | 90).to_le_bytes().into(),
+            vec![0, 0, 0, 1],
+        ]
+        .concat()
+    };
+    for (format, bytes) in [
+        ("oracleGeneral", oracle),
+        ("twr", file(&twr)),
+        ("twrNS", file(&|at| [twr(at), vec![3, 0]].concat())),
+    ] {
+        for name in [
+            "twr/a.FORMAT",
+            "twrns/oracleGeneral/a.FORMAT",
+            "twr_52.FORMAT.bin",
+            "twr_52",
+            "/dev/fd/63",
+        ] {
+            let name = name.replace("FORMAT", format);
+            let trace = read(&name, &bytes[..], None).unwrap_or_else(|why| panic!("{format}: {why}"));
+            assert_eq!((trace.rows.len(), trace.keys.len()), (30, 9), "{format}: {name}");
+        }
+    }
+}
+
+#[test]
+fn a_pipe_can_be_read_again_and_further() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("pipe");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+    let rows: String = (0..30_000)
+        .map(|at| format!("{at},key{at},6,200,1,get,0\n"))
+        .collect();
+    std::thread::scope(|scope| {
+        scope.spawn(|| std::fs::write(&path, &rows).unwrap());
+        for (limit, len) in [(Some(10), 10), (None, 30_000), (None, 30_000), (Some(20), 20)] {
+            let trace = Trace::open(&path, limit).unwrap();
+            assert_eq!((trace.rows.len(), trace.keys.len() as usize), (len, len));
+        }
+    });
+}
