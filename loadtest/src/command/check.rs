@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 
 use service::amount::time_text;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Behaviour, Cluster};
+use crate::conduct::jitter_range;
 use crate::exit::Exit;
 use crate::number::{count, whole_time};
 use crate::program;
@@ -58,6 +59,10 @@ fn summary(scenario: &Scenario) -> String {
         Loop::Closed => "as fast as replies come".to_owned(),
     };
     let _ = writeln!(out, "load       {pace}");
+    let behaviour = Behaviour::of(scenario).ok();
+    if let Some(range) = behaviour.and_then(|behaviour| jitter_range(scenario, &behaviour)) {
+        let _ = writeln!(out, "ttl        {}", wrapped(&range, 69).join("\n           "));
+    }
     // An event with `count` stands there once for each server.
     let mut events = scenario.events.clone();
     events.dedup_by(|one, other| one == other && one.text.contains("count"));

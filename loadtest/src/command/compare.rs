@@ -27,9 +27,14 @@ pub struct CompareArgs {
 #[must_use]
 pub fn main(args: &CompareArgs) -> Exit {
     let group = |paths: &String| {
-        let runs = paths.split(',').map(|path| read(Path::new(path)));
+        // A comma can also be part of a folder's name.
+        let all = match Path::new(paths).exists() {
+            true => vec![paths.as_str()],
+            false => paths.split(',').collect(),
+        };
+        let runs = all.iter().map(|path| read(Path::new(path)));
         Ok(Group {
-            name: Path::new(paths.split(',').next().unwrap_or_default())
+            name: Path::new(all[0])
                 .file_name()
                 .map_or_else(|| paths.clone(), |name| name.to_string_lossy().into_owned()),
             runs: runs.collect::<Result<_, _>>()?,
@@ -43,7 +48,7 @@ pub fn main(args: &CompareArgs) -> Exit {
     match groups {
         Ok(mut groups) => {
             shorten(&mut groups);
-            conclude(&groups, &[], &args.fail_on, args.out.as_deref())
+            conclude(&groups, &[], &args.fail_on, args.out.as_deref(), super::print)
         }
         Err(error) => refuse(&error, Exit::BadInput),
     }
@@ -77,7 +82,13 @@ fn shorten(groups: &mut [Group]) {
 
 /// Prints the comparison table, writes the HTML page and applies the `--fail-on` checks. `longer` has the same
 /// groups simulated over whole periods of expiry, or is empty.
-pub(super) fn conclude(groups: &[Group], longer: &[Group], fail_on: &[String], out: Option<&Path>) -> Exit {
+pub(super) fn conclude(
+    groups: &[Group],
+    longer: &[Group],
+    fail_on: &[String],
+    out: Option<&Path>,
+    print: impl Fn(&str) -> Exit,
+) -> Exit {
     let mut comparison = Comparison::of(groups);
     if !longer.is_empty() {
         comparison.correct_by(groups, longer);
@@ -101,7 +112,7 @@ pub(super) fn conclude(groups: &[Group], longer: &[Group], fail_on: &[String], o
         }
         text += &format!("comparison: {}\n", path.display());
     }
-    match super::print(&text) {
+    match print(&text) {
         Exit::Pass if !worse.is_empty() => Exit::ThresholdFailed,
         printed => printed,
     }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::builder::ArgPredicate;
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
@@ -24,9 +25,15 @@ use crate::{former, program};
 /// Limit on `--vary` combinations. More is probably a mistake, because each run takes a minute or two.
 const COMBINATIONS_MAX: usize = 64;
 
+/// The file name with which `--json` prints the figures.
+const STDOUT: &str = "-";
+const JSON_HELP: &str = "Write the figures as JSON, as in the run.json of a run. Without a file, they take the place of \
+                         the text on stdout. Example: --dry-run --json figures.json";
+
 /// The command line of `loadtest run`: the arguments of a scenario, and the router that takes the place of its cluster.
 #[derive(Debug, Clone, clap::Args)]
 #[command(mut_arg("scenario", |arg| arg.default_value_if("router", ArgPredicate::IsPresent, "builtin:traffic")))]
+#[command(mut_arg("json", |arg| arg.hide(false).num_args(0..=1).default_missing_value(STDOUT).help(JSON_HELP)))]
 pub(crate) struct RunCommand {
     #[command(flatten)]
     args: RunArgs,
@@ -87,6 +94,21 @@ pub struct RunArgs {
     pub former: former::flags::RunFlags,
 }
 
+impl RunArgs {
+    fn prints_json(&self) -> bool {
+        self.former.json.as_deref() == Some(Path::new(STDOUT))
+    }
+
+    /// Prints a report for people. It gives way to JSON.
+    fn print(&self, text: &str) -> Exit {
+        if !self.prints_json() {
+            return super::print(text);
+        }
+        eprint!("{text}");
+        Exit::Pass
+    }
+}
+
 /// Runs the scenario and reports.
 #[must_use]
 pub fn main(args: &RunArgs) -> Exit {
@@ -121,6 +143,9 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         ("--live", args.live.is_some()),
         ("--prom", args.prom.is_some()),
         ("--keep-cluster", args.keep_cluster),
+        ("--html", args.former.html.is_some()),
+        ("--junit", args.former.junit.is_some()),
+        ("--csv", args.former.csv.is_some()),
     ];
     for (flag, _) in of_real_runs
         .iter()
@@ -201,6 +226,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         };
         finished.push(Group { name, runs });
     }
+    write_json(args, &finished)?;
     if !single {
         let page = (!args.dry_run).then(|| args.out.join("comparison.html"));
         let firsts: Vec<&Scenario> = groups.iter().map(|(_, scenarios)| &scenarios[0]).collect();
@@ -219,6 +245,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             &Vec::from_iter(longer),
             &args.former.fail_on,
             page.as_deref(),
+            |text| args.print(text),
         ) {
             Exit::Pass => {}
             failed => return Ok(failed),
@@ -242,9 +269,41 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             &[],
             &args.former.fail_on,
             Some(&page),
+            |text| args.print(text),
         ));
     }
     Ok(worst)
+}
+
+/// Carries out `--json`. A real run has copied its `run.json` to a file already.
+fn write_json(args: &RunArgs, groups: &[Group]) -> Result<(), Exit> {
+    let Some(path) = args
+        .former
+        .json
+        .as_ref()
+        .filter(|_| args.dry_run || args.prints_json())
+    else {
+        return Ok(());
+    };
+    let runs = groups
+        .iter()
+        .flat_map(|group| group.runs.iter().map(move |run| (&group.name, run)));
+    let json = match &Vec::from_iter(runs)[..] {
+        [(_, only)] => json!(only),
+        runs => {
+            json!({ "runs": Vec::from_iter(runs.iter().map(|(name, run)| json!({ "name": name, "run": run }))) })
+        }
+    };
+    let text = format!("{json}\n");
+    if args.prints_json() {
+        return match super::print(&text) {
+            Exit::Pass => Ok(()),
+            failed => Err(failed),
+        };
+    }
+    // If the folder cannot be made, the write fails and names the reason.
+    let _ = path.parent().map(std::fs::create_dir_all);
+    report::write(path, &text).map_err(|error| refuse(&error, Exit::RunError))
 }
 
 fn scenarios_name(runs: &[Outcome]) -> String {
@@ -262,7 +321,9 @@ fn axis(text: &str) -> Option<(String, Vec<String>)> {
 fn name_of(case: &[String]) -> String {
     let short = |setting: &String| {
         let name = setting.split('=').next().unwrap_or_default();
-        setting[name.rfind('.').map_or(0, |dot| dot + 1)..].to_owned()
+        let short = &setting[name.rfind('.').map_or(0, |dot| dot + 1)..];
+        // An option names itself.
+        short.strip_prefix("args=").unwrap_or(short).to_owned()
     };
     case.iter().map(short).collect::<Vec<_>>().join(" ")
 }
@@ -283,14 +344,14 @@ fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
 fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
     if args.dry_run {
         let outcome = simulate(scenario)?;
-        return match super::print(&end_card(&outcome)) {
+        return match args.print(&end_card(&outcome)) {
             Exit::Pass => Ok(outcome),
             failed => Err(failed),
         };
     }
     let live = Live::new(args.view, &scenario.name);
     let (outcome, report) = one(scenario, &args.out, live, args)?;
-    match super::print(&format!("{}report: {}\n", end_card(&outcome), report.display())) {
+    match args.print(&format!("{}report: {}\n", end_card(&outcome), report.display())) {
         Exit::Pass => Ok(outcome),
         failed => Err(failed),
     }
@@ -410,7 +471,9 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
         let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
         artefacts.write(&outcome).map_err(failed)?;
         for (name, copy) in args.former.copies() {
-            artefacts.copy(name, &copy).map_err(failed)?;
+            if copy != Path::new(STDOUT) {
+                artefacts.copy(name, &copy).map_err(failed)?;
+            }
         }
         Ok((outcome, artefacts.report_html()))
     })

@@ -14,6 +14,7 @@ use crate::cluster::Memory;
 use crate::cluster::proxy::Passage;
 use crate::drive::shell::nanos;
 use crate::fleet::Fleet;
+use crate::measure::event::{BACK_EMPTY, BACK_WITH_ITEMS};
 use crate::measure::outcome::EventSummary;
 use crate::number::seconds;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
@@ -269,6 +270,7 @@ impl<W: World> Run<'_, W> {
         let Some(mut down) = down.map(|down| down.0) else {
             return Ok(());
         };
+        fired.summary.label += if warm { BACK_WITH_ITEMS } else { BACK_EMPTY };
         for &number in numbers {
             self.schedule_step(down, Step::Return(number, memory)).await?;
             if !self.world.core().is_open_loop() {

@@ -8,6 +8,7 @@
 mod build;
 mod events;
 mod hindsight;
+mod jitter;
 mod lookout;
 mod periods;
 mod real;
@@ -28,6 +29,7 @@ use futures_util::FutureExt as _;
 use tokio::sync::watch as tokio_watch;
 
 pub use self::build::{Prepared, prepare};
+pub(crate) use self::jitter::range as jitter_range;
 use self::real::Real;
 pub(crate) use self::recording::memory_bytes as recorded_memory_bytes;
 use self::run::Run;

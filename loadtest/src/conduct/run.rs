@@ -387,6 +387,9 @@ impl<'a, W: World> Run<'a, W> {
         };
         self.prepared.add_caveats(&mut outcome, core.issued());
         outcome.caveats.extend(left_out(self.scenario, self.behaviour));
+        outcome
+            .caveats
+            .extend(super::jitter::range(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);
         outcome

@@ -281,13 +281,32 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
             other,
         ));
     }
+    let restarts_empty = any(|action| {
+        matches!(
+            action,
+            Action::StopNode {
+                down: Some(_),
+                warm: false,
+                ..
+            }
+        )
+    });
+    if restarts_empty && cluster.node.program.is_none() {
+        let mut other = scenario.clone();
+        for event in &mut other.events {
+            if let Action::StopNode {
+                down: Some(_), warm, ..
+            } = &mut event.action
+            {
+                *warm = true;
+            }
+        }
+        let advice =
+            "Start the servers with `--persist DIR`, so that they keep their items over a clean restart.";
+        candidates.push((advice, Aim::Change, other));
+    }
     if !cluster.has_copies()
-        && any(|action| {
-            matches!(
-                action,
-                Action::StopNode { .. } | Action::Network { .. } | Action::ReplaceNode { .. }
-            )
-        })
+        && any(|action| matches!(action, Action::StopNode { .. } | Action::Network { .. }))
     {
         let other = with(scenario, |other| {
             other.cluster.router = copying;
@@ -336,7 +355,14 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
     let ttl = other.workload.ttl.as_mut()?;
     if periods::expires_all(scenario) {
         ttl.jitter = Some(ttl.jitter.unwrap_or(0.0).max(JITTER));
-        other.cluster.node.args.push(EARLY_JITTER.to_owned());
+        // These win over a `--ttl-jitter` that the scenario gives its servers.
+        let share = ttl.jitter.filter(|_| scenario.cluster.node.program.is_none());
+        let share = share.map(|share| format!("--ttl-jitter={:.1}%", share * 100.0));
+        other
+            .cluster
+            .node
+            .args
+            .extend(share.into_iter().chain([EARLY_JITTER.to_owned()]));
         let advice = "Shorten each time to live by a random 0 to 30 % (`cache-node --ttl-jitter 30%`), so that items \
                       do not expire together.";
         return Some((advice, Aim::Peak, other));
@@ -535,7 +561,7 @@ mod tests {
             ),
             (
                 &[r#"at = "after+0s", do = "restart_node", count = 3"#],
-                "node4, node3 and node2 stopped",
+                "node4, node3 and node2 restarted empty",
             ),
             (
                 &[

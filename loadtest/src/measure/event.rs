@@ -6,6 +6,17 @@ use super::outcome::EventSummary;
 /// A clause names at most this many kinds of overlapping events.
 const NAMED_MAX: usize = 3;
 
+/// The ends of the label of a stop whose servers come back.
+pub(crate) const BACK_EMPTY: &str = " (back empty)";
+pub(crate) const BACK_WITH_ITEMS: &str = " (back with items)";
+
+/// Splits a label into its action with its servers, and its end. The end is empty unless the servers come back.
+fn parts(label: &str) -> (&str, &'static str) {
+    let mut ends = [BACK_EMPTY, BACK_WITH_ITEMS].into_iter();
+    ends.find_map(|end| Some((label.strip_suffix(end)?, end)))
+        .unwrap_or((label, ""))
+}
+
 /// Describes `event`, which is one of `events`, together with the later events that share its price.
 pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -> String {
     let later = events
@@ -16,15 +27,20 @@ pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -
     let mut all = vec![event.clone()];
     for other in later.take_while(|other| other.shares_price()) {
         let servers = |event: &EventSummary| {
-            let servers = event.label.strip_prefix(&event.action.replace('_', " "))?;
+            let servers = parts(&event.label)
+                .0
+                .strip_prefix(&event.action.replace('_', " "))?;
             (!servers.is_empty() && !servers.starts_with(" zone ") && servers != " the router")
                 .then(|| servers.to_owned())
         };
+        let end = parts(&other.label).1;
         let alike = all
             .iter_mut()
-            .find(|one| one.action == other.action && servers(one).is_some());
+            .find(|one| one.action == other.action && parts(&one.label).1 == end && servers(one).is_some());
         match (alike, servers(other)) {
-            (Some(alike), Some(more)) if !alike.label.ends_with(&more) => alike.label += &more,
+            (Some(alike), Some(more)) if !parts(&alike.label).0.ends_with(&more) => {
+                alike.label.insert_str(alike.label.len() - end.len(), &more);
+            }
             _ => all.push(other.clone()),
         }
     }
@@ -42,8 +58,8 @@ pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -
 #[must_use]
 pub fn happened(event: &EventSummary) -> String {
     let action = event.action.replace('_', " ");
-    let servers: Vec<&str> = event
-        .label
+    let (label, end) = parts(&event.label);
+    let servers: Vec<&str> = label
         .strip_prefix(&action)
         .unwrap_or_default()
         .split_whitespace()
@@ -62,7 +78,13 @@ pub fn happened(event: &EventSummary) -> String {
     match event.action.as_str() {
         "add_node" => with("joined"),
         "remove_node" => with("left"),
-        "stop_node" if servers.first() == Some(&"zone") => format!("{} was lost", servers.join(" ")),
+        "stop_node" if servers.first() == Some(&"zone") => match end {
+            BACK_WITH_ITEMS => format!("{} restarted with its items", servers.join(" ")),
+            _ => format!("{} was lost", servers.join(" ")),
+        },
+        "stop_node" if end == BACK_EMPTY => with("restarted empty"),
+        "stop_node" if end == BACK_WITH_ITEMS && servers.len() > 1 => with("restarted with their items"),
+        "stop_node" if end == BACK_WITH_ITEMS => with("restarted with its items"),
         "stop_node" => with("stopped"),
         "start_node" => with("started again"),
         "replace_node" => with("was replaced"),
@@ -101,6 +123,18 @@ mod tests {
             ("flush", "flush", "all servers were emptied"),
             ("set_hash", "hash modulo", "the hash changed to modulo"),
             ("mark", "deploy of 14:00", "deploy of 14:00"),
+            ("stop_node", "stop node node2", "node2 stopped"),
+            (
+                "stop_node",
+                "stop node node2 (back empty)",
+                "node2 restarted empty",
+            ),
+            (
+                "stop_node",
+                "stop node a (back with items)",
+                "a restarted with its items",
+            ),
+            ("stop_node", "stop node zone b (back empty)", "zone b was lost"),
             ("stop_node", "kill the third", "a server stopped"),
         ] {
             let event = EventSummary {

@@ -13,6 +13,8 @@ const AVOIDABLE: f64 = 0.02;
 const NEGLIGIBLE: f64 = 0.02;
 /// A warm change may lose this many hits, to writes at the moment of the change.
 const FEW: f64 = 20.0;
+/// A second copy takes twice the memory. It must save this many times the reads that the router's copying saves.
+const SECOND_COPY_SAVES: f64 = 1.25;
 
 pub(super) fn advice(outcome: &Outcome) -> String {
     let totals = &outcome.measured.run.totals;
@@ -168,12 +170,22 @@ fn improvement(outcome: &Outcome) -> Vec<String> {
         return vec![protection(outcome)];
     }
     let mut advice: Vec<String> = match &outcome.remedies {
-        Some(remedies) => remedies.iter().map(remedy).collect(),
+        Some(remedies) => {
+            let is_needless = |one: &Remedy| {
+                one.advice.contains("--copies 2") && copying_for(outcome, one.before - one.after).is_some()
+            };
+            remedies
+                .iter()
+                .filter(|one| !is_needless(one))
+                .map(remedy)
+                .collect()
+        }
         None => by_events(outcome)
             .into_iter()
             .chain(by_reasons(outcome))
             .collect(),
     };
+    advice.extend(without_warmup_route(outcome));
     let make = if advice.is_empty() || outcome.remedies.is_none() {
         "Make"
     } else {
@@ -182,6 +194,24 @@ fn improvement(outcome: &Outcome) -> Vec<String> {
     advice
         .extend(needed(outcome).map(|needed| format!("{make} sure that the database can answer {needed}.")));
     advice
+}
+
+/// The remedy that lets the router copy the items, if it saves about as many database reads as a second copy does.
+pub(super) fn copying_for(outcome: &Outcome, second_copy_saves: f64) -> Option<&Remedy> {
+    let mut remedies = outcome.remedies.iter().flatten();
+    remedies.find(|one| {
+        one.advice.contains("router copy") && second_copy_saves < SECOND_COPY_SAVES * (one.before - one.after)
+    })
+}
+
+/// Advice for a change with `WarmUpRoute` that has lost hits.
+fn without_warmup_route(outcome: &Outcome) -> Option<String> {
+    let is_costly = |event: &EventSummary| event.action == "warmup_route" && event.cost() >= 1.0;
+    changes(outcome).into_iter().any(is_costly).then(|| {
+        "Replace servers with `hearth replace`, so that the router copies all their items. This run used mcrouter's \
+         WarmUpRoute, which copies only the items that clients read in the meantime."
+            .to_owned()
+    })
 }
 
 /// How many reads the database must answer after the changes, and for how long.
@@ -265,7 +295,7 @@ fn by_events(outcome: &Outcome) -> Vec<String> {
             _ if event.is_outage_of_router() => {
                 " Run a second router, and let clients switch to it. Copies of the items do not help here."
             }
-            true => " With two copies of each item (`router --copies 2`), another server can answer.",
+            true => " With two copies of each item (`router --copies 2`), another server can answer. With `--persist DIR`, a cache-node keeps its items over a clean restart.",
             false => "",
         };
         format!("Find out why {}.{help}", happened(event))

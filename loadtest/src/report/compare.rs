@@ -3,8 +3,12 @@
 //! For repeated runs, a difference counts if the 95 % confidence intervals do not overlap. For single runs,
 //! it must exceed a fixed noise estimate.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::advice::copying_for;
 use super::answers::{self, Answer, QUESTIONS, answers};
 use super::costs::{self, changes};
+use super::notes::notes;
 use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
@@ -12,7 +16,7 @@ use crate::former;
 use crate::measure::caveat::Caveat;
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd};
-use crate::number::{count, three_digits};
+use crate::number::{count, three_digits, whole};
 use crate::text::lower_first as lower;
 
 /// The terminal width, in columns, that the comparison is formatted for.
@@ -21,6 +25,9 @@ const WIDTH: usize = 80;
 /// fractions. `NOISE` is relative and applies to other metrics.
 const SHARE_NOISE: f64 = 0.01;
 const NOISE: f64 = 0.25;
+/// While a server is away, all reads of its keys miss. Their number varies by this fraction with the popular keys that
+/// the server happens to have.
+const LUCK: f64 = 0.25;
 /// The gets in the smallest window of a run. The hit rate of one window has the noise of so few.
 const WINDOW_GETS: f64 = 1_000.0;
 /// The metrics that every table shows.
@@ -42,6 +49,8 @@ const DECIDING: [&str; 10] = [
     "capacity",
 ];
 const LATENCIES: [&str; 5] = ["p99", "p50", "p90", "p999", "service.p99"];
+/// The caveats that put the figures of a run in doubt. They come before a verdict.
+const GRAVE: [Caveat; 3] = [Caveat::UnlikeRecording, Caveat::NoTimeouts, Caveat::NoDelay];
 /// Student's t at 95 % for 1 to 10 degrees of freedom. Larger samples use the last value.
 const STUDENT: [f64; 10] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23];
 
@@ -69,6 +78,13 @@ struct Figure {
     within: Option<f64>,
     /// How much the figure changes if the run ends one wave of expiry earlier or later.
     wave: f64,
+    /// Whether the runs had the same requests. `within` then lacks the chance that lies in the keys.
+    has_one_draw: bool,
+    /// Stands for the keys that each server has. `luck` is how much the figure can change with other keys.
+    placement: u64,
+    luck: f64,
+    /// The lost hits that `passing_reads` leaves out as lasting. 0 for other metrics.
+    lasting: f64,
 }
 
 #[derive(Debug)]
@@ -96,17 +112,26 @@ struct Row {
 }
 
 impl Row {
-    /// The best group, if it differs from another one by more than the noise. Without a good direction, lower
-    /// counts as better.
-    fn best(&self) -> Option<usize> {
+    /// Those of `groups` that differ from the best of them only by noise, the best first. `None` if all do. Without
+    /// a good direction, lower counts as better.
+    fn best(&self, groups: &[usize]) -> Option<Vec<usize>> {
         let figures: Vec<Figure> = self.cells.iter().copied().collect::<Option<_>>()?;
         let badness = |group: &usize| match self.metric.better {
             Better::Higher => -figures[*group].mean,
             Better::Lower | Better::Neither => figures[*group].mean,
         };
-        let best = (0..figures.len()).min_by(|a, b| badness(a).total_cmp(&badness(b)))?;
-        let differs = |other: &Figure| change(self.metric, *other, figures[best]) != Change::None;
-        figures.iter().any(differs).then_some(best)
+        let mut best = groups.to_vec();
+        best.sort_by(|a, b| badness(a).total_cmp(&badness(b)));
+        let first = *best.first()?;
+        // The earlier group is the baseline, as in the table.
+        best.retain(|other| {
+            change(
+                self.metric,
+                figures[first.min(*other)],
+                figures[first.max(*other)],
+            ) == Change::None
+        });
+        (best.len() < groups.len()).then_some(best)
     }
 
     fn title(&self) -> String {
@@ -161,13 +186,72 @@ pub(super) fn noise(groups: &[Group]) -> String {
     notes.join(" ")
 }
 
-/// Says how the workloads of the runs differ from their traces.
+/// Collects the texts that `of` finds in the runs. Each names its groups, unless all have it. Of repeated runs whose
+/// texts differ only in their figures, the first one speaks for all.
+fn gathered(groups: &[Group], of: impl Fn(&Outcome) -> Vec<String>) -> Vec<String> {
+    let mut all: Vec<(String, Vec<&str>)> = Vec::new();
+    for group in groups {
+        let mut kinds = Vec::new();
+        for text in group.runs.iter().flat_map(&of) {
+            let kind = text.replace(|letter: char| !letter.is_alphabetic(), "");
+            if kinds.contains(&kind) {
+                continue;
+            }
+            kinds.push(kind);
+            match all.iter_mut().find(|(known, _)| *known == text) {
+                Some((_, names)) => names.push(&group.name),
+                None => all.push((text, vec![&group.name])),
+            }
+        }
+    }
+    let named = |(text, names): (String, Vec<&str>)| match names.len() == groups.len() {
+        true => text,
+        false => format!("{text} That applies to {}.", listed(&names, "and")),
+    };
+    all.into_iter().map(named).collect()
+}
+
+/// Joins names in quotes, as in `“a”, “b” or “c”`.
+fn listed(names: &[&str], word: &str) -> String {
+    match names {
+        [others @ .., last] if !others.is_empty() => format!("“{}” {word} “{last}”", others.join("”, “")),
+        _ => format!("“{}”", names.concat()),
+    }
+}
+
+/// The caveats of a run that put its figures in doubt.
+fn grave(run: &Outcome) -> Vec<String> {
+    let of_simulation = |caveat: &Caveat| matches!(caveat, Caveat::NoTimeouts | Caveat::NoDelay);
+    let caveats = GRAVE
+        .iter()
+        .filter(|caveat| run.simulated || !of_simulation(caveat));
+    let texts = caveats.filter_map(|caveat| caveat.of(run));
+    let too_often = run
+        .hits_too_often
+        .then_some("The replay hits more often than the recorded traffic would.");
+    texts.chain(too_often).map(str::to_owned).collect()
+}
+
+/// The notes of the runs that [`warnings`] does not have.
 pub(super) fn caveats(groups: &[Group]) -> Vec<String> {
-    let runs = groups.iter().flat_map(|group| group.runs.first());
-    let mut caveats: Vec<String> = runs.flat_map(|run| run.caveats.clone()).collect();
-    caveats.sort();
-    caveats.dedup();
-    caveats
+    gathered(groups, |run| {
+        let (mut notes, grave) = (notes(run), grave(run));
+        notes.retain(|note| !grave.contains(note));
+        notes
+    })
+}
+
+/// The grave caveats of the runs, with a space after each.
+fn warnings(groups: &[Group]) -> String {
+    gathered(groups, grave)
+        .into_iter()
+        .map(|text| text + " ")
+        .collect()
+}
+
+/// Whether the servers of a run hold each key more than once.
+fn has_copies(run: &Outcome) -> bool {
+    run.cluster.contains(" copies") || run.cluster.contains("replicated")
 }
 
 /// Names the groups that have a run that did not pass or read outdated values, with a space after each sentence.
@@ -235,11 +319,53 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
         .len()
         .checked_sub(2)
         .map(|at| STUDENT[at.min(STUDENT.len() - 1)]);
+    let first = group.runs.first()?;
+    let lasting = changes(first).into_iter().filter_map(|event| {
+        let counts = metric.name == "passing_reads" && (phase.is_empty() || event.phase == phase);
+        let effect = event.after.effect.filter(|_| counts)?;
+        Some((effect.lost - effect.passing).max(0.0))
+    });
     Some(Figure {
         mean,
+        placement: placement(first),
+        luck: luck(first, phase, metric, mean),
+        lasting: lasting.sum(),
         within: student.map(|student| student * (variance / n).sqrt()),
-        wave: group.runs.first().map_or(0.0, |run| wave(run, metric)),
+        wave: wave(first, metric),
+        has_one_draw: !metric.of_time
+            && (group.runs.iter().all(Outcome::is_replay)
+                || group
+                    .runs
+                    .iter()
+                    .all(|run| run.seed != 0 && run.seed == first.seed)),
     })
+}
+
+/// A number that differs between runs with another seed, another hash or another number of servers.
+fn placement(run: &Outcome) -> u64 {
+    let servers = run.cluster.split(' ').next().unwrap_or_default();
+    let hash = run.cluster.split("hash ").nth(1).unwrap_or_default();
+    xxh3_64_with_seed(format!("{servers} {hash}").as_bytes(), run.seed)
+}
+
+/// The part of a figure that depends on which keys a stopped server had. 0 if no server was away.
+fn luck(run: &Outcome, phase: &str, metric: &Metric, figure: f64) -> f64 {
+    let is_meant = |name: &str| phase.is_empty() || name == phase;
+    let mut outages = changes(run);
+    outages.retain(|event| matches!(event.action.as_str(), "stop_node" | "network" | "outage"));
+    outages.retain(|event| is_meant(&event.phase));
+    let phases = run.measured.measured_phases().filter(|span| is_meant(&span.name));
+    let gets = phases.map(|span| span.totals.gets).sum::<u64>().max(1) as f64;
+    let misses: f64 = outages.iter().map(|event| event.cost()).sum();
+    LUCK * match metric.name {
+        _ if outages.is_empty() => 0.0,
+        "hit_rate" => misses / gets,
+        "hit_rate.min" | "minimum" | "first_1k" | "first_5k" | "first_20k" => 1.0 - figure,
+        "backend.peak" | "errors" => figure,
+        _ if is_of_database(metric) => misses,
+        _ if metric.of_change && metric.better == Better::Lower && figure.is_finite() => figure,
+        _ => 0.0,
+    }
 }
 
 /// The part of a total that the largest wave of expiry makes up. 0 for a figure that is no total.
@@ -301,21 +427,31 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
     } else {
         now.mean - before.mean
     };
-    let noise = match (before.within, now.within, metric.unit) {
-        (Some(before), Some(now), _) => before + now,
-        (_, _, Unit::Share) if matches!(metric.name, "hit_rate.min" | "minimum" | "first_1k") => {
+    let assumed = match metric.unit {
+        Unit::Share if matches!(metric.name, "hit_rate.min" | "minimum" | "first_1k") => {
             let rate = f64::midpoint(before.mean, now.mean);
             SHARE_NOISE.max(2.0 * (2.0 * rate * (1.0 - rate) / WINDOW_GETS).sqrt())
         }
-        (_, _, Unit::Share) => SHARE_NOISE,
+        Unit::Share => SHARE_NOISE,
         // Small differences in counts are noise, even if large in relative terms. The first error or wrong
         // value still counts.
-        (_, _, Unit::Count) if metric.better == Better::Neither || is_of_database(metric) => {
+        Unit::Count if metric.better == Better::Neither || is_of_database(metric) => {
             (NOISE * before.mean.abs()).max(3.0 * before.mean.abs().max(now.mean.abs()).sqrt())
         }
-        (_, _, Unit::Count) => (NOISE * before.mean.abs()).max(3.0 * before.mean.abs().sqrt()),
+        Unit::Count => (NOISE * before.mean.abs()).max(3.0 * before.mean.abs().sqrt()),
         _ => NOISE * before.mean.abs(),
     };
+    let assumed = match before.placement == now.placement {
+        true => assumed,
+        false => assumed.max(before.luck + now.luck),
+    };
+    let noise = match before.within.zip(now.within) {
+        Some((one, other)) if before.has_one_draw || now.has_one_draw => assumed.max(one + other),
+        Some((one, other)) => one + other,
+        None => assumed,
+    };
+    // A slow recovery can count as lasting in one run and as passing in the other. That saves no read.
+    let noise = noise + (before.lasting - now.lasting).abs();
     match metric.better {
         _ if difference.is_nan() || difference.abs() <= noise.max(before.wave + now.wave) => Change::None,
         Better::Neither => Change::Other,
@@ -476,16 +612,14 @@ impl Comparison {
             [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
-        let unlike = Caveat::UnlikeRecording
-            .of(first)
-            .map_or_else(String::new, |text| format!("{text} "));
-        comparison.sentence = doubts(groups) + &unlike + &sentence;
+        let first_words = doubts(groups) + &warnings(groups);
+        comparison.sentence = format!("{first_words}{sentence}");
         let mut runs = groups.iter().flat_map(|group| &group.runs);
         if groups.len() > 1
             && runs.any(|run| Caveat::CutShort.of(run).is_some())
             && comparison.is_about_hits()
         {
-            comparison.sentence = format!("{}The runs ended before all items had expired.", doubts(groups));
+            comparison.sentence = first_words + "The runs ended before all items had expired.";
             comparison.advice =
                 Some("Make the runs longer. These figures depend on where they end.".to_owned());
         }
@@ -495,14 +629,18 @@ impl Comparison {
     /// Takes the verdict from longer simulations of the same groups, if it differs or the runs have none.
     pub(crate) fn correct_by(&mut self, groups: &[Group], longer: &[Group]) {
         let other = Self::of(longer);
-        let best = |comparison: &Self| comparison.best().map(|(_, group)| group);
+        let best = |comparison: &Self| {
+            let (_, mut best) = comparison.best()?;
+            best.sort_unstable();
+            Some(best)
+        };
         let differs = best(&other).is_some() && best(self) != best(&other);
         if self.is_about_hits() && (self.advice.is_some() || differs) {
             let why = "The items expire in waves, so these figures depend on where the runs end.";
             self.sentence = format!("{}In a longer simulation, {}", doubts(groups), other.sentence);
             self.advice = Some(format!(
                 "{} That is the result of a longer simulation. {why}",
-                other.better_one()
+                other.better_one(longer)
             ));
         }
     }
@@ -522,11 +660,17 @@ impl Comparison {
         })
     }
 
-    /// Like [`change`], but a latency that nothing backs is neither better nor worse.
+    /// Like [`change`], but a latency that nothing backs is neither better nor worse. Nor is the time of a recovery
+    /// if the runs cost the same.
     fn judged(&self, row: &Row, before: Figure, now: Figure) -> Change {
         let is_latency = row.metric.of_time && row.metric.unit == Unit::Seconds;
         match change(row.metric, before, now) {
             Change::Better | Change::Worse if is_latency && !self.backed.contains(&row.metric.name) => {
+                Change::Other
+            }
+            Change::Better | Change::Worse
+                if row.metric.name.starts_with("recovery") && self.best().is_none() =>
+            {
                 Change::Other
             }
             change => change,
@@ -604,23 +748,26 @@ impl Comparison {
         (1..self.names.len()).flat_map(worse).collect()
     }
 
-    /// Formats the comparison for a terminal, with the same wording and order as the HTML page.
+    /// Formats the comparison for a terminal, with the wording of the HTML page. The advice comes last, where the
+    /// reader is when the output ends.
     #[must_use]
     pub fn text(&self, groups: &[Group]) -> String {
         let table = self.table();
         let quiet = table.rows.iter().filter(|row| row.is_quiet).count();
         let sentence = wrapped(&self.sentence, WIDTH).join("\n");
-        let answers = answers::text(&self.answers(groups), WIDTH);
+        let mut answers = self.answers(groups);
+        let verdict = answers::text(&answers.split_off(answers.len() - 1), WIDTH);
+        let answers = answers::text(&answers, WIDTH);
         let mut text = format!("{sentence}\n{answers}\n{}\n{}", self.heading(), table.text(WIDTH));
         match quiet {
             0 => {}
             1 => text += &format!("1 other figure is {}.\n", self.quiet()),
             _ => text += &format!("{quiet} other figures are {}.\n", self.quiet()),
         }
-        for note in caveats(groups).into_iter().chain([noise(groups)]) {
+        for note in [noise(groups)].into_iter().chain(caveats(groups)) {
             text += &format!("\n{}\n", wrapped(&note, WIDTH).join("\n"));
         }
-        text
+        text + &verdict
     }
 
     /// The table's heading.
@@ -658,24 +805,32 @@ impl Comparison {
             }
         }
         if groups.len() > 1 {
-            let advice = self
-                .advice
-                .clone()
-                .unwrap_or_else(|| match doubts(groups).as_str() {
-                    "" => self.better_one(),
-                    _ => format!(
-                        "First read the reports of the runs that have a problem. If their figures hold, {}",
-                        lower(&self.better_one())
-                    ),
-                });
+            let problems = doubts(groups) + &warnings(groups);
+            let advice = match &self.advice {
+                Some(advice) => problems + advice,
+                None if problems.is_empty() => self.better_one(groups),
+                None => format!(
+                    "{problems}First read the reports of the runs that have a problem. If their figures hold, {}",
+                    lower(&self.better_one(groups))
+                ),
+            };
             all[2] = Answer::plain(QUESTIONS[2], advice);
         }
         all.into()
     }
 
-    /// The first deciding row in which the groups differ, and the best group in it.
-    fn best(&self) -> Option<(&Row, usize)> {
-        self.deciding_rows().find_map(|row| Some((row, row.best()?)))
+    fn all(&self) -> Vec<usize> {
+        (0..self.names.len()).collect()
+    }
+
+    /// The first deciding row in which the groups differ, and the best groups. Later rows decide among equal ones.
+    fn best(&self) -> Option<(&Row, Vec<usize>)> {
+        let mut rows = self.deciding_rows();
+        let (first, best) = rows.find_map(|row| Some((row, row.best(&self.all())?)))?;
+        Some((
+            first,
+            rows.fold(best, |best, row| row.best(&best).unwrap_or(best)),
+        ))
     }
 
     /// The title of the metric that decides the comparison, and each group's figure.
@@ -690,35 +845,70 @@ impl Comparison {
     }
 
     /// Which of the groups to prefer.
-    fn better_one(&self) -> String {
+    fn better_one(&self, groups: &[Group]) -> String {
         if let Some((row, best)) = self.best() {
-            return format!("Choose {}{}", self.against_others(row, best), self.drawback(best));
+            let copying = self.is_about_hits().then(|| Self::copying_instead(groups, &best));
+            return copying.flatten().unwrap_or_else(|| {
+                format!(
+                    "Choose {}{}",
+                    self.against_others(row, &best),
+                    self.drawback(best[0])
+                )
+            });
         }
         let mut moved = self.rows.iter().filter(|row| row.metric.name == "remapped");
-        match moved.find_map(|row| Some((row, row.best()?))).filter(|_| self.names.iter().all(|name| name.contains("hash="))) {
+        match moved.find_map(|row| Some((row, row.best(&self.all())?))).filter(|_| self.names.iter().all(|name| name.contains("hash="))) {
             Some((row, best)) => format!(
                 "Choose {} The hits are the same here, because the router copies the items that move. To see the \
                  cost without copying, add `--set cluster.router.warm=false`.",
-                self.against_others(row, best)
+                self.against_others(row, &best)
             ),
             None => "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
                 .to_owned(),
         }
     }
 
-    /// Names a group, and sets its figure in a row against those of the others.
-    fn against_others(&self, row: &Row, best: usize) -> String {
+    /// Advises the router's copying if the best groups have only won because a second copy made up for it.
+    fn copying_instead(groups: &[Group], best: &[usize]) -> Option<String> {
+        let is_copied = best.iter().all(|best| has_copies(&groups[*best].runs[0]));
+        let winner = &groups[best[0]];
+        let mut others = groups
+            .iter()
+            .filter(|group| is_copied && !has_copies(&group.runs[0]));
+        others.find_map(|other| {
+            let [own, best] = [other, winner].map(|group| costs::all_extra_reads(&group.runs[0]));
+            let copying = copying_for(&other.runs[0], own - best)?;
+            Some(format!(
+                "Keep “{}”, and let Hearth's router copy the items to their new server, as it does by default. The \
+                 change was cold in these runs, and “{}” made up for that with more memory. In a simulation, the \
+                 router's copying saves {} of the {} extra database reads.",
+                other.name,
+                winner.name,
+                whole((copying.before - copying.after).min(own)),
+                whole(own)
+            ))
+        })
+    }
+
+    /// Names the best groups, and sets their figures in a row against those of the others.
+    fn against_others(&self, row: &Row, best: &[usize]) -> String {
         let text =
             |group: usize| row.cells[group].map_or_else(String::new, |one| row.metric.unit.text(one.mean));
-        let others = (0..self.names.len()).filter(|group| *group != best);
+        let others = (0..self.names.len()).filter(|group| !best.contains(group));
         let others: Vec<String> = others
             .map(|group| format!("{} with “{}”", text(group), self.names[group]))
             .collect();
+        let names = Vec::from_iter(best.iter().map(|group| self.names[*group].as_str()));
         format!(
-            "“{}”. {}: {} instead of {}.",
-            self.names[best],
+            "{}{}. {}: {} instead of {}.",
+            listed(&names, "or"),
+            if best.len() > 1 {
+                ", which differ only by noise"
+            } else {
+                ""
+            },
             row.title(),
-            text(best),
+            Vec::from_iter(best.iter().map(|group| text(*group))).join(" or "),
             others.join(", ")
         )
     }
@@ -827,7 +1017,11 @@ fn difference(unit: Unit, before: f64, now: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Comparison, Group, broken};
+    use crate::conduct::{prepare, simulate};
+    use crate::measure::caveat::Caveat;
     use crate::measure::outcome::{Outcome, Span, Totals};
+    use crate::report::end_card;
+    use crate::scenario::{Overrides, from_text};
 
     fn group(name: &str, hits: &[u64]) -> Group {
         let run = |hits: &u64| {
@@ -1037,5 +1231,165 @@ mod tests {
                 ..Default::default()
             });
         assert!(Comparison::of(&single).sentence.contains("b is worse: latency"));
+    }
+
+    fn flowing(text: &str) -> String {
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// The end of a comparison's output, from its last question on.
+    fn verdict(groups: &[Group]) -> String {
+        let text = flowing(&Comparison::of(groups).text(groups));
+        text.rsplit_once("What should I do? ").unwrap().1.to_owned()
+    }
+
+    /// Simulates `event` once with each setting.
+    fn simulated(event: &str, settings: &[&str]) -> Vec<Group> {
+        let text = format!(
+            r#"name = "small"
+            cluster = {{ nodes = 4, router = {{ warm = false }} }}
+            workload = {{ keys = 2_000, popularity = {{ dist = "zipf", alpha = 0.9 }}, lone_get = 0.05 }}
+            load = {{ rate = 2000 }}
+            phase = [
+                {{ name = "fill", kind = "warmup", duration = "6s" }},
+                {{ name = "before", kind = "baseline", duration = "2s" }},
+                {{ name = "after", kind = "measure", duration = "6s" }},
+            ]
+            event = [{event}]"#
+        );
+        let group = |setting: &&str| {
+            let overrides = Overrides {
+                set: vec![(*setting).to_owned()],
+                ..Overrides::default()
+            };
+            let scenario = from_text("small.toml", &text, &overrides).unwrap();
+            Group {
+                name: (*setting).to_owned(),
+                runs: vec![simulate(&scenario, &prepare(&scenario).unwrap()).unwrap()],
+            }
+        };
+        settings.iter().map(group).collect()
+    }
+
+    #[test]
+    fn equal_runs_share_the_first_place_at_the_end_of_the_output() {
+        let groups = [group("a", &[8_000]), group("b", &[8_990]), group("c", &[9_000])];
+        assert_eq!(
+            verdict(&groups),
+            "Choose “c” or “b”, which differ only by noise. Hit rate: 90.0 % or 89.9 % instead of 80.0 % with “a”."
+        );
+    }
+
+    #[test]
+    fn neither_a_seed_nor_a_hash_wins_by_the_keys_that_a_stopped_server_had() {
+        let settings = [
+            "seed=1",
+            "seed=2",
+            "seed=3",
+            "cluster.hash=jump",
+            "cluster.hash=modulo",
+        ];
+        let groups = simulated(
+            r#"{ at = "after", do = "stop_node", down = "1s", warm = true }"#,
+            &settings,
+        );
+        assert!(
+            verdict(&groups).starts_with("Choose freely"),
+            "{}",
+            verdict(&groups)
+        );
+    }
+
+    #[test]
+    fn a_loss_that_one_run_counts_as_lasting_makes_that_run_no_better() {
+        let mut groups = simulated(r#"{ at = "after", do = "flush" }"#, &["seed=1", "seed=1"]);
+        let effect = groups[1].runs[0].measured.events[0].after.effect.as_mut();
+        effect.unwrap().passing *= 0.4;
+        assert!(
+            verdict(&groups).starts_with("Choose freely"),
+            "{}",
+            verdict(&groups)
+        );
+    }
+
+    #[test]
+    fn repeating_a_trace_does_not_make_a_small_difference_certain() {
+        let mut groups = [group("a", &[9_000; 3]), group("b", &[9_010; 3])];
+        let runs = groups.iter_mut().flat_map(|group| &mut group.runs);
+        runs.for_each(|run| run.workload = "trace t.csv".to_owned());
+        assert!(verdict(&groups).starts_with("Choose freely"));
+    }
+
+    #[test]
+    fn the_warnings_of_any_run_are_repeated_once() {
+        let mut groups = [group("a", &[9_000; 3]), group("b", &[8_000; 3])];
+        for (at, run) in groups[1].runs.iter_mut().enumerate().skip(1) {
+            run.caveats = vec![
+                Caveat::UnlikeRecording.with(&format!(" by {at} %.")),
+                format!("A note {at}."),
+            ];
+        }
+        let text = flowing(&Comparison::of(&groups).text(&groups));
+        let warning = "The replay differs from your recording by 1 %. That applies to “b”. ";
+        assert!(
+            text.starts_with(warning) && verdict(&groups).starts_with(warning),
+            "{text}"
+        );
+        assert_eq!(text.matches("A note").count(), 1, "{text}");
+    }
+
+    #[test]
+    fn a_second_copy_is_advised_only_where_the_routers_copying_cannot_help() {
+        let settings = ["cluster.copies=1", "cluster.copies=2"];
+        let replaced = simulated(r#"{ at = "after", do = "replace_node" }"#, &settings);
+        let card = flowing(&end_card(&replaced[0].runs[0]));
+        assert!(
+            card.contains("router copy") && !card.contains("--copies"),
+            "{card}"
+        );
+        assert!(
+            verdict(&replaced).starts_with("Keep “cluster.copies=1”"),
+            "{}",
+            verdict(&replaced)
+        );
+        let stopped = simulated(r#"{ at = "after", do = "stop_node" }"#, &settings);
+        assert!(
+            verdict(&stopped).starts_with("Choose “cluster.copies=2”"),
+            "{}",
+            verdict(&stopped)
+        );
+    }
+
+    #[test]
+    fn a_report_says_what_a_change_was_and_names_the_cure_that_fits() {
+        for (event, said, unsaid) in [
+            (
+                r#"do = "stop_node", down = "100ms""#,
+                &["node4 restarted empty", "--persist"][..],
+                "its items",
+            ),
+            (
+                r#"do = "stop_node", down = "1s", warm = true"#,
+                &["node4 restarted with its items"],
+                "--persist",
+            ),
+            (
+                r#"do = "stop_node""#,
+                &["node4 stopped", "--copies 2"],
+                "--persist",
+            ),
+            (
+                r#"do = "warmup_route" }, { at = "after+2s", do = "warmup_route", on = false"#,
+                &["WarmUpRoute", "hearth replace"],
+                "--copies",
+            ),
+        ] {
+            let groups = simulated(&format!(r#"{{ at = "after", {event} }}"#), &["seed=1"]);
+            let card = flowing(&end_card(&groups[0].runs[0]));
+            assert!(
+                said.iter().all(|words| card.contains(words)) && !card.contains(unsaid),
+                "{card}"
+            );
+        }
     }
 }

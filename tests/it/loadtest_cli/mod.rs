@@ -3,6 +3,7 @@
 
 mod advice;
 mod events;
+mod figures;
 mod own_cluster;
 mod playground;
 mod recorded;

@@ -14,7 +14,7 @@ short='s/$/ --dry-run --no-thresholds --time-scale 0.05/'
 run builtin:lose-node "$short"
 says '[0-9] hits were lost in 2 changes' 'Time until the hit rate was back'
 run builtin:ttl 's/$/ --dry-run --no-thresholds --set load.rate=500 --set workload.keys=2000/'
-says 'jitter=10% is better: most database reads in one second'
+says 'ttl-jitter=10% is better: most database reads in one second'
 run 'lose-node --vary' "$short"
 says 'copies=2 is better: extra database reads 0 '
 
