@@ -125,7 +125,7 @@ impl Start {
             let ttl = time_left(
                 &keys[key as usize],
                 found,
-                missed.filter(|_| !evicts),
+                missed.filter(|_| !evicts && !*keeps_misses),
                 mix(key.into()),
             );
             Held {

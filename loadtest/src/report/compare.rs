@@ -27,7 +27,7 @@ const SHARE_NOISE: f64 = 0.01;
 const NOISE: f64 = 0.25;
 /// While a server is away, all reads of its keys miss. Their number varies by this fraction with the popular keys that
 /// the server happens to have.
-const LUCK: f64 = 0.25;
+const LUCK: f64 = 0.3;
 /// The gets in the smallest window of a run. The hit rate of one window has the noise of so few.
 const WINDOW_GETS: f64 = 1_000.0;
 /// The metrics that every table shows.
