@@ -120,7 +120,10 @@ pub(super) fn conclude(
 
 #[cfg(test)]
 mod tests {
-    use super::{Group, shorten};
+    use super::{Comparison, Group, shorten};
+    use crate::conduct::{prepare, simulate};
+    use crate::report::end_card;
+    use crate::scenario::{Overrides, from_text};
 
     #[test]
     fn runs_are_called_by_their_scenario_if_that_tells_them_apart() {
@@ -139,5 +142,130 @@ mod tests {
         );
         let same = ["resize-20261224T121817Z", "resize-20261225T121817Z"];
         assert_eq!(names(same), same);
+    }
+
+    fn flowing(text: &str) -> String {
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// The end of a comparison's output, from its last question on.
+    fn verdict(groups: &[Group]) -> String {
+        let text = flowing(&Comparison::of(groups).text(groups));
+        text.rsplit_once("What should I do? ").unwrap().1.to_owned()
+    }
+
+    /// Simulates `event` once with each setting.
+    fn simulated(event: &str, settings: &[&str]) -> Vec<Group> {
+        let text = format!(
+            r#"name = "small"
+            cluster = {{ nodes = 4, router = {{ warm = false }} }}
+            workload = {{ keys = 2_000, popularity = {{ dist = "zipf", alpha = 0.9 }}, lone_get = 0.05 }}
+            load = {{ rate = 2000 }}
+            phase = [
+                {{ name = "fill", kind = "warmup", duration = "6s" }},
+                {{ name = "before", kind = "baseline", duration = "2s" }},
+                {{ name = "after", kind = "measure", duration = "6s" }},
+            ]
+            event = [{event}]"#
+        );
+        let group = |setting: &&str| {
+            let overrides = Overrides {
+                set: vec![(*setting).to_owned()],
+                ..Overrides::default()
+            };
+            let scenario = from_text("small.toml", &text, &overrides).unwrap();
+            Group {
+                name: (*setting).to_owned(),
+                runs: vec![simulate(&scenario, &prepare(&scenario).unwrap()).unwrap()],
+            }
+        };
+        settings.iter().map(group).collect()
+    }
+
+    #[test]
+    fn neither_a_seed_nor_a_hash_wins_by_the_keys_that_a_stopped_server_had() {
+        let settings = [
+            "seed=1",
+            "seed=2",
+            "seed=3",
+            "cluster.hash=jump",
+            "cluster.hash=modulo",
+        ];
+        let groups = simulated(
+            r#"{ at = "after", do = "stop_node", down = "1s", warm = true }"#,
+            &settings,
+        );
+        assert!(
+            verdict(&groups).starts_with("Choose freely"),
+            "{}",
+            verdict(&groups)
+        );
+    }
+
+    #[test]
+    fn a_loss_that_one_run_counts_as_lasting_makes_that_run_no_better() {
+        let mut groups = simulated(r#"{ at = "after", do = "flush" }"#, &["seed=1", "seed=1"]);
+        let effect = groups[1].runs[0].measured.events[0].after.effect.as_mut();
+        effect.unwrap().passing *= 0.4;
+        assert!(
+            verdict(&groups).starts_with("Choose freely"),
+            "{}",
+            verdict(&groups)
+        );
+    }
+
+    #[test]
+    fn a_second_copy_is_advised_only_where_the_routers_copying_cannot_help() {
+        let settings = ["cluster.copies=1", "cluster.copies=2"];
+        let replaced = simulated(r#"{ at = "after", do = "replace_node" }"#, &settings);
+        let card = flowing(&end_card(&replaced[0].runs[0]));
+        assert!(
+            card.contains("router copy") && !card.contains("--copies"),
+            "{card}"
+        );
+        assert!(
+            verdict(&replaced).starts_with("Keep “cluster.copies=1”"),
+            "{}",
+            verdict(&replaced)
+        );
+        let stopped = simulated(r#"{ at = "after", do = "stop_node" }"#, &settings);
+        assert!(
+            verdict(&stopped).starts_with("Choose “cluster.copies=2”"),
+            "{}",
+            verdict(&stopped)
+        );
+    }
+
+    #[test]
+    fn a_report_says_what_a_change_was_and_names_the_cure_that_fits() {
+        for (event, said, unsaid) in [
+            (
+                r#"do = "stop_node", down = "100ms""#,
+                &["node4 restarted empty", "--persist"][..],
+                "its items",
+            ),
+            (
+                r#"do = "stop_node", down = "1s", warm = true"#,
+                &["node4 restarted with its items"],
+                "--persist",
+            ),
+            (
+                r#"do = "stop_node""#,
+                &["node4 stopped", "--copies 2"],
+                "--persist",
+            ),
+            (
+                r#"do = "warmup_route" }, { at = "after+2s", do = "warmup_route", on = false"#,
+                &["WarmUpRoute", "hearth replace"],
+                "--copies",
+            ),
+        ] {
+            let groups = simulated(&format!(r#"{{ at = "after", {event} }}"#), &["seed=1"]);
+            let card = flowing(&end_card(&groups[0].runs[0]));
+            assert!(
+                said.iter().all(|words| card.contains(words)) && !card.contains(unsaid),
+                "{card}"
+            );
+        }
     }
 }

@@ -1017,11 +1017,8 @@ fn difference(unit: Unit, before: f64, now: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Comparison, Group, broken};
-    use crate::conduct::{prepare, simulate};
     use crate::measure::caveat::Caveat;
     use crate::measure::outcome::{Outcome, Span, Totals};
-    use crate::report::end_card;
-    use crate::scenario::{Overrides, from_text};
 
     fn group(name: &str, hits: &[u64]) -> Group {
         let run = |hits: &u64| {
@@ -1243,72 +1240,12 @@ mod tests {
         text.rsplit_once("What should I do? ").unwrap().1.to_owned()
     }
 
-    /// Simulates `event` once with each setting.
-    fn simulated(event: &str, settings: &[&str]) -> Vec<Group> {
-        let text = format!(
-            r#"name = "small"
-            cluster = {{ nodes = 4, router = {{ warm = false }} }}
-            workload = {{ keys = 2_000, popularity = {{ dist = "zipf", alpha = 0.9 }}, lone_get = 0.05 }}
-            load = {{ rate = 2000 }}
-            phase = [
-                {{ name = "fill", kind = "warmup", duration = "6s" }},
-                {{ name = "before", kind = "baseline", duration = "2s" }},
-                {{ name = "after", kind = "measure", duration = "6s" }},
-            ]
-            event = [{event}]"#
-        );
-        let group = |setting: &&str| {
-            let overrides = Overrides {
-                set: vec![(*setting).to_owned()],
-                ..Overrides::default()
-            };
-            let scenario = from_text("small.toml", &text, &overrides).unwrap();
-            Group {
-                name: (*setting).to_owned(),
-                runs: vec![simulate(&scenario, &prepare(&scenario).unwrap()).unwrap()],
-            }
-        };
-        settings.iter().map(group).collect()
-    }
-
     #[test]
     fn equal_runs_share_the_first_place_at_the_end_of_the_output() {
         let groups = [group("a", &[8_000]), group("b", &[8_990]), group("c", &[9_000])];
         assert_eq!(
             verdict(&groups),
             "Choose “c” or “b”, which differ only by noise. Hit rate: 90.0 % or 89.9 % instead of 80.0 % with “a”."
-        );
-    }
-
-    #[test]
-    fn neither_a_seed_nor_a_hash_wins_by_the_keys_that_a_stopped_server_had() {
-        let settings = [
-            "seed=1",
-            "seed=2",
-            "seed=3",
-            "cluster.hash=jump",
-            "cluster.hash=modulo",
-        ];
-        let groups = simulated(
-            r#"{ at = "after", do = "stop_node", down = "1s", warm = true }"#,
-            &settings,
-        );
-        assert!(
-            verdict(&groups).starts_with("Choose freely"),
-            "{}",
-            verdict(&groups)
-        );
-    }
-
-    #[test]
-    fn a_loss_that_one_run_counts_as_lasting_makes_that_run_no_better() {
-        let mut groups = simulated(r#"{ at = "after", do = "flush" }"#, &["seed=1", "seed=1"]);
-        let effect = groups[1].runs[0].measured.events[0].after.effect.as_mut();
-        effect.unwrap().passing *= 0.4;
-        assert!(
-            verdict(&groups).starts_with("Choose freely"),
-            "{}",
-            verdict(&groups)
         );
     }
 
@@ -1336,60 +1273,5 @@ mod tests {
             "{text}"
         );
         assert_eq!(text.matches("A note").count(), 1, "{text}");
-    }
-
-    #[test]
-    fn a_second_copy_is_advised_only_where_the_routers_copying_cannot_help() {
-        let settings = ["cluster.copies=1", "cluster.copies=2"];
-        let replaced = simulated(r#"{ at = "after", do = "replace_node" }"#, &settings);
-        let card = flowing(&end_card(&replaced[0].runs[0]));
-        assert!(
-            card.contains("router copy") && !card.contains("--copies"),
-            "{card}"
-        );
-        assert!(
-            verdict(&replaced).starts_with("Keep “cluster.copies=1”"),
-            "{}",
-            verdict(&replaced)
-        );
-        let stopped = simulated(r#"{ at = "after", do = "stop_node" }"#, &settings);
-        assert!(
-            verdict(&stopped).starts_with("Choose “cluster.copies=2”"),
-            "{}",
-            verdict(&stopped)
-        );
-    }
-
-    #[test]
-    fn a_report_says_what_a_change_was_and_names_the_cure_that_fits() {
-        for (event, said, unsaid) in [
-            (
-                r#"do = "stop_node", down = "100ms""#,
-                &["node4 restarted empty", "--persist"][..],
-                "its items",
-            ),
-            (
-                r#"do = "stop_node", down = "1s", warm = true"#,
-                &["node4 restarted with its items"],
-                "--persist",
-            ),
-            (
-                r#"do = "stop_node""#,
-                &["node4 stopped", "--copies 2"],
-                "--persist",
-            ),
-            (
-                r#"do = "warmup_route" }, { at = "after+2s", do = "warmup_route", on = false"#,
-                &["WarmUpRoute", "hearth replace"],
-                "--copies",
-            ),
-        ] {
-            let groups = simulated(&format!(r#"{{ at = "after", {event} }}"#), &["seed=1"]);
-            let card = flowing(&end_card(&groups[0].runs[0]));
-            assert!(
-                said.iter().all(|words| card.contains(words)) && !card.contains(unsaid),
-                "{card}"
-            );
-        }
     }
 }

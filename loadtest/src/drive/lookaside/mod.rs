@@ -5,6 +5,7 @@
 //! of its key is resent after the fill. In an open loop, clients are independent, so concurrent misses each
 //! read the backing store.
 
+mod fate;
 mod hear;
 mod history;
 mod orders;
@@ -20,9 +21,10 @@ use std::sync::Arc;
 use cache_node::embedded::Jitter;
 use client::ReplyKind;
 
+pub(crate) use self::fate::Fate;
 use self::history::History;
 use self::presence::{Presence, Sight};
-pub(crate) use self::replay::{Fate, Held, Script};
+pub(crate) use self::replay::{Held, Script};
 use self::replay::{Preload, TraceTime};
 use super::backing_store::BackingStore;
 use super::shell::{At, Core, Failure, Lines};

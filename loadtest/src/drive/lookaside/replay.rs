@@ -12,7 +12,7 @@ use cache_node::embedded::Jitter;
 
 use super::send::Store;
 use super::ttl::jittered;
-use super::{Kind, Lookaside, Ticket};
+use super::{Fate, Kind, Lookaside, Ticket};
 use crate::drive::shell::Lines;
 use crate::drive::source::Source;
 use crate::workload::arrival::Nanos;
@@ -37,29 +37,6 @@ pub(crate) struct Held {
     pub(crate) is_read: bool,
     /// The number of the first request for the key, if the recorded servers evicted other items until then. Else 0.
     pub(crate) kept_until: u64,
-}
-
-/// What a recording says of a get.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Fate {
-    /// The servers decide, and a miss is filled.
-    #[default]
-    Open,
-    /// The servers decide, but the recorded clients would not fill a miss.
-    Unfilled,
-    /// The get misses, whatever the servers hold.
-    Missed,
-    MissedAndFilled,
-}
-
-impl Fate {
-    pub(super) fn is_miss(self) -> bool {
-        matches!(self, Self::Missed | Self::MissedAndFilled)
-    }
-
-    pub(super) fn stays_unfilled(self) -> bool {
-        matches!(self, Self::Unfilled | Self::Missed)
-    }
 }
 
 /// What a recording tells beyond its requests.
