@@ -278,8 +278,17 @@ fn every_option_of_the_manual_exists_under_that_name() {
                 None if code.starts_with('-') => &any_help,
                 None => continue,
             };
+            // The setting `cluster.node.args` holds options of the servers.
+            let of_servers = code
+                .split(' ')
+                .filter_map(|word| word.strip_prefix("cluster.node.args="));
+            let of_servers = Vec::from_iter(of_servers.flat_map(options_of));
             for option in options_of(code) {
                 seen += 1;
+                let help = match of_servers.contains(&option) {
+                    true => &helps["cache-node"],
+                    false => help,
+                };
                 let exists = options_of(help).any(|known| known == option)
                     || (code.starts_with('-') && OF_OTHER_PROGRAMS.contains(&option))
                     // The help hides most of mcrouter's options.
