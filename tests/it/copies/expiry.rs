@@ -1,6 +1,6 @@
 //! All copies of an item expire together, although `cache-node` shortens each time to live at random.
 
-use tests::{client::Client, eventually, process::Program};
+use tests::{client::Client, clock::unix_seconds, eventually, process::Program};
 
 use super::{
     keys::{Keys, cas_unique},
@@ -44,7 +44,7 @@ fn play(client: &mut Client, key: &str, (requests, lines): (&[&str], usize)) {
 #[track_caller]
 fn assert_equal_ttls(pool: &Pool, keys: &Keys, what: &[&str]) -> i64 {
     let mut servers = Vec::from_iter(pool.servers.iter().map(|server| server.client()));
-    let mut shortest = TTL_SECONDS;
+    let mut shortest = i64::MAX;
     for key in &keys.names {
         let ttl = |server: &mut Client| {
             let reply = server.ask(&format!("mg {key} t"));
@@ -79,6 +79,37 @@ fn all_copies_have_the_same_time_to_live_also_after_a_refill() {
     pool.await_steady(3);
     for (keys, story) in all.iter().zip(STORIES) {
         assert_equal_ttls(&pool, keys, story.0);
+    }
+}
+
+#[test]
+fn all_copies_share_the_jitter_of_a_unix_time_also_after_a_repair() {
+    let plan = Plan {
+        server_args: &["--ttl-jitter-absolute"],
+        ..Plan::new(Program::CacheNode, Layout::Copies(3), 3)
+    };
+    let pool = plan.start();
+    let (mut client, mut first) = (pool.client(0), pool.servers[0].client());
+    // The second time to live is too long for a relative exptime.
+    for seconds in [TTL_SECONDS, 10 * TTL_SECONDS] {
+        let keys = Keys::new(&format!("for{seconds}"), 20);
+        let end = unix_seconds().cast_signed() + seconds;
+        for key in &keys.names {
+            assert_eq!(client.ask(&format!("set {key} 0 {end} 1\r\n1")), "STORED");
+        }
+        let shortest = assert_equal_ttls(&pool, &keys, &["set"]);
+        assert!(shortest < seconds - 10 * TOLERANCE_SECONDS, "no jitter");
+        for key in &keys.names {
+            first.ask(&format!("delete {key}"));
+            client.ask(&format!("incr {key} 1"));
+            eventually(PATIENCE, "the copy is back", || {
+                match first.ask(&format!("mg {key} s")) {
+                    reply if reply == "HD s1" => Ok(()),
+                    reply => Err(format!("{reply}, {:?}", client.get(key))),
+                }
+            });
+        }
+        assert_equal_ttls(&pool, &keys, &["repair"]);
     }
 }
 

@@ -45,6 +45,8 @@ pub(super) struct Plan {
     /// The default is so long that a busy machine causes no timeout.
     pub server_timeout: &'static str,
     pub router_args: &'static [&'static str],
+    /// More options for the first start of each server.
+    pub server_args: &'static [&'static str],
 }
 
 impl Plan {
@@ -59,6 +61,7 @@ impl Plan {
             has_links: false,
             server_timeout: "8s",
             router_args: &[],
+            server_args: &[],
         }
     }
 
@@ -158,7 +161,7 @@ impl Pool {
     /// Starts a server for this place in the list. The routers do not know it yet.
     #[track_caller]
     pub(super) fn new_server(&self, place: usize, name: String) -> Server {
-        let process = Process::start(self.plan.program, &SERVER_ARGS);
+        let process = Process::start(self.plan.program, &[&SERVER_ARGS, self.plan.server_args].concat());
         Server {
             name,
             zone: self.zone(place),

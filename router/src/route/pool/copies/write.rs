@@ -499,7 +499,7 @@ impl<'m> Write<'m, '_> {
         let forms = Vec::from_iter(run.iter().map(|request| self.form(request)));
         let asked = Vec::from_iter(forms.iter().map(|form| leader.ask(form, cx)));
         let whole = run.last().and_then(|last| last.whole_value());
-        let has_jitter = matches!(whole, Some((_, Exptime(2..=Exptime::RELATIVE_MAX), _))) && is_set;
+        let has_jitter = matches!(whole, Some((_, Exptime(2..), _))) && is_set;
         let behind = match whole {
             Some(_) if is_last && !has_jitter => None,
             Some(_) => first.inspect(),
@@ -769,6 +769,14 @@ fn stored(mut whole: Value, inspected: Option<&Reply>) -> (Held, Option<Value>) 
         && (*ttl / 2..=*ttl * 3 / 2).contains(&left)
     {
         *ttl = left.min(Exptime::RELATIVE_MAX);
+    } else if whole.1.0 > Exptime::RELATIVE_MAX {
+        // With `--ttl-jitter-absolute`, it also moves a Unix time, but only to an earlier one.
+        let asked = whole.1.0.saturating_sub_unsigned(unix().0);
+        match left {
+            _ if !((asked / 2).max(1)..asked).contains(&left) => {}
+            ..=Exptime::RELATIVE_MAX => whole.1.0 = left,
+            _ => whole.1.0 -= asked - left,
+        }
     }
     (Held::Item(cas), Some(whole))
 }
