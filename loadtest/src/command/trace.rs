@@ -116,6 +116,7 @@ fn stat(trace: &Trace, missed: &[bool]) -> String {
     let rows = &trace.rows;
     let n = rows.len() as f64;
     let share = |op: Op| rows.iter().filter(|row| row.op == op).count() as f64 / n;
+    let gets = rows.iter().filter(|row| row.op == Op::Get).count();
     let lasted = f64::from(rows.last().map_or(0, |row| row.at_ms)) / 1e3;
     let mut sizes: Vec<u32> = rows.iter().map(|row| row.value_len).collect();
     sizes.sort_unstable();
@@ -137,7 +138,7 @@ fn stat(trace: &Trace, missed: &[bool]) -> String {
             .take(keys)
             .map(|count| f64::from(*count))
             .sum::<f64>()
-            / n
+            / gets as f64
     };
     let ttls = rows
         .iter()
@@ -182,7 +183,7 @@ fn stat(trace: &Trace, missed: &[bool]) -> String {
     line(
         "hottest key, top 10",
         format!(
-            "{}, {} of the rows",
+            "{}, {} of the gets",
             percent(Some(top(1))),
             percent(Some(top(10)))
         ),
@@ -196,7 +197,7 @@ fn stat(trace: &Trace, missed: &[bool]) -> String {
     out.push_str("\nLRU cache of            hit rate\n");
     let hits = hits_by_depth(rows, missed, trace.keys.len());
     for size in SIZES {
-        let (items, rate) = lru(&hits, rows.len(), trace.keys.len(), size);
+        let (items, rate) = lru(&hits, gets, trace.keys.len(), size);
         let _ = writeln!(
             out,
             "{:>5.0} % of the keys     {}   ({} items)",
@@ -208,10 +209,10 @@ fn stat(trace: &Trace, missed: &[bool]) -> String {
     out
 }
 
-/// The request count of each key, in descending order, without zeros.
+/// The gets of each key, in descending order, without zeros.
 fn frequencies(rows: &[Row], keys: u32) -> Vec<u32> {
     let mut counts = vec![0_u32; keys as usize];
-    for row in rows {
+    for row in rows.iter().filter(|row| row.op == Op::Get) {
         counts[row.key as usize] = counts[row.key as usize].saturating_add(1);
     }
     counts.retain(|count| *count > 0);
@@ -241,7 +242,7 @@ fn skew(frequencies: &[u32]) -> Option<f64> {
 }
 
 /// Builds a histogram of LRU stack distances (Mattson 1970), using a Fenwick tree over the rows. `hits[d]`
-/// counts the requests with `d` other keys requested since their key's previous request. The `missed` rows stay misses.
+/// counts the gets with `d` other keys requested since their key's previous request. The `missed` rows stay misses.
 fn hits_by_depth(rows: &[Row], missed: &[bool], keys: u32) -> Vec<u64> {
     let mut tree = vec![0_u32; rows.len() + 1];
     let mut last: Vec<Option<usize>> = vec![None; keys as usize];
@@ -267,23 +268,25 @@ fn hits_by_depth(rows: &[Row], missed: &[bool], keys: u32) -> Vec<u64> {
         .filter(|(_, at)| missed.get(at - 1) != Some(&true))
     {
         let key = row.key as usize;
-        if let Some(before) = last[key] {
+        if let Some(before) = last[key].take() {
             // The stack distance is the number of keys requested since this key's previous request.
             let depth = distinct - sum(&tree, before);
-            hits[depth] += 1;
+            hits[depth] += u64::from(row.op == Op::Get);
             add(&mut tree, before, false);
-        } else {
+            distinct -= 1;
+        }
+        if row.op != Op::Delete {
+            add(&mut tree, at, true);
+            last[key] = Some(at);
             distinct += 1;
         }
-        add(&mut tree, at, true);
-        last[key] = Some(at);
     }
     hits
 }
 
 /// Returns the item count and hit rate of an LRU cache that holds `share` of the keys. The hit rate covers
 /// the whole trace, including the cold start.
-fn lru(hits: &[u64], rows: usize, keys: u32, share: f64) -> (u64, f64) {
+fn lru(hits: &[u64], gets: usize, keys: u32, share: f64) -> (u64, f64) {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -291,7 +294,7 @@ fn lru(hits: &[u64], rows: usize, keys: u32, share: f64) -> (u64, f64) {
     )]
     let items = ((f64::from(keys) * share).ceil() as usize).max(1);
     let found: u64 = hits.iter().take(items).sum();
-    (items as u64, found as f64 / rows.max(1) as f64)
+    (items as u64, found as f64 / gets.max(1) as f64)
 }
 
 #[cfg(test)]
@@ -323,6 +326,14 @@ mod tests {
             list.truncate(items);
         }
         hits
+    }
+
+    #[test]
+    fn only_gets_hit_and_count_as_requests_for_a_key() {
+        let mut trace = rows(&[0, 0, 0, 0, 0, 1, 1]);
+        (trace[1].op, trace[3].op, trace[6].op) = (Op::Set, Op::Delete, Op::Set);
+        assert_eq!(hits_by_depth(&trace, &[], 2), [1, 0]);
+        assert_eq!(frequencies(&trace, 2), [3, 1]);
     }
 
     #[test]
