@@ -28,6 +28,8 @@ Without a command: this help. Start with `hearth playground`.
 Examples:
   hearth playground                      a cluster to try the commands on
   hearth resize --from 5 --to 3          what does it cost, cold and warm?
+  hearth resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
+                                         the same with your own numbers
   export HEARTH_ROUTER=10.0.0.9:9311     the admin address of any router
   hearth status                          is all well?
   hearth add cache4=10.0.0.4:11211       add a server without losing hits
@@ -49,6 +51,8 @@ How to write a scenario: docs/reference/scenarios.md";
 const EXAMPLES: &str = "\
 Examples:
   loadtest resize --from 5 --to 3        what does it cost, cold and warm?
+  loadtest resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
+                                         the same with your own numbers
   loadtest resize --from 4 --to 5 --hash modulo
                                          modulo against consistent hashing
   loadtest list                          list the built-in scenarios

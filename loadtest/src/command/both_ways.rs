@@ -46,7 +46,7 @@ fn both() -> Result<Exit, Exit> {
     for (name, warm) in WAYS {
         let mut scenario = of(warm)?;
         name.clone_into(&mut scenario.name);
-        let outcome = run::in_one_line(&scenario, folder.folder())?;
+        let outcome = run::in_one_line(&scenario, None, folder.folder())?;
         let exit = Verdict::of(&outcome).exit();
         if exit != Exit::Pass {
             eprint!("{}", report::end_card(&outcome));

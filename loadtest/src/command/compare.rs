@@ -162,7 +162,7 @@ mod tests {
             workload = {{ keys = 2_000, popularity = {{ dist = "zipf", alpha = 0.9 }}, lone_get = 0.05 }}
             load = {{ rate = 2000 }}
             phase = [
-                {{ name = "fill", kind = "warmup", duration = "6s" }},
+                {{ name = "fill", kind = "warmup", until = "steady", max = "1s" }},
                 {{ name = "before", kind = "baseline", duration = "2s" }},
                 {{ name = "after", kind = "measure", duration = "6s" }},
             ]

@@ -13,7 +13,7 @@ use tokio::task::LocalSet;
 use super::{own_cluster, refuse};
 use crate::access::AccessArgs;
 use crate::cluster::Cluster;
-use crate::conduct::{self, RunError, Stage};
+use crate::conduct::{self, Meter, Prepared, Purpose, RunError, Stage};
 use crate::exit::Exit;
 use crate::live::{Live, Show};
 use crate::measure::outcome::Outcome;
@@ -64,7 +64,7 @@ pub struct RunArgs {
     pub scenario: String,
     #[command(flatten)]
     pub overrides: scenario::Overrides,
-    /// Simulate the run. This starts no process, and takes a second for each minute
+    /// Simulate the run. This starts no process. A large site runs as a sample of its keys
     #[arg(long)]
     pub dry_run: bool,
     /// Repeat the run with other seeds, to see how much the figures vary. Example: --repeat 5
@@ -350,7 +350,7 @@ fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
         };
     }
     let live = Live::new(args.view, &scenario.name);
-    let (outcome, report) = one(scenario, &args.out, live, args)?;
+    let (outcome, report) = one(scenario, None, &args.out, live, args)?;
     match args.print(&format!("{}report: {}\n", end_card(&outcome), report.display())) {
         Exit::Pass => Ok(outcome),
         failed => Err(failed),
@@ -359,13 +359,18 @@ fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
 
 /// Simulates a scenario and judges its thresholds.
 pub(super) fn simulate(scenario: &Scenario) -> Result<Outcome, Exit> {
-    let prepared = conduct::prepare(scenario).map_err(report_run_error)?;
+    simulate_prepared(scenario, conduct::prepare(scenario).map_err(report_run_error)?)
+}
+
+/// Like [`simulate`], with keys that were prepared before.
+pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<Outcome, Exit> {
+    prepared.meter = Some(Meter::new().into());
     let mut outcome = conduct::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
     outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
     Ok(outcome)
 }
 
-fn report_run_error(error: RunError) -> Exit {
+pub(super) fn report_run_error(error: RunError) -> Exit {
     let exit = if matches!(error, RunError::Trace(_)) {
         Exit::BadInput
     } else {
@@ -375,7 +380,11 @@ fn report_run_error(error: RunError) -> Exit {
 }
 
 /// Runs the scenario with only a progress bar as output. Its files go to a new folder under `root`.
-pub(super) fn in_one_line(scenario: &Scenario, root: &Path) -> Result<Outcome, Exit> {
+pub(super) fn in_one_line(
+    scenario: &Scenario,
+    prepared: Option<Prepared>,
+    root: &Path,
+) -> Result<Outcome, Exit> {
     let args = RunArgs {
         scenario: String::new(),
         overrides: scenario::Overrides::default(),
@@ -394,17 +403,21 @@ pub(super) fn in_one_line(scenario: &Scenario, root: &Path) -> Result<Outcome, E
         Length::Requests(count) => count,
         Length::Time(_) | Length::Steady(_) | Length::TraceEnd => 0,
     });
-    one(
-        scenario,
-        root,
-        Live::of_requests(&scenario.name, requests.sum()),
-        &args,
-    )
-    .map(|(outcome, _)| outcome)
+    let live = match requests.sum() {
+        0 => Live::new(Show::Line, &scenario.name),
+        requests => Live::of_requests(&scenario.name, requests),
+    };
+    one(scenario, prepared, root, live, &args).map(|(outcome, _)| outcome)
 }
 
 /// Executes one run and writes its files. Returns the outcome and the report's path.
-fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Result<(Outcome, PathBuf), Exit> {
+fn one(
+    scenario: &Scenario,
+    prepared: Option<Prepared>,
+    root: &Path,
+    mut live: Live,
+    args: &RunArgs,
+) -> Result<(Outcome, PathBuf), Exit> {
     if scenario.cluster.mode != scenario::Mode::Attach && args.access != AccessArgs::default() {
         let why = "TLS and --login are for a running cluster: set `mode = \"attach\"` in [cluster]";
         return Err(refuse(&why, Exit::BadInput));
@@ -450,7 +463,10 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
                 access,
                 kept: args.keep_cluster.then(RefCell::default),
             };
-            let mut outcome = conduct::run(scenario, &stage).await?;
+            let mut prepared =
+                prepared.map_or_else(|| conduct::prepare_for(scenario, Purpose::RealRun), Ok)?;
+            prepared.meter = matches!(args.view, Show::Auto | Show::Plain).then(|| Meter::new().into());
+            let mut outcome = conduct::run_prepared(scenario, prepared, &stage).await?;
             // Drop the live view to clear the terminal before printing.
             drop(stage.observer);
             outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);

@@ -1,10 +1,14 @@
 //! Builds the key space, request source and pacing from a scenario.
 
+use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::RunError;
+use super::meter::Meter;
 use super::recording::{Recording, Start};
+use super::sample::{Purpose, Sample};
+use super::site::CLOSED_LOOP_RATE;
 use crate::clock;
 use crate::cluster::Behaviour;
 use crate::drive::lookaside::Pace;
@@ -26,8 +30,6 @@ const LONE_PLACES: u32 = 16_384;
 /// The most rows to which a looped trace is expanded with new keys in each round. After these rows, the
 /// replay starts again with the same keys.
 const LOOPED_ROWS_MAX: f64 = 5e6;
-/// The request rate that a closed loop is taken to have until it is measured.
-const CLOSED_LOOP_RATE: f64 = 50_000.0;
 /// The largest item that a running cluster is taken to store.
 const ATTACHED_ITEM_BYTES_MAX: u64 = 16 << 20;
 
@@ -49,11 +51,28 @@ pub struct Prepared {
     round: usize,
     /// `None` unless the trace says which requests found their key.
     pub(super) recording: Option<Arc<Recording>>,
+    /// `None` unless the keys are a sample of the site, or their values have another size.
+    pub(super) sample: Option<Sample>,
+    /// The phase before which the run stores the items of a warm cache. Variants of the scenario keep it.
+    pub(super) warm_phase: Option<usize>,
+    /// The mean length of a generated key with its value.
+    pub(super) item_len: f64,
+    /// Whether the run simulates remedies for its report.
+    pub(crate) advises: bool,
+    pub(crate) meter: Option<Arc<Meter>>,
 }
 
-/// Reads the scenario's trace, or generates its key space.
+/// The keys from which the mean size of a site's items is estimated.
+const SIZED_KEYS: u32 = 20_000;
+
+/// Reads the scenario's trace, or generates its key space. A site that is too large to simulate gets a sample of its
+/// keys.
 pub fn prepare(scenario: &Scenario) -> Result<Prepared, RunError> {
-    let mut prepared = prepare_keys(scenario)?;
+    prepare_for(scenario, Purpose::Simulation)
+}
+
+pub(crate) fn prepare_for(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunError> {
+    let mut prepared = prepare_keys(scenario, purpose)?;
     if let Some(prefix) = scenario.own_prefix() {
         // A timestamp in the prefix keeps this run from hitting items of an earlier run.
         let prefix = format!("{prefix}{:x}:", clock::unix_now().as_micros());
@@ -66,7 +85,7 @@ pub fn prepare(scenario: &Scenario) -> Result<Prepared, RunError> {
     Ok(prepared)
 }
 
-fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
+fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunError> {
     let workload = &scenario.workload;
     let seed = scenario.seed;
     let n = match &workload.popularity {
@@ -112,6 +131,11 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
                 popularity: None,
                 lens_fixed,
                 describe,
+                sample: None,
+                warm_phase: None,
+                item_len: 0.0,
+                advises: true,
+                meter: None,
             };
             return prepared.at_speed(*speed, seed);
         }
@@ -126,9 +150,23 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
             format!("latest, Zipf {alpha}"),
         ),
     };
-    let count = u32::try_from(n).expect("a scenario has at most ten million keys");
+    let numbered = |count| KeySpace::numbered(count, &workload.key_size.0, &workload.value_size.0, seed);
+    let item_len = |keys: &KeySpace| keys.footprint_bytes() as f64 / f64::from(keys.len());
+    let sample = popularity.as_ref().and_then(|popularity| {
+        let sized = numbered(SIZED_KEYS.min(u32::try_from(n).unwrap_or(u32::MAX)));
+        Sample::choose(scenario, popularity, item_len(&sized), purpose)
+    });
+    let popularity = popularity.map(|whole| match sample.filter(|sample| sample.one_in != 1.0) {
+        Some(sample) => whole.sample(sample.one_in),
+        None => whole,
+    });
+    let count = popularity.as_ref().map_or(n, Popularity::keys);
+    let count = u32::try_from(count).expect("a scenario has at most a billion keys");
     let lone = if workload.lone_get > 0.0 { LONE_PLACES } else { 0 };
-    let keys = KeySpace::numbered(count + lone, &workload.key_size.0, &workload.value_size.0, seed);
+    let mut keys = numbered(count + lone);
+    if let Some(sample) = &sample {
+        sample.resize_values(scenario, &mut keys);
+    }
     let name = match lone {
         0 => name,
         _ => format!(
@@ -137,6 +175,11 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
         ),
     };
     Ok(Prepared {
+        sample,
+        warm_phase: scenario.warm_start(),
+        item_len: item_len(&keys),
+        advises: true,
+        meter: None,
         keys: Arc::new(keys),
         lone_from: count,
         traced: None,
@@ -223,6 +266,27 @@ fn rounds(scenario: &Scenario, rows: &[Row]) -> u32 {
 }
 
 impl Prepared {
+    /// The keys of the site that one key of the run stands for.
+    pub(crate) fn one_in(&self) -> f64 {
+        self.sample.map_or(1.0, |sample| sample.one_in)
+    }
+
+    /// The scenario as it runs: that of the site, or that of its sample.
+    pub(super) fn sized<'a>(&self, site: &'a Scenario) -> Cow<'a, Scenario> {
+        self.sample
+            .map_or(Cow::Borrowed(site), |sample| Cow::Owned(sample.of(site)))
+    }
+
+    /// Turns the outcome of [`Prepared::sized`] into that of the site.
+    pub(super) fn scale_back(&self, site: &Scenario, outcome: &mut Outcome) {
+        if let Some(sample) = &self.sample {
+            let sized = sample.of(site);
+            let window =
+                (sized.load.mode == Loop::Open).then(|| window_gets(&sized) as f64 / read_rate(&sized));
+            sample.scale_back(site, window, outcome);
+        }
+    }
+
     /// The expected duration of a replay, divided by that of its trace. `None` unless a trace has times.
     pub(super) fn ttl_factor(&self, scenario: &Scenario) -> Option<f64> {
         let rows = self.rows.as_ref()?;
@@ -315,7 +379,6 @@ pub(super) fn window_gets(scenario: &Scenario) -> u64 {
     const REPLAY_WINDOW: u64 = 5_000;
     /// A replay with fewer requests has windows of 1,000 gets, so that it has enough of them.
     const SHORT_REPLAY: u64 = 200_000;
-    const OPEN_WINDOW_MAX: u64 = 20_000;
     let replayed = matches!(scenario.workload.popularity, Wanted::Trace { .. });
     let requests = scenario
         .phases
@@ -331,8 +394,13 @@ pub(super) fn window_gets(scenario: &Scenario) -> u64 {
         return REPLAY_WINDOW;
     }
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped")]
-    let thousands = (scenario.load.rate / 1000.0).round().clamp(1.0, 1e6) as u64;
-    (thousands * 1000).min(OPEN_WINDOW_MAX)
+    let thousands = (read_rate(scenario) / 1000.0).round().clamp(1.0, 1e6) as u64;
+    thousands * 1000
+}
+
+/// The keys that an open loop reads in a second.
+fn read_rate(scenario: &Scenario) -> f64 {
+    scenario.load.rate * scenario.workload.mix.get * scenario.workload.multiget as f64
 }
 
 #[cfg(test)]

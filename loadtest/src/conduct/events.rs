@@ -7,9 +7,10 @@ use protocol::Exptime;
 use rand::RngExt as _;
 
 use super::RunError;
+use super::jitter::client_jitter;
 use super::run::Run;
 use super::timeline::{Fired, Later, Step};
-use super::world::{World, client_jitter};
+use super::world::World;
 use crate::cluster::Memory;
 use crate::cluster::proxy::Passage;
 use crate::drive::shell::nanos;
@@ -210,7 +211,10 @@ impl<W: World> Run<'_, W> {
                 Ok(())
             }
             Action::Load { rate, over } => {
-                fired.summary.label = format!("{rate} requests/s");
+                fired.summary.label = format!(
+                    "{} requests/s",
+                    (rate * self.prepared.one_in() * 1e3).round() / 1e3
+                );
                 let from = self.world.core().rate().unwrap_or(*rate);
                 let steps = u32::try_from(over.0.as_millis() / RAMP_STEP.as_millis())
                     .unwrap_or(u32::MAX)
@@ -459,7 +463,11 @@ impl<W: World> Run<'_, W> {
             .filter(was_there)
             .collect();
         let replicas = next.replicas();
+        if tell == RouterUpdate::Pool {
+            self.note_moved(&next, &owners);
+        }
         self.fleet = next;
+        self.note_pool(Some(fired.summary.at_get));
         fired.summary.remapped = self.world.with(|core, _| {
             let map = core.map_mut();
             map.unreachable = away;
@@ -469,6 +477,27 @@ impl<W: World> Run<'_, W> {
         });
         self.begin_epoch(fired);
         Ok(())
+    }
+
+    /// Notes the items that a cold change to `next` loses, where the owner of their key does not show it. A router
+    /// deletes what a server has of the keys that come back to it. And a key with copies may lose all its servers.
+    fn note_moved(&self, next: &Fleet, owners: &[u16]) {
+        if self.behaviour.router.is_none() || self.behaviour.copies_items() {
+            return;
+        }
+        let keys = &self.prepared.keys;
+        let moved: Vec<u32> = match (self.fleet.holders(keys), next.holders(keys)) {
+            (Some(before), Some(after)) => {
+                let stays = |key: &u32| {
+                    before
+                        .of(*key)
+                        .any(|node| after.of(*key).any(|other| other == node))
+                };
+                (0..keys.len()).filter(|key| !stays(key)).collect()
+            }
+            _ => self.world.core().coming_home(owners).collect(),
+        };
+        self.world.with(|core, _| core.note_moved(&moved));
     }
 
     fn begin_epoch(&mut self, fired: &mut Fired) {
@@ -579,7 +608,9 @@ impl<W: World> Run<'_, W> {
         let owners = self.world.owners(&self.fleet).await?;
         if was_ejected {
             self.world.set_pool(&self.fleet).await?;
+            self.note_moved(&self.fleet, &owners);
         }
+        self.note_pool(None);
         self.world.with(|core, _| {
             core.map_mut().unreachable[number] = false;
             core.assign(owners);

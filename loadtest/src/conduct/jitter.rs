@@ -1,12 +1,29 @@
 //! Says which times to live a scenario's `workload.ttl.jitter` gives. Unlike `--ttl-jitter`, it also makes them longer.
 
-use cache_node::embedded::JitterMode;
+use cache_node::embedded::{Jitter, JitterMode};
 use protocol::Exptime;
 
-use super::world::client_jitter;
-use crate::cluster::Behaviour;
+use crate::cluster::{Behaviour, EARLY_JITTER};
 use crate::number::{count, three_digits};
-use crate::scenario::Scenario;
+use crate::scenario::{Mode, Scenario};
+
+/// The scenario's jitter, if the client must add it because the run does not start cache-nodes.
+pub(super) fn client_jitter(scenario: &Scenario) -> Option<Jitter> {
+    let cluster = &scenario.cluster;
+    let is_foreign = cluster.mode == Mode::Attach || cluster.node.program.is_some();
+    let share = scenario.workload.ttl.as_ref()?.jitter.filter(|_| is_foreign)?;
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "from 0 to 1000"
+    )]
+    let permille = (share * 1000.0).round() as u32;
+    let mode = match cluster.node.args.iter().any(|arg| arg == EARLY_JITTER) {
+        true => JitterMode::Early,
+        false => JitterMode::Symmetric,
+    };
+    Some(Jitter { permille, mode })
+}
 
 /// Returns `None` unless the scenario sets a jitter above 0.
 pub(crate) fn range(scenario: &Scenario, behaviour: &Behaviour) -> Option<String> {

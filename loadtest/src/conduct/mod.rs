@@ -10,12 +10,16 @@ mod events;
 mod hindsight;
 mod jitter;
 mod lookout;
+mod meter;
 mod periods;
 mod real;
 mod recording;
 mod run;
+mod sample;
 mod simulated;
+mod site;
 mod timeline;
+mod warmth;
 mod watch;
 mod what_if;
 mod world;
@@ -28,13 +32,18 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::sync::watch as tokio_watch;
 
+pub(crate) use self::build::prepare_for;
 pub use self::build::{Prepared, prepare};
 pub(crate) use self::jitter::range as jitter_range;
+pub(crate) use self::meter::Meter;
 use self::real::Real;
 pub(crate) use self::recording::memory_bytes as recorded_memory_bytes;
 use self::run::Run;
+pub(crate) use self::sample::Purpose;
 use self::simulated::Simulated;
-use self::world::World as _;
+pub(crate) use self::site::{item_bytes, mean_life};
+use self::timeline::Pool;
+use self::world::World;
 use crate::access::Access;
 use crate::clock;
 use crate::cluster::{Behaviour, Cluster, ClusterError};
@@ -121,22 +130,31 @@ pub enum RunError {
 /// Runs a scenario. Must be called inside a `LocalSet` on a thread that lives as long as the cluster, because
 /// the kernel terminates our child processes when the thread that started them exits.
 pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError> {
+    run_prepared(scenario, prepare_for(scenario, Purpose::RealRun)?, stage).await
+}
+
+/// Like [`run`], with keys that were prepared before.
+pub(crate) async fn run_prepared(
+    site: &Scenario,
+    prepared: Prepared,
+    stage: &Stage,
+) -> Result<Outcome, RunError> {
+    let scenario = &*prepared.sized(site);
     let (began, started_unix) = (clock::now(), clock::unix_now().as_secs());
     let behaviour = Behaviour::of(scenario).map_err(|why| RunError::Outside {
         what: scenario.name.clone(),
         why,
     })?;
-    let prepared = prepare(scenario)?;
     let simulated = simulate_in_background(scenario, &prepared, Vec::new()).await?;
     let world = Real::begin(scenario, &prepared, &behaviour, stage).await?;
     let mut run = Run::new(scenario, &prepared, &behaviour, world);
     run.started_unix_seconds = clock::unix_now()
         .saturating_sub(Duration::from_nanos(run.world.now()))
         .as_secs();
-    let mut predicted = Vec::new();
+    let mut predicted = Course::default();
     let unpredictable = match simulated {
-        Ok((outcome, curves, stretches)) => {
-            predicted = stretches;
+        Ok((outcome, curves, course)) => {
+            predicted = course;
             run.predict(Arc::new(curves), outcome.measured);
             None
         }
@@ -148,12 +166,13 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()
         && !returns.is_empty()
-        && let Ok((outcome, curves, stretches)) = simulate_in_background(scenario, &prepared, returns).await?
+        && let Ok((outcome, curves, course)) = simulate_in_background(scenario, &prepared, returns).await?
     {
-        predicted = stretches;
+        predicted = course;
         run.predict(Arc::new(curves), outcome.measured);
     }
     let mut outcome = run.outcome();
+    run.add_warmth(&mut outcome);
     if cfg!(debug_assertions) {
         let slow = || "this is a debug build, `cargo build --release` makes a fast one".to_owned();
         outcome.generator.late.get_or_insert_with(slow);
@@ -162,11 +181,11 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     outcome.unpredictable = unpredictable;
     outcome.caveats.extend(remarks);
     outcome.caveats.extend(run.world.left_changed().await);
-    let stretches = run.world.core().recorder.stretches();
+    let course = Course::of(&run);
     run.world.end(outcome.interrupted).await;
     let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
     let examined = tokio::task::spawn_blocking(move || {
-        what_if::examine(&own_scenario, &own_prepared, &stretches, &predicted, &mut outcome);
+        what_if::examine(&own_scenario, &own_prepared, &course, &predicted, &mut outcome);
         outcome
     });
     let mut outcome = examined.await.map_err(|_panicked| RunError::Helper)?;
@@ -178,6 +197,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
         let simulation = tokio::task::spawn_blocking(move || protected(scenario, &prepared));
         outcome.protected = simulation.await.map_err(|_panicked| RunError::Helper)?;
     }
+    prepared.scale_back(site, &mut outcome);
     outcome.elapsed_seconds = began.elapsed().as_secs_f64();
     Ok(outcome)
 }
@@ -198,13 +218,14 @@ async fn simulate_in_background(
 /// # Errors
 /// Returns the reason why the scenario cannot be simulated.
 pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, String> {
-    let began = clock::now();
-    simulated(scenario, prepared, Vec::new()).map(|(mut outcome, _, stretches)| {
+    let (began, sized) = (clock::now(), prepared.sized(scenario));
+    simulated(&sized, prepared, Vec::new()).map(|(mut outcome, _, course)| {
         outcome.simulated = true;
-        what_if::examine(scenario, prepared, &stretches, &[], &mut outcome);
+        what_if::examine(&sized, prepared, &course, &Course::default(), &mut outcome);
         if outcome.measured.metastable {
-            outcome.protected = protected(scenario.clone(), prepared);
+            outcome.protected = protected(Scenario::clone(&sized), prepared);
         }
+        prepared.scale_back(scenario, &mut outcome);
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })
@@ -216,14 +237,12 @@ pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<Outcome>
     let period = scenarios.iter().filter_map(|one| periods::period(one)).max()?;
     let long = scenarios.iter().map(|one| periods::lengthened(one, period));
     let long: Vec<Scenario> = long.collect::<Option<_>>()?;
-    let simulate = |scenario: &Scenario| {
-        let prepared = prepare(scenario).ok()?;
-        let (mut outcome, _, stretches) = simulated(scenario, &prepared, Vec::new()).ok()?;
-        outcome.simulated = true;
-        what_if::price(scenario, &prepared, &stretches, &[], &mut outcome);
-        Some(outcome)
+    let priced = |scenario: &Scenario| {
+        let mut prepared = prepare(scenario).ok()?;
+        prepared.advises = false;
+        simulate(scenario, &prepared).ok()
     };
-    long.iter().map(simulate).collect()
+    long.iter().map(priced).collect()
 }
 
 /// Simulates the scenario with `--protect-database=error`: routers reject misses above their limit, and
@@ -240,8 +259,24 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     Some(outcome.measured)
 }
 
+/// The gets of a run, and its servers at each time.
+#[derive(Debug, Default)]
+struct Course {
+    stretches: Vec<Stretch>,
+    pools: Vec<Pool>,
+}
+
+impl Course {
+    fn of<W: World>(run: &Run<'_, W>) -> Self {
+        Self {
+            stretches: run.world.core().recorder.stretches(),
+            pools: run.pools.clone(),
+        }
+    }
+}
+
 /// A simulation's results, or the reason why it failed.
-type Simulation = Result<(Outcome, Curves, Vec<Stretch>), String>;
+type Simulation = Result<(Outcome, Curves, Course), String>;
 
 /// Simulates the scenario. `returns` holds the duration of each node restart in order, and any further restarts
 /// take the usual time.
@@ -255,13 +290,15 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
     let behaviour = Behaviour::of(scenario)?;
     let world = Simulated::new(scenario, prepared, &behaviour, returns).map_err(|error| error.to_string())?;
     let mut run = Run::new(scenario, prepared, &behaviour, world);
+    prepared.meter.iter().for_each(|meter| meter.begin());
     run.drive().now_or_never().expect("a simulation waits for nobody");
+    prepared.meter.iter().for_each(|meter| meter.clear());
     if let Some(error) = run.failure() {
         return Err(error);
     }
-    let curves = run.world.curves();
-    let stretches = run.world.core().recorder.stretches();
-    Ok((run.outcome(), curves, stretches))
+    let mut outcome = run.outcome();
+    run.add_warmth(&mut outcome);
+    Ok((outcome, run.world.curves(), Course::of(&run)))
 }
 
 /// Says what may change the hits of a real run and is not simulated.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::Figures;
 use crate::number::seconds;
-use crate::scenario::{Action, Length, Loop, Offset, PhaseKind, Popularity, Scenario};
+use crate::scenario::{Action, Length, Loop, Offset, PhaseKind, Scenario};
 
 /// A lengthened phase lasts this many times to live. The half puts its end between two waves.
 const PERIODS: f64 = 4.5;
@@ -17,11 +17,12 @@ const REQUESTS_MAX: f64 = 2e6;
 /// A wave is taken to be over this many times to live after the items were stored.
 const WAVE_END: f64 = 1.15;
 
-/// The longest time to live of a scenario whose requests are drawn at a fixed rate.
+/// The longest time to live of a scenario whose requests are drawn at a fixed rate, and whose items expire in waves.
 pub(super) fn period(scenario: &Scenario) -> Option<Duration> {
-    let is_trace = matches!(scenario.workload.popularity, Popularity::Trace { .. });
-    let is_paced = scenario.load.mode == Loop::Open && !is_trace;
-    let ttl = scenario.workload.ttl.as_ref().filter(|_| is_paced)?;
+    let is_paced = scenario.load.mode == Loop::Open && !scenario.replays();
+    // The items of a warm start expire evenly.
+    let has_waves = scenario.warm_start().is_none() || expires_all(scenario);
+    let ttl = scenario.workload.ttl.as_ref().filter(|_| is_paced && has_waves)?;
     let mix = ttl.mix.iter().map(|one| one.ttl);
     ttl.base.map(|base| base.0).into_iter().chain(mix).max()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::build::pace;
-use super::timeline::{Fired, Later};
+use super::timeline::{Fired, Later, Pool};
 use super::world::{TICK, World};
 use super::{Prepared, Progress, facts, left_out};
 use crate::cluster::Behaviour;
@@ -16,8 +16,8 @@ use crate::fleet::Fleet;
 use crate::measure::causes::Notice;
 use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Figures, Outcome, Probe, Recovery, Row, Span};
-use crate::measure::recorder::{Curves, Recorder};
-use crate::measure::recovery::{Point, is_steady};
+use crate::measure::recorder::{Curves, Recorder, STEP};
+use crate::measure::recovery::{Point, stands_still};
 use crate::scenario::{Action, Event, Length, Offset, PhaseKind, Scenario, Search};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::{Random, stream};
@@ -28,8 +28,10 @@ const DRAIN_GRACE: Duration = Duration::from_secs(2);
 /// delay exceeds `LAG_P99_MAX_US`. Latencies are then invalid.
 const DROPPED_MAX: f64 = 0.001;
 const LAG_P99_MAX_US: u64 = 10_000;
-/// Seconds of stable hit rate that end a phase that waits for steady state.
+/// A phase that waits for a steady hit rate lasts at least this many seconds. It looks again whenever it has become
+/// longer by one part in `STEADY_LOOKS`, because each look is a chance to end by luck.
 const STEADY_SECONDS: usize = 10;
+const STEADY_LOOKS: usize = 8;
 /// A run is metastable if, this many seconds after the last event, the backing store is still saturated and
 /// successful requests are still 10 % below the baseline.
 const METASTABLE_AFTER_SECONDS: f64 = 30.0;
@@ -60,6 +62,10 @@ pub(super) struct Run<'a, W> {
     /// Whether `fired` holds the events of others too. `told_notices` of them have been logged.
     pub(super) is_explained: bool,
     told_notices: usize,
+    /// The share of the warm start that has failed.
+    pub(super) not_warmed: f64,
+    /// The servers after each change of them.
+    pub(super) pools: Vec<Pool>,
     probes: Vec<Probe>,
     /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
@@ -91,6 +97,8 @@ impl<'a, W: World> Run<'a, W> {
             started_unix_seconds: 0,
             is_explained: false,
             told_notices: 0,
+            not_warmed: 0.0,
+            pools: Vec::new(),
             probes: Vec::new(),
             phase_started: (0, 0),
             phase_number: 0,
@@ -120,13 +128,20 @@ impl<'a, W: World> Run<'a, W> {
             self.world.wait(Nanos::MAX).await;
             self.interrupted = self.world.is_interrupted();
         }
-        let start = self.world.now();
+        self.note_pool(None);
         let (scenario, prepared) = (self.scenario, self.prepared);
+        if prepared.warm_phase == Some(0) {
+            self.start_warm().await;
+        }
+        let start = self.world.now();
         self.world
             .with(|core, now| core.start(pace(scenario, prepared, now), now));
         let mut pending: Vec<&Event> = scenario.events.iter().collect();
         for (number, phase) in scenario.phases.iter().enumerate() {
             self.phase_number = number;
+            if number > 0 && prepared.warm_phase == Some(number) && !self.is_over() {
+                self.pause_and_start_warm().await;
+            }
             if let (Some(search), PhaseKind::Search) = (&scenario.search, phase.kind) {
                 while W::IS_REAL
                     && !self.is_over()
@@ -155,7 +170,10 @@ impl<'a, W: World> Run<'a, W> {
             (now, core.issued())
         });
         self.world.log(&format!("phase {name} ({})", phase.kind.text()));
-        let (end_time, end_request) = match phase.length {
+        let length = self.length_of(number);
+        let first_row = self.world.core().recorder.series().len();
+        let mut next_look = STEADY_SECONDS;
+        let (end_time, end_request) = match length {
             Length::Time(length) | Length::Steady(length) => (self.phase_started.0 + nanos(length), u64::MAX),
             Length::Requests(count) => (Nanos::MAX, self.phase_started.1 + count),
             Length::TraceEnd => (Nanos::MAX, u64::MAX),
@@ -186,7 +204,7 @@ impl<'a, W: World> Run<'a, W> {
                 self.do_later(later).await;
                 continue;
             }
-            let steady = matches!(phase.length, Length::Steady(_)) && self.is_steady();
+            let steady = matches!(length, Length::Steady(_)) && self.is_steady(first_row, &mut next_look);
             let over = now >= end_time || issued >= end_request || steady || exhausted;
             if due.is_none() && !over {
                 self.world
@@ -211,6 +229,13 @@ impl<'a, W: World> Run<'a, W> {
         }
     }
 
+    fn length_of(&self, number: usize) -> Length {
+        match self.prepared.warm_phase == Some(number) {
+            true => self.scenario.settling(number),
+            false => self.scenario.phases[number].length,
+        }
+    }
+
     /// Returns the time and the request count at which an event is due. Reaching either one fires it.
     fn moment(&self, event: &Event, phase: usize, run_start: Nanos) -> (Nanos, u64) {
         let (time, request) = match event.phase {
@@ -226,9 +251,16 @@ impl<'a, W: World> Run<'a, W> {
         }
     }
 
-    async fn wait(&mut self, until: Nanos) {
+    pub(super) async fn wait(&mut self, until: Nanos) {
         self.world.wait(until).await;
         let now = self.world.now();
+        if let Some(meter) = self.prepared.meter.as_ref().filter(|_| !W::IS_REAL) {
+            let core = self.world.core();
+            match core.warmed() {
+                Some(done) => meter.show("warm start", done),
+                None => meter.show(&self.phase, self.done(now, core.issued()).min(1.0)),
+            }
+        }
         if !self.world.is_watched() || now < self.told_at + nanos(TICK) {
             return;
         }
@@ -245,12 +277,16 @@ impl<'a, W: World> Run<'a, W> {
             let members = self.fleet.members();
             Progress {
                 elapsed: Duration::from_nanos(now),
-                phase: self.phase.clone(),
+                phase: core.warmed().map_or_else(
+                    || self.phase.clone(),
+                    |done| format!("warm start, {:.0} %", done * 100.0),
+                ),
                 done: self.done(now, core.issued()).min(1.0),
                 hit_rate,
                 predicted: last.and_then(|row| row.predicted),
                 baseline: self.fired.iter().find_map(|fired| fired.summary.baseline),
-                backend_rate: last.map_or(0.0, |row| row.backend_reads as f64 / row.seconds),
+                backend_rate: last.map_or(0.0, |row| row.backend_reads as f64 / row.seconds)
+                    * self.prepared.one_in(),
                 failed: totals.failed(),
                 mismatches: totals.mismatches,
                 nodes_up: members
@@ -260,7 +296,13 @@ impl<'a, W: World> Run<'a, W> {
                 nodes: members.len(),
             }
         };
-        self.world.report_progress(&progress, || self.outcome());
+        self.world.report_progress(&progress, || {
+            let mut so_far = self.outcome();
+            if self.prepared.sample.is_some() {
+                so_far.scale(self.prepared.one_in(), 1.0);
+            }
+            so_far
+        });
     }
 
     /// A mark for each event that the run has seen on a cluster of others, until the run has explained them.
@@ -291,10 +333,17 @@ impl<'a, W: World> Run<'a, W> {
             return share(issued, requests);
         }
         if let Some(planned) = self.scenario.planned_time() {
-            return share(now, nanos(planned));
+            // The first row begins after the items of a warm start were stored.
+            let core = self.world.core();
+            let began = core
+                .recorder
+                .series()
+                .first()
+                .map_or(now as f64, |row| row.t * 1e9);
+            return (now as f64 - began).max(0.0) / nanos(planned).max(1) as f64;
         }
         let (began, first) = self.phase_started;
-        let of_phase = match phases[self.phase_number].length {
+        let of_phase = match self.length_of(self.phase_number) {
             Length::Time(length) | Length::Steady(length) => share(now - began, nanos(length)),
             Length::Requests(count) => share(issued - first, count),
             Length::TraceEnd => share(issued - first, rows.saturating_sub(first)),
@@ -302,17 +351,26 @@ impl<'a, W: World> Run<'a, W> {
         (self.phase_number as f64 + of_phase.min(1.0)) / phases.len() as f64
     }
 
-    /// Whether the hit rate was stable over the last `STEADY_SECONDS` of the phase.
-    fn is_steady(&self) -> bool {
+    /// Whether the hit rate of the phase that began with this row stands still. It looks only from `next_look` rows on.
+    fn is_steady(&self, first_row: usize, next_look: &mut usize) -> bool {
         let core = self.world.core();
-        let rows = core.recorder.series();
-        let recent = &rows[rows.len().saturating_sub(STEADY_SECONDS)..];
-        let points: Vec<Point> = recent
-            .iter()
-            .filter(|row| row.phase == self.phase)
-            .map(point)
-            .collect();
-        points.len() == STEADY_SECONDS && is_steady(&points).is_some()
+        let rows = &core.recorder.series()[first_row..];
+        if rows.len() < *next_look {
+            return false;
+        }
+        *next_look = rows.len() + rows.len().div_ceil(STEADY_LOOKS);
+        stands_still(&Vec::from_iter(rows.iter().map(point)))
+    }
+
+    /// Notes the servers as they are from the next get on. `began_get` is the first get during their change.
+    pub(super) fn note_pool(&mut self, began_get: Option<u64>) {
+        let (members, from_get) = (self.fleet.members(), self.world.core().recorder.totals().gets);
+        self.pools.push(Pool {
+            from_get,
+            began_get: began_get.unwrap_or(from_get),
+            servers: members.len(),
+            is_whole: members.iter().all(|number| self.fleet.nodes[*number].reachable),
+        });
     }
 
     /// Records whether the rate just tried met the latency and error limits.
@@ -335,14 +393,19 @@ impl<'a, W: World> Run<'a, W> {
 
     /// Drains in-flight requests and takes a final sample of the node statistics.
     async fn settle(&mut self) {
+        self.drain().await;
+        self.world.with(|core, now| core.recorder.finish(now, 0));
+        self.world.final_sample().await;
+    }
+
+    /// Stops the load, and waits for the requests in flight.
+    pub(super) async fn drain(&mut self) {
         self.world.with(|core, _| core.stop());
         let patience = self.scenario.load.timeout.0 + self.scenario.backend.timeout.0 + DRAIN_GRACE;
         let deadline = self.world.now() + nanos(patience);
         while self.world.core().in_flight() > 0 && self.world.now() < deadline {
             self.world.wait(deadline).await;
         }
-        self.world.with(|core, now| core.recorder.finish(now, 0));
-        self.world.final_sample().await;
     }
 
     /// Builds the outcome from everything measured so far.
@@ -370,7 +433,7 @@ impl<'a, W: World> Run<'a, W> {
         outcome.unpaced = !core.is_open_loop();
         outcome.measured = Figures {
             events: [
-                summaries(&self.fired, &core.recorder),
+                summaries(&self.fired, &core.recorder, self.prepared.one_in()),
                 self.returns.clone(),
                 self.seen(),
             ]
@@ -415,8 +478,8 @@ fn is_one_change(one: &Event, other: &Event) -> bool {
     are_alike && (one.phase, one.offset) == (other.phase, other.offset)
 }
 
-/// Adds to each event what the hit rate did after it.
-fn summaries(fired: &[Fired], recorder: &Recorder) -> Vec<EventSummary> {
+/// Adds to each event what the hit rate did after it. Each get stands for `one_in` gets of the site.
+fn summaries(fired: &[Fired], recorder: &Recorder, one_in: f64) -> Vec<EventSummary> {
     // The hit rate from before an earlier change, for as long as it has not come back.
     let mut awaited: Option<f64> = None;
     let summary = |fired: &Fired| {
@@ -433,9 +496,13 @@ fn summaries(fired: &[Fired], recorder: &Recorder) -> Vec<EventSummary> {
             summary.after.minimum = summary.after.minimum.or(recorder.hit_rate_of(epoch));
         }
         summary.after.earlier_baseline = summary.after.minimum.and(earlier);
-        summary.first_1k = recorder.first(epoch, 1_000);
-        summary.first_5k = recorder.first(epoch, 5_000);
-        summary.first_20k = recorder.first(epoch, 20_000);
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a small count"
+        )]
+        let first = |steps: f64| recorder.first(epoch, (steps / one_in).round() as u64 * STEP);
+        [summary.first_1k, summary.first_5k, summary.first_20k] = [1.0, 5.0, 20.0].map(first);
         // Fewer servers may hit less for good.
         let is_over =
             summary.action == "remove_node" || matches!(summary.after.recovery, Recovery::After { .. });

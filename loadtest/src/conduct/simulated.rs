@@ -238,6 +238,7 @@ impl Servers {
 
     /// Runs the miss limiters' timers and returns their next wakeup.
     fn on_time(&mut self, now: Nanos) -> Option<Nanos> {
+        self.gates.first()?;
         for gate in &mut self.gates {
             gate.on_time(micros(now));
         }
@@ -282,9 +283,9 @@ impl Servers {
 
     /// Copies an item with the rest of its TTL. Returns whether the node `from` has it.
     fn copy(&mut self, key: u32, name: &[u8], from: usize, to: usize, at: f64) -> bool {
-        if !(self.up[from] && self.caches[from].get(name, at)) {
+        let Some(was_read) = self.caches[from].was_read(name, at).filter(|_| self.up[from]) else {
             return false;
-        }
+        };
         let expires = self.expires[key as usize];
         #[expect(
             clippy::cast_possible_truncation,
@@ -294,6 +295,10 @@ impl Servers {
         let left = (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1));
         let size = self.size(key, name);
         self.caches[to].set(name, size, left, at);
+        // A router reads such an item twice at its new server, so that a full one keeps it.
+        for _ in 0..2 * u8::from(was_read) {
+            self.caches[to].get(name, at);
+        }
         true
     }
 
@@ -364,9 +369,9 @@ impl Servers {
         };
         let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
         let holds = |holders: &Holders, key| holders.of(key).any(|holder| holder == node);
-        for key in (0..keys.len()).filter(|key| holds(&holders, *key)) {
+        for key in shuffled((0..keys.len()).filter(|key| holds(&holders, *key))) {
             let name = keys.text(key, &mut scratch);
-            if !self.caches[node].get(name, at) {
+            if self.caches[node].was_read(name, at).is_none() {
                 let mut others = before.unwrap_or(&holders).of(key);
                 others.any(|other| self.copy(key, name, other, node, at));
             }
@@ -530,7 +535,7 @@ impl World for Simulated {
             let now = self.now.get();
             core.pump(now, &mut self.servers);
             let decides_at = self.servers.on_time(now);
-            let answers = std::mem::take(&mut self.servers.answers);
+            let answers = &mut self.servers.answers;
             if answers.is_empty() {
                 if core.wants_attention() {
                     return;
@@ -550,7 +555,7 @@ impl World for Simulated {
                 now: self.now.get(),
                 line: 0,
             };
-            for (ticket, answer) in answers {
+            for (ticket, answer) in answers.drain(..) {
                 match answer {
                     Answer::Hit => core.hit(at.now, ticket),
                     Answer::Miss => core.miss(at, ticket),
@@ -559,6 +564,10 @@ impl World for Simulated {
                     Answer::Done(reply) => core.done(at, ticket, reply),
                     Answer::Failed => core.failed(at, ticket, Failure::Refused),
                 }
+            }
+            // A warm start takes no time, so only this lets the run show its progress.
+            if core.is_warming() {
+                return;
             }
         }
     }
@@ -860,6 +869,24 @@ mod tests {
             });
             assert!(cold > 500 && warm == 0, "{name}: {cold} and {warm}");
         }
+    }
+
+    #[test]
+    fn full_servers_keep_the_popular_items_that_a_router_copies_to_them() {
+        let text = r#"name = "full"
+            cluster = { nodes = 3, router = {}, node = { memory = "1MiB" } }
+            workload = { keys = 4_000, value_size = 1000, popularity = { dist = "zipf", alpha = 0.9 } }
+            load = { rate = 2000 }
+            phase = [
+                { name = "fill", kind = "warmup", until = "steady", max = "3s" },
+                { name = "after", kind = "measure", duration = "6s" },
+            ]
+            event = [{ at = "after", do = "remove_node" }]"#;
+        let scenario = from_text("full.toml", text, &Overrides::default()).unwrap();
+        let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+        let event = &outcome.measured.events[0];
+        let (first, last) = (event.first_1k.unwrap(), event.after.level.unwrap());
+        assert!(first > last - 0.06, "{first} at first, and {last} in the end");
     }
 
     #[test]

@@ -37,6 +37,17 @@ impl Fired {
     }
 }
 
+/// The servers of the pool, from one get until the next change of them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pool {
+    pub from_get: u64,
+    /// The first get that the change may have touched. Routers answer gets while they carry it out.
+    pub began_get: u64,
+    pub servers: usize,
+    /// Whether all of them answer.
+    pub is_whole: bool,
+}
+
 /// The hits that an event has cost.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Price {

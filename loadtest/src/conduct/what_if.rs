@@ -4,9 +4,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{Prepared, periods, simulated};
+use super::timeline::Pool;
+use super::{Course, Prepared, periods, simulated};
 use crate::cluster::EARLY_JITTER;
-use crate::measure::effect::{Pair, Stretch, answered, sum};
+use crate::measure::effect::{Lasting, Pair, Stretch, answered, sum};
 use crate::measure::outcome::{EventSummary, Figures, Outcome, Recovery, Remedy, Totals, is_change, ratio};
 use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
 
@@ -24,12 +25,12 @@ const JITTER: f64 = 0.3;
 
 /// Adds the cost of each cluster change, and the remedies that help, to a run's outcome.
 ///
-/// `stretches` holds the real run's hit rate series, and `predicted` the simulated one.
+/// `course` belongs to the run itself. `predicted` is that of its simulation, and empty for a dry run.
 pub(super) fn examine(
     scenario: &Scenario,
     prepared: &Prepared,
-    stretches: &[Stretch],
-    predicted: &[Stretch],
+    course: &Course,
+    predicted: &Course,
     outcome: &mut Outcome,
 ) {
     let has_failed = outcome.measured.events.iter().any(|event| event.error.is_some());
@@ -39,32 +40,32 @@ pub(super) fn examine(
     outcome
         .caveats
         .extend(periods::cut_short(scenario, &outcome.measured));
-    price(scenario, prepared, stretches, predicted, outcome);
-    if !outcome.measured.metastable {
-        let simulated = if predicted.is_empty() {
-            stretches
+    price(scenario, prepared, course, predicted, outcome);
+    if !outcome.measured.metastable && prepared.advises {
+        let simulated = if predicted.stretches.is_empty() {
+            course
         } else {
             predicted
         };
-        outcome.remedies = Some(remedies(scenario, prepared, simulated, outcome));
+        outcome.remedies = Some(remedies(scenario, prepared, &simulated.stretches, outcome));
     }
 }
 
 /// Adds the cost of each cluster change to a run's outcome.
-pub(super) fn price(
+fn price(
     scenario: &Scenario,
     prepared: &Prepared,
-    stretches: &[Stretch],
-    predicted: &[Stretch],
+    course: &Course,
+    predicted: &Course,
     outcome: &mut Outcome,
 ) {
     if is_counted(scenario, outcome) {
-        judge_by_reasons(&mut outcome.measured, stretches);
+        judge_by_reasons(&mut outcome.measured, course);
         if let Some(figures) = &mut outcome.predicted {
             judge_by_reasons(figures, predicted);
         }
     } else if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
-        judge(&mut outcome.measured, stretches, &without);
+        judge(&mut outcome.measured, course, &without);
         if let Some(figures) = &mut outcome.predicted {
             judge(figures, predicted, &without);
         }
@@ -96,7 +97,7 @@ fn is_counted(scenario: &Scenario, outcome: &Outcome) -> bool {
     (has_room || by_chance(&outcome.measured) == 0) && changes.all(keeps_serving)
 }
 
-fn judge_by_reasons(run: &mut Figures, with: &[Stretch]) {
+fn judge_by_reasons(run: &mut Figures, with: &Course) {
     // Nothing was evicted or expired, so the changes also account for the misses without a reason.
     let charged = |stretch: &Stretch| Stretch {
         of_changes: stretch.of_changes + stretch.by_chance,
@@ -104,6 +105,7 @@ fn judge_by_reasons(run: &mut Figures, with: &[Stretch]) {
         ..*stretch
     };
     let without: Vec<Stretch> = with
+        .stretches
         .iter()
         .map(|stretch| charged(stretch).without_changes())
         .collect();
@@ -123,17 +125,29 @@ fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> O
             }
         };
     }
-    let (_, _, stretches) = simulated(&unchanged, prepared, Vec::new()).ok()?;
-    Some(stretches)
+    let (_, _, course) = simulated(&unchanged, prepared, Vec::new()).ok()?;
+    Some(course.stretches)
 }
 
 /// Compares the runs with and without cluster changes. Each change is charged the hits lost from its start
 /// until the next change.
-fn judge(run: &mut Figures, with: &[Stretch], without: &[Stretch]) {
+fn judge(run: &mut Figures, with: &Course, without: &[Stretch]) {
     let Some(first) = run.events.iter().find(|event| event.is_change()) else {
         return;
     };
-    let first = first.at_get;
+    // A change takes time, and its cost counts from the group of gets in which it began.
+    let began = |event: &EventSummary| {
+        let pool = with
+            .pools
+            .iter()
+            .find(|pool| pool.from_get == event.at_get && pool.began_get < pool.from_get);
+        let group = pool.and_then(|pool| with.stretches.iter().rfind(|one| one.first_get <= pool.began_get));
+        group.map_or(event.at_get, |group| group.first_get)
+    };
+    let first = began(first);
+    let evicts = run.run.totals.misses_by_reason.evicted > 0;
+    // A database that stays overloaded keeps the cache cold.
+    let overload = run.metastable.then_some(Lasting::Loss);
     let changes = run
         .events
         .iter_mut()
@@ -141,11 +155,30 @@ fn judge(run: &mut Figures, with: &[Stretch], without: &[Stretch]) {
     let mut changes: Vec<&mut EventSummary> = changes.collect();
     changes.sort_by_key(|event| event.at_get);
     // A change that too few gets follow has no figures. Its cost counts for a neighbour, so the sum is complete.
-    let later = changes.iter().skip(1).map(|event| event.at_get);
+    let later = changes.iter().skip(1).map(|event| began(event));
     let starts: Vec<u64> = [first].into_iter().chain(later).chain([u64::MAX]).collect();
-    let pair = Pair::new(with, without, first);
+    let pair = Pair::new(&with.stretches, without, first);
     for (event, ends) in changes.into_iter().zip(starts.windows(2)) {
-        pair.judge(ends[0]..ends[1], event.at_seconds, &mut event.after);
+        let (gets, after) = (ends[0]..ends[1], &mut event.after);
+        pair.judge_back(gets.clone(), event.at_seconds, after);
+        pair.judge_cost(
+            gets,
+            event.at_seconds,
+            overload.unwrap_or_else(|| lasting(&with.pools, ends[1], evicts)),
+            after,
+        );
+    }
+}
+
+/// What can last, with the servers that the run had just before the get `until`. A server that is away loses hits for
+/// as long as it is away. Another number of servers matters only if they evict.
+fn lasting(pools: &[Pool], until: u64, evicts: bool) -> Lasting {
+    let last = pools.iter().rfind(|pool| pool.from_get < until);
+    match pools.first().zip(last) {
+        Some((_, last)) if !last.is_whole => Lasting::Loss,
+        Some((first, last)) if evicts && last.servers < first.servers => Lasting::Loss,
+        Some((first, last)) if evicts && last.servers > first.servers => Lasting::Gain,
+        _ => Lasting::Nothing,
     }
 }
 
@@ -178,7 +211,7 @@ fn remedies(
     let helping = of_run
         .chain(of_periods)
         .filter_map(|((advice, aim, other), figures)| {
-            let (other, _, other_stretches) = simulated(&other, prepared, Vec::new()).ok()?;
+            let (other, _, other_course) = simulated(&other, prepared, Vec::new()).ok()?;
             let both = [figures, &other.measured];
             // The reads of a lengthened run are scaled back to the length of this one.
             let share = as_is.measured_totals().gets as f64 / figures.measured_totals().gets.max(1) as f64;
@@ -195,8 +228,8 @@ fn remedies(
                 // The items that a change loses might have expired later. The total then hides the burst.
                 Aim::Change => remedy(reads, HELPS.0 * cost, advice.to_owned()).or_else(|| {
                     let (gets, cost) = burst(as_is)?;
-                    let reads =
-                        [stretches, &other_stretches].map(|run| sum(run, &gets, |one| one.backend_reads));
+                    let reads = [stretches, &other_course.stretches]
+                        .map(|run| sum(run, &gets, |one| one.backend_reads));
                     remedy(
                         reads,
                         HELPS.0 * cost,
@@ -600,6 +633,10 @@ mod tests {
             ..Stretch::default()
         };
         let with: Vec<Stretch> = (0..).zip([0, 0, 0, 500, 1_000, 0, 0, 0]).map(stretch).collect();
+        let with = crate::conduct::Course {
+            stretches: with,
+            pools: Vec::new(),
+        };
         super::judge_by_reasons(&mut run, &with);
         assert_eq!(run.events[0].after.extra_reads, Some(1_350.0));
     }

@@ -4,12 +4,13 @@ use std::cell::Ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cache_node::embedded::{Jitter, JitterMode};
+use cache_node::embedded::Jitter;
 
 use super::build::{pace, window_gets};
+use super::jitter::client_jitter;
 use super::{Prepared, Progress, RunError};
 use crate::cluster::proxy::Passage;
-use crate::cluster::{Behaviour, EARLY_JITTER, Memory};
+use crate::cluster::{Behaviour, Memory};
 use crate::drive::backing_store::BackingStore;
 use crate::drive::lookaside::{Lookaside, Map, Setup};
 use crate::drive::shell::nanos;
@@ -68,24 +69,6 @@ pub(super) trait World {
     fn sightings(&self) -> Option<Ref<'_, Sightings>>;
     /// Adds results specific to the real or simulated cluster.
     fn complete(&self, outcome: &mut Outcome);
-}
-
-/// The scenario's jitter, if the client must add it because the run does not start cache-nodes.
-pub(super) fn client_jitter(scenario: &Scenario) -> Option<Jitter> {
-    let cluster = &scenario.cluster;
-    let is_foreign = cluster.mode == Mode::Attach || cluster.node.program.is_some();
-    let share = scenario.workload.ttl.as_ref()?.jitter.filter(|_| is_foreign)?;
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "from 0 to 1000"
-    )]
-    let permille = (share * 1000.0).round() as u32;
-    let mode = match cluster.node.args.iter().any(|arg| arg == EARLY_JITTER) {
-        true => JitterMode::Early,
-        false => JitterMode::Symmetric,
-    };
-    Some(Jitter { permille, mode })
 }
 
 /// Builds the look-aside client that generates a scenario's load.

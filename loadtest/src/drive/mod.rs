@@ -7,6 +7,7 @@ pub mod lookaside;
 pub mod shell;
 pub mod source;
 mod timer;
+pub(crate) mod warm_plan;
 
 #[cfg(test)]
 mod tests;

@@ -120,6 +120,19 @@ impl Cache {
         }
     }
 
+    /// Whether a key's item has been read since it was stored. `None` if there is none. This is no read.
+    pub(crate) fn was_read(&self, key: &[u8], now: f64) -> Option<bool> {
+        match self {
+            Self::Memcached { lru, .. } => lru.was_read(name(key), now),
+            Self::CacheNode { store, .. } => {
+                let now = store.seconds(UnixSeconds(START.0 + whole(now)));
+                store.get(store.lookup(key), now, Read::Peek, |item| {
+                    item.map(|item| item.fetched)
+                })
+            }
+        }
+    }
+
     /// Stores a key; `size` is that of key and value, `ttl` in seconds.
     pub fn set(&mut self, key: &[u8], size: u32, ttl: Option<u32>, now: f64) {
         self.try_set(key, size, ttl, now);

@@ -97,6 +97,12 @@ impl SegmentedLru {
         true
     }
 
+    /// Whether a key's item has been read. `None` if there is none.
+    pub(crate) fn was_read(&self, key: u64, now: f64) -> Option<bool> {
+        let item = &self.items[*self.places.get(&key)? as usize];
+        (item.expires > now).then_some(item.fetched)
+    }
+
     pub fn set(&mut self, key: u64, weight: u32, expires: f64, now: f64) {
         self.delete(key);
         while self.weight() + u64::from(weight) > self.capacity {

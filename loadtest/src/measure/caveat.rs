@@ -13,6 +13,10 @@ pub(crate) enum Caveat {
     NoTimeouts,
     /// The simulation ignores a slow network.
     NoDelay,
+    /// The cache was not warm when the measurement began. The caveat's last sentences name the cure.
+    StillFilling,
+    /// The run had only a part of the keys. The number after the first words says which.
+    Sample,
 }
 
 impl Caveat {
@@ -22,6 +26,8 @@ impl Caveat {
             Self::UnlikeRecording => "The replay differs from your recording",
             Self::NoTimeouts => "The simulation leaves out the timeouts",
             Self::NoDelay => "The simulation leaves out the delay",
+            Self::StillFilling => "The cache was still filling",
+            Self::Sample => "The run is a sample of 1 in ",
         }
     }
 

@@ -24,6 +24,10 @@ const LASTING_KEPT: f64 = 0.7;
 const BURST: (f64, f64) = (0.2, 4.0);
 /// The extra database reads after a change count as over once this fraction of them has occurred.
 const MOST: f64 = 0.9;
+/// The hit rate is back once the extra misses are at most this share of the usual ones, or this share of the gets.
+const BACK: (f64, f64) = (0.1, 0.0005);
+/// To show that, the run must go on for this many gets, and for this share of the gets until then.
+const STAYS_BACK: (u64, f64) = (2_000, 0.15);
 /// With fewer answers, a group of gets has no hit rate of its own.
 const ANSWERED_MIN: u64 = 100;
 
@@ -97,6 +101,16 @@ pub(crate) fn sum(run: &[Stretch], gets: &Range<u64>, of: fn(&Stretch) -> u64) -
     inside.map(|stretch| of(stretch) as f64 * part(stretch)).sum()
 }
 
+/// Which difference from the run without changes has a cause that lasts. Any other passes, however slowly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lasting {
+    Nothing,
+    Loss,
+    Gain,
+    /// The causes are not known.
+    Either,
+}
+
 /// The gets of two runs with the same requests: one with the cluster changes and one without.
 #[derive(Debug)]
 pub struct Pair<'a> {
@@ -165,6 +179,10 @@ impl<'a> Pair<'a> {
 
     /// The hits lost in the largest burst of misses within this range of gets, or 0 if there is none.
     fn burst(&self, gets: &Range<u64>) -> f64 {
+        self.largest_burst(gets).map_or(0.0, |burst| self.lost(&burst))
+    }
+
+    fn largest_burst(&self, gets: &Range<u64>) -> Option<Range<u64>> {
         let misses = |gets: &Range<u64>| sum(self.without, gets, |one| one.gets - one.hits);
         // Kadane's algorithm finds the consecutive stretches with the largest excess.
         let (mut largest, mut start, mut excess) = ((0.0, 0..0), gets.start, 0.0);
@@ -178,11 +196,7 @@ impl<'a> Pair<'a> {
             }
         }
         let (excess, burst) = largest;
-        let lost = self.lost(&burst);
-        match excess > BURST.1 * (misses(&burst) + lost).sqrt() {
-            true => lost,
-            false => 0.0,
-        }
+        (excess > BURST.1 * (misses(&burst) + self.lost(&burst)).sqrt()).then_some(burst)
     }
 
     /// The hit rates of both runs in this range of gets, if they differ. Failed gets do not count.
@@ -192,14 +206,65 @@ impl<'a> Pair<'a> {
         ((with - without).abs() >= LASTING_MIN / 2.0).then_some([with, without.clamp(0.0, 1.0)])
     }
 
+    /// The part of `gets` that both runs have.
+    fn common(&self, gets: &Range<u64>) -> (u64, u64) {
+        let end_of = |run: &[Stretch]| run.last().map_or(0, |last| last.first_get + last.gets);
+        (
+            gets.start,
+            gets.end.min(end_of(self.with)).min(end_of(self.without)),
+        )
+    }
+
+    /// Sets in `after` when the hit rate was back at that of the run without changes.
+    ///
+    /// The extra misses beyond those that [`BACK`] allows are added up from the event on. The sum rises until the hit
+    /// rate is back, and falls from then on. Its maximum depends on all gets, so no lucky window decides. If the
+    /// misses come later, as when items expire together, the sum begins with them.
+    pub(crate) fn judge_back(&self, gets: Range<u64>, at_seconds: f64, after: &mut After) {
+        let (start, end) = self.common(&gets);
+        let from = self
+            .largest_burst(&(start..end))
+            .map_or(start, |burst| burst.start);
+        let inside = self
+            .with
+            .iter()
+            .filter(|one| (from..end).contains(&one.first_get));
+        let mut excess = 0.0;
+        let sums = inside.map(|stretch| {
+            let own = stretch.first_get..end.min(stretch.first_get + stretch.gets);
+            let usual = sum(self.without, &own, |one| one.gets - one.hits);
+            excess += self.lost(&own) - (BACK.0 * usual).max(BACK.1 * (own.end - own.start) as f64);
+            (excess, own.end, stretch.end_seconds)
+        });
+        let sums: Vec<(f64, u64, f64)> = sums.collect();
+        let highest = sums.iter().max_by(|one, other| one.0.total_cmp(&other.0));
+        let Some((first, highest)) = sums.first().zip(highest) else {
+            return;
+        };
+        let has_fallen = highest.0 > 0.0 && self.clearly_lost(&(from..highest.1)) > 0.0;
+        let (_, until, seconds) = if has_fallen { *highest } else { *first };
+        let needed = (STAYS_BACK.0.min((end - start) / 3) as f64).max(STAYS_BACK.1 * (until - from) as f64);
+        let is_back = !has_fallen || (end - until) as f64 >= needed;
+        after.fell |= has_fallen;
+        after.excess_misses = Some(self.lost(&(from..if is_back { until } else { end })).max(0.0));
+        after.recovery = match is_back {
+            true => Recovery::After {
+                seconds: (seconds - at_seconds).max(0.0),
+                gets: until - start,
+            },
+            false => Recovery::Never,
+        };
+    }
+
     /// Sets an event's extra reads and lost hits in `after` by comparing the two runs over `gets`, which
     /// begin at `at_seconds`.
     pub fn judge(&self, gets: Range<u64>, at_seconds: f64, after: &mut After) {
-        let end_of = |run: &[Stretch]| run.last().map_or(0, |last| last.first_get + last.gets);
-        let (start, end) = (
-            gets.start,
-            gets.end.min(end_of(self.with)).min(end_of(self.without)),
-        );
+        self.judge_cost(gets, at_seconds, Lasting::Either, after);
+    }
+
+    /// Like [`Pair::judge`], for a caller that knows what can last.
+    pub(crate) fn judge_cost(&self, gets: Range<u64>, at_seconds: f64, can_last: Lasting, after: &mut After) {
+        let (start, end) = self.common(&gets);
         let third = end.saturating_sub(start) / 3;
         if third == 0 {
             return;
@@ -207,8 +272,14 @@ impl<'a> Pair<'a> {
         let (middle, last) = (end - 2 * third..end - third, end - third..end);
         let rate = self.clearly_lost(&last) / third as f64;
         let earlier_rate = self.lost(&middle) / third as f64;
-        let is_lasting = rate <= -LASTING_MIN
-            || (rate >= LASTING_MIN && earlier_rate > 0.0 && rate >= LASTING_KEPT * earlier_rate);
+        let gains = rate <= -LASTING_MIN;
+        let loses = rate >= LASTING_MIN && earlier_rate > 0.0 && rate >= LASTING_KEPT * earlier_rate;
+        let is_lasting = match can_last {
+            Lasting::Nothing => false,
+            Lasting::Loss => loses,
+            Lasting::Gain => gains,
+            Lasting::Either => gains || loses,
+        };
         let lasting_loss = if is_lasting { rate.max(0.0) } else { 0.0 };
         // After each group of gets, compute the hits lost so far, not counting a permanent drop in hit rate.
         let inside = self
@@ -242,7 +313,7 @@ impl<'a> Pair<'a> {
         };
         after.extra_reads = Some((lost - spared).max(0.0));
         after.extra_reads_within = match most {
-            _ if lasting_loss > 0.0 => Recovery::Never,
+            _ if lasting_loss > 0.0 || (loses && after.recovery == Recovery::Never) => Recovery::Never,
             Some(&(_, until, seconds)) => Recovery::After {
                 seconds: (seconds - at_seconds).max(0.0),
                 gets: until - start,
@@ -260,7 +331,7 @@ impl<'a> Pair<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{After, Effect, Pair, Stretch};
+    use super::{After, Effect, Pair, Recovery, Stretch};
 
     /// Builds a test run from the number of misses in each 1,000 gets. All misses count as evictions.
     fn run(misses: impl IntoIterator<Item = u64>) -> Vec<Stretch> {
@@ -330,6 +401,34 @@ mod tests {
                 "{what}"
             );
             assert_eq!(after.extra_reads, Some(effect.lost.max(0.0)), "{what}");
+        }
+    }
+
+    #[test]
+    fn the_hit_rate_is_back_when_the_extra_misses_stay_small() {
+        let slowly = |second: u64| 200 + 300 / (1 + second / 2);
+        let lucky = |second: u64| {
+            if (3..6).contains(&second) {
+                200
+            } else {
+                slowly(second)
+            }
+        };
+        let late = |second: u64| [150, 150, 600, 200, 200][usize::try_from(second / 12).unwrap()];
+        for (what, misses, seconds) in [
+            ("slowly", &slowly as &dyn Fn(u64) -> u64, Some(30.0)),
+            ("three lucky windows", &lucky, Some(30.0)),
+            ("a late wave", &late, Some(36.0)),
+            ("never", &|_| 230, None),
+            ("no fall", &|second| 190 + 20 * (second % 2), Some(1.0)),
+        ] {
+            let (with, without, mut after) = (run((0..60).map(misses)), run([200; 60]), After::default());
+            Pair::new(&with, &without, 0).judge_back(0..u64::MAX, 0.0, &mut after);
+            let back = match after.recovery {
+                Recovery::After { seconds, .. } => Some(seconds),
+                Recovery::Never | Recovery::Unknown => None,
+            };
+            assert_eq!(back, seconds, "{what}");
         }
     }
 

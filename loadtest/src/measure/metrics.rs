@@ -210,7 +210,7 @@ pub static METRICS: &[Metric] = &[
         v.span.totals.hit_rate()
     })
     .better(Higher),
-    metric("hit_rate.min", "Lowest hit rate", Share, "Hit rate of the worst window. A window is one second, or 5,000 reads of a replay (1,000 of a short one)", |v| {
+    metric("hit_rate.min", "Lowest hit rate", Share, "Hit rate of the worst window. A window is about one second with at least 1,000 reads, or 5,000 reads of a replay (1,000 of a short one)", |v| {
         v.span.hit_rate_min
     })
     .better(Higher),
@@ -252,7 +252,7 @@ pub static METRICS: &[Metric] = &[
         "recovery.seconds",
         "Time until the hit rate was back",
         Seconds,
-        "Time from the event until misses stay within 10 % of the usual number for three windows. If the next event or the end comes first, thresholds take it as `never`, which is infinite",
+        "Time from the event until misses stay within 10 % of those of the same requests without any change. A running cluster compares with the misses before the event. If the next event or the end comes first, thresholds take it as `never`, which is infinite",
         |v| match v.event?.after.recovery {
             Recovery::After { seconds, .. } => Some(seconds),
             Recovery::Never => Some(f64::INFINITY),

@@ -11,3 +11,4 @@ pub mod miss_reason;
 pub mod outcome;
 pub mod recorder;
 pub mod recovery;
+mod scale;

@@ -514,6 +514,15 @@ pub struct Generator {
     pub cpu_seconds: f64,
 }
 
+impl Generator {
+    /// The reason in `late` of a run that had fewer requests or other values than its site.
+    pub(crate) const RESIZED: &str = "the run did not have the size of the site";
+
+    pub(crate) fn is_resized(&self) -> bool {
+        self.late.as_deref() == Some(Self::RESIZED)
+    }
+}
+
 /// The result of one request rate tried in a capacity search.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -11,6 +11,8 @@ const BACK: f64 = 1.1;
 const CHANCE: f64 = 2.0;
 /// Number of consecutive recovered windows required.
 const HOLD: usize = 3;
+/// Together, the windows from there on must be recovered for this many usual misses, so that no lucky ones decide.
+const HOLD_MISSES: f64 = 2_000.0;
 /// The fraction of the baseline hit rate that must be reached for `recovery_95`.
 const NEARLY: f64 = 0.95;
 /// Minimum number of windows needed to judge a hit rate as steady.
@@ -36,6 +38,15 @@ impl Point {
     }
 }
 
+/// The hits and misses of several windows.
+fn together(points: &[Point]) -> Point {
+    Point {
+        hits: points.iter().map(|point| point.hits).sum(),
+        misses: points.iter().map(|point| point.misses).sum(),
+        ..Point::default()
+    }
+}
+
 /// Compares the windows after an event with the baseline hit rate.
 ///
 /// Near the end of the series, fewer than `HOLD` recovered windows suffice. Recovery cannot happen before
@@ -55,10 +66,18 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
         point.misses as f64 <= BACK * expected + CHANCE * (expected + 1.0).sqrt()
     };
     let nearly = |point: &Point| point.hit_rate().is_none_or(|rate| rate >= NEARLY * baseline);
+    let enough = |from: &[Point]| {
+        let mut usual = 0.0;
+        let needed = from.iter().take_while(|point| {
+            usual += point.expected(baseline);
+            usual < HOLD_MISSES
+        });
+        together(&from[..from.len().min(needed.count() + 1)])
+    };
     let holds_from = |is_back: &dyn Fn(&Point) -> bool| {
         (0..points.len())
             .filter(|at| points[*at].seconds > felt_after_seconds)
-            .find(|at| points[*at..].iter().take(HOLD).all(is_back))
+            .find(|at| points[*at..].iter().take(HOLD).all(is_back) && is_back(&enough(&points[*at..])))
     };
     let recovery = |first: Option<usize>| {
         first.map_or(Recovery::Never, |at| Recovery::After {
@@ -67,12 +86,7 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
         })
     };
     // The noise of a single window can hide a lasting loss that many windows show together.
-    let whole_end = Point {
-        hits: end.iter().map(|point| point.hits).sum(),
-        misses: end.iter().map(|point| point.misses).sum(),
-        ..Point::default()
-    };
-    let stays_lower = level.is_some() && !back(&whole_end);
+    let stays_lower = level.is_some() && !back(&together(end));
     let first = holds_from(&back).filter(|_| !stays_lower);
     let until = &points[..first.map_or(points.len(), |at| at + 1)];
     let excess = until
@@ -82,7 +96,12 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
     let fell = stays_lower || until.iter().any(|point| !back(point));
     let excess = excess.sum::<f64>().max(0.0);
     After {
-        minimum: until.iter().filter_map(Point::hit_rate).reduce(f64::min),
+        // A lucky first window must not make the lowest hit rate higher than the mean.
+        minimum: until
+            .iter()
+            .chain([&together(points)])
+            .filter_map(Point::hit_rate)
+            .reduce(f64::min),
         recovery: recovery(first),
         recovery_95: recovery(holds_from(&nearly)),
         excess_misses: Some(excess),
@@ -157,9 +176,27 @@ pub fn is_steady(points: &[Point]) -> Option<f64> {
     ((slope.abs() - CHANCE * error) * (n - 1.0) <= STEADY_DRIFT).then_some(level)
 }
 
+/// A hit rate that stands still must be known to this share of the rarer of hits and misses, within these bounds.
+const STILL: f64 = 0.06;
+const STILL_BOUNDS: (f64, f64) = (0.002, STEADY_DRIFT);
+
+/// Whether the hit rate of a phase has stopped changing. A cache fills ever more slowly, so a few seconds show no
+/// drift. This compares the second half of the whole phase with the quarter before it, once both have enough reads.
+pub(crate) fn stands_still(points: &[Point]) -> bool {
+    let (quarter, half) = (points.len() / 4, points.len() / 2);
+    let [earlier, later] = [&points[quarter..half], &points[half..]].map(together);
+    let (Some(before), Some(now)) = (earlier.hit_rate(), later.hit_rate()) else {
+        return false;
+    };
+    let [earlier, later] = [earlier, later].map(|part| (part.hits + part.misses) as f64);
+    let rare = now.min(1.0 - now).max(1.0 / later);
+    let error = (rare * (1.0 - rare) * (1.0 / earlier + 1.0 / later)).sqrt();
+    (now - before).abs() <= error && error <= (STILL * rare).clamp(STILL_BOUNDS.0, STILL_BOUNDS.1)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Point, after, is_steady, with_caused};
+    use super::{Point, after, is_steady, stands_still, with_caused};
     use crate::measure::outcome::{After, Recovery};
 
     /// Builds one-second windows of 1,000 gets each, with the given miss counts.
@@ -250,6 +287,19 @@ mod tests {
         assert!(is_steady(&points(&[200, 230, 190, 215, 180, 210])).is_some());
         assert_eq!(is_steady(&points(&[400, 350, 300, 250, 200, 150])), None);
         assert_eq!(is_steady(&points(&[200, 200])), None);
+    }
+
+    #[test]
+    fn a_cache_that_fills_ever_more_slowly_does_not_stand_still() {
+        let filling = points(&Vec::from_iter(
+            (1..=600_u64).map(|second| 600 - 55 * u64::from(second.ilog2())),
+        ));
+        assert!((10..=600).all(|seconds| !stands_still(&filling[..seconds])));
+        let still = points(&[50; 60]);
+        assert!(
+            stands_still(&still) && !stands_still(&still[..10]),
+            "ten seconds have too few reads"
+        );
     }
 
     #[test]

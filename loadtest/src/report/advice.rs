@@ -36,6 +36,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
             return format!("Find out why {reads} reads returned an outdated value.{hint} The first cases are listed below.");
         }
         Verdict::Failed => Some("Look at the failed expectations below."),
+        Verdict::Void if costs::is_only_a_sample(outcome) => Some("Judge the rest with real servers and a smaller site."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
         Verdict::Void => Some("Repeat the run on a machine that is less busy, or with less load."),
         Verdict::Passed => costs::without_timeouts(outcome).map(|_| "Run it without --dry-run, to see which requests time out."),
@@ -48,8 +49,12 @@ pub(super) fn advice(outcome: &Outcome) -> String {
     let unlike = Caveat::UnlikeRecording
         .of(outcome)
         .map(|_| "Give the run the same kind and number of servers as you recorded, with the same memory. If it has them, record for longer.");
+    let filling = Caveat::StillFilling
+        .of(outcome)
+        .map(|_| "Repeat the run with a warm cache, as the first lines say. A warm cache has more to lose.");
     let mut advice: Vec<String> = first
         .into_iter()
+        .chain(filling)
         .chain(longer)
         .chain(shorter)
         .chain(unlike)
@@ -216,7 +221,9 @@ fn without_warmup_route(outcome: &Outcome) -> Option<String> {
 
 /// How many reads the database must answer after the changes, and for how long.
 fn needed(outcome: &Outcome) -> Option<String> {
-    let (peak, for_good) = (costs::peak(outcome)?, costs::for_good(outcome));
+    // The usual number of a cache that is still filling is far too high, so each multiple of it is too low.
+    let peak = costs::peak(outcome).filter(|_| Caveat::StillFilling.of(outcome).is_none())?;
+    let for_good = costs::for_good(outcome);
     let more = |times: f64| format!("{:.0} % more requests", (times - 1.0) * 100.0);
     let at_first = match peak.times {
         times if times > TIMES_MAX => {

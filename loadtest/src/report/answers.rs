@@ -115,6 +115,9 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         Verdict::Void => format!("{}, so the run is INVALID. ", why_void(outcome)),
         Verdict::Passed => String::new(),
     };
+    if let Some(filling) = Caveat::StillFilling.of(outcome) {
+        news = format!("{filling} {news}");
+    }
     news += &match costs::unexpected_stale_reads(outcome) {
         0 => String::new(),
         1 => "1 read returned an outdated value. ".to_owned(),
@@ -175,6 +178,7 @@ fn failed_thresholds(outcome: &Outcome) -> String {
 
 fn why_void(outcome: &Outcome) -> &'static str {
     match () {
+        () if costs::is_only_a_sample(outcome) => "A sample cannot judge some expectations",
         () if outcome.simulated => "Some expectations need real servers",
         () if outcome.generator.was_starved => "The machine was too busy",
         () if outcome.generator.late.is_some() => "The load generator was too slow",

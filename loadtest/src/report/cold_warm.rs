@@ -59,23 +59,25 @@ impl Cost {
         }
     }
 
-    fn balance(&self) -> String {
-        match (self.hits_lost, self.hits_gained) {
+    /// `span` says which time the figure covers, and may be empty.
+    fn balance(&self, span: &str) -> String {
+        let balance = match (self.hits_lost, self.hits_gained) {
             (0, 0) => "loses no hits".to_owned(),
             (0, gained) => format!("gains {} hits", count(gained)),
             (1, _) => "loses 1 hit".to_owned(),
             (lost, _) => format!("loses {} hits", count(lost)),
-        }
+        };
+        balance + span
     }
 }
 
 /// Says what a cold change costs with each hash.
-pub(crate) fn of_hashes(cold: &[(String, Cost)]) -> String {
+pub(crate) fn of_hashes(cold: &[(String, Cost)], span: &str) -> String {
     let of_hash = |(hash, cost): &(String, Cost)| {
         format!(
             "With {hash}, {} of the keys move, and the cache {}.",
             percent(cost.keys_moved),
-            cost.balance()
+            cost.balance(span)
         )
     };
     let all: Vec<String> = cold.iter().map(of_hash).collect();
@@ -83,7 +85,7 @@ pub(crate) fn of_hashes(cold: &[(String, Cost)]) -> String {
 }
 
 /// The answer in a few sentences, the main one first. Each element is a paragraph.
-pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2]) -> Vec<String> {
+pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2], span: &str) -> Vec<String> {
     let mut out = vec![
         format!(
             "From {from} to {to} {}:",
@@ -91,11 +93,15 @@ pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2]) -> Vec<Str
         ),
         format!(
             "Cold, where keys move without their values, the cache {}.",
-            cold.balance()
+            cold.balance(span)
         ),
         format!(
             "Warm, where Hearth's router copies the items, it {}.",
-            warm.balance()
+            warm.balance(if warm.hits_lost + warm.hits_gained > 0 {
+                span
+            } else {
+                ""
+            })
         ),
         format!(
             "The hit rate was {} before. Its lowest after the change was {} cold, and {} warm.",
@@ -113,10 +119,10 @@ pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2]) -> Vec<Str
         count(warm.reads_after),
         count(cold.database_reads_after),
         count(warm.database_reads_after),
-        more.map_or_else(String::new, |more| format!(
-            ": cold has {:.0} % more",
-            more * 100.0
-        ))
+        more.map_or_else(String::new, |more| match more {
+            ..1.0 => format!(": cold has {:.0} % more", more * 100.0),
+            _ => format!(": cold has {} as many", costs::times_words(1.0 + more)),
+        })
     ));
     if let (Some(with), Some(without)) = (warm.hit_rate_at_end, warm.hit_rate_at_end_unchanged) {
         let why = match with < without {

@@ -50,7 +50,12 @@ const DECIDING: [&str; 10] = [
 ];
 const LATENCIES: [&str; 5] = ["p99", "p50", "p90", "p999", "service.p99"];
 /// The caveats that put the figures of a run in doubt. They come before a verdict.
-const GRAVE: [Caveat; 3] = [Caveat::UnlikeRecording, Caveat::NoTimeouts, Caveat::NoDelay];
+const GRAVE: [Caveat; 4] = [
+    Caveat::StillFilling,
+    Caveat::UnlikeRecording,
+    Caveat::NoTimeouts,
+    Caveat::NoDelay,
+];
 /// Student's t at 95 % for 1 to 10 degrees of freedom. Larger samples use the last value.
 const STUDENT: [f64; 10] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23];
 
@@ -85,6 +90,8 @@ struct Figure {
     luck: f64,
     /// The lost hits that `passing_reads` leaves out as lasting. 0 for other metrics.
     lasting: f64,
+    /// What one request of the run counts for, if it was a sample.
+    one_in: f64,
 }
 
 #[derive(Debug)]
@@ -330,6 +337,7 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
         placement: placement(first),
         luck: luck(first, phase, metric, mean),
         lasting: lasting.sum(),
+        one_in: first.one_in(),
         within: student.map(|student| student * (variance / n).sqrt()),
         wave: wave(first, metric),
         has_one_draw: !metric.of_time
@@ -427,6 +435,7 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
     } else {
         now.mean - before.mean
     };
+    let chance = |count: f64| 3.0 * (count * before.one_in.max(now.one_in)).sqrt();
     let assumed = match metric.unit {
         Unit::Share if matches!(metric.name, "hit_rate.min" | "minimum" | "first_1k") => {
             let rate = f64::midpoint(before.mean, now.mean);
@@ -436,9 +445,9 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
         // Small differences in counts are noise, even if large in relative terms. The first error or wrong
         // value still counts.
         Unit::Count if metric.better == Better::Neither || is_of_database(metric) => {
-            (NOISE * before.mean.abs()).max(3.0 * before.mean.abs().max(now.mean.abs()).sqrt())
+            (NOISE * before.mean.abs()).max(chance(before.mean.abs().max(now.mean.abs())))
         }
-        Unit::Count => (NOISE * before.mean.abs()).max(3.0 * before.mean.abs().sqrt()),
+        Unit::Count => (NOISE * before.mean.abs()).max(chance(before.mean.abs())),
         _ => NOISE * before.mean.abs(),
     };
     let assumed = match before.placement == now.placement {

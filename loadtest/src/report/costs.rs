@@ -75,6 +75,11 @@ pub(super) fn has_unexpected_failures(outcome: &Outcome) -> bool {
         && !is_expected(outcome, &["errors", "error_rate", "timeouts", "requests.failed"])
 }
 
+/// Whether the run's size is all that can keep it from judging a threshold.
+pub(super) fn is_only_a_sample(outcome: &Outcome) -> bool {
+    (outcome.one_in() > 1.0 || outcome.generator.is_resized()) && !outcome.generator.was_starved
+}
+
 /// The caveat of a simulation whose events would make requests time out.
 pub(super) fn without_timeouts(outcome: &Outcome) -> Option<&str> {
     let caveat = Caveat::NoDelay.of(outcome).or(Caveat::NoTimeouts.of(outcome));

@@ -46,6 +46,23 @@ fn line(outcome: &Outcome) -> Vec<(i64, f64)> {
     line_of(outcome, |row| row.misses + row.failed)
 }
 
+/// The same line with about two points for each character. The first window after the change stays as it is, because
+/// a mean would hide its dip.
+fn smoothed(line: Vec<(i64, f64)>) -> Vec<(i64, f64)> {
+    let together = line.len() / (WIDTH * DOTS.0);
+    let (before, after) = line.split_at(line.partition_point(|point| point.0 < 0));
+    let Some((first, rest)) = after.split_first().filter(|_| together >= 2) else {
+        return line;
+    };
+    let mean = |points: &[(i64, f64)]| {
+        let sum: f64 = points.iter().map(|point| point.1).sum();
+        (points[points.len() / 2].0, sum / points.len() as f64)
+    };
+    let dip = [*first, (first.0 * 2 * together as i64, first.1)];
+    let rest = rest.chunks(together).skip(1).map(mean);
+    before.chunks(together).map(mean).chain(dip).chain(rest).collect()
+}
+
 fn line_of(outcome: &Outcome, misses: fn(&Row) -> u64) -> Vec<(i64, f64)> {
     let gets = |row: &Row| row.hits + row.misses + row.failed;
     let point = |row: &Row| {
@@ -80,10 +97,10 @@ fn chart(usual: &[(&str, &Outcome)], ours: (&str, &Outcome)) -> String {
     let lines: Vec<_> = [ours]
         .iter()
         .chain(usual)
-        .map(|(_, outcome)| line(outcome))
+        .map(|(_, outcome)| smoothed(line(outcome)))
         .collect();
     let last = lines[0].last().map_or(AFTER, |point| point.0.max(1));
-    let gets = -BEFORE.min(last / 3)..last;
+    let gets = -BEFORE.max(last / 12).min(last / 3)..last;
     // A cache that is still warming up before the chart begins must not stretch its scale.
     let shown = lines.iter().flatten().filter(|point| point.0 >= gets.start);
     let lowest = shown.clone().map(|point| point.1).fold(1.0, f64::min);

@@ -13,6 +13,7 @@ mod former;
 pub mod kept;
 mod large;
 mod notes;
+pub(crate) mod outlook;
 pub mod page;
 mod spans;
 pub mod table;

@@ -18,6 +18,7 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let notes = late.into_iter().chain(estimate);
     // The headline has these.
     let told = [
+        Caveat::StillFilling.of(outcome),
         Caveat::UnlikeRecording.of(outcome),
         super::costs::without_timeouts(outcome),
     ];

@@ -12,8 +12,9 @@ use service::nearest;
 use super::overrides::{Overrides, Result, flag_origin};
 use super::words::{Time, count};
 use super::{
-    Action, Backend, ClusterSpec, Event, Length, Load, Loop, Mode, Need, NodeRef, Nodes, Offset, Phase,
-    PhaseKind, Popularity, RouterSpec, Scenario, Search, Threshold, Workload, de, name_of, threshold,
+    Action, Backend, ClusterSpec, Event, KEYS_MAX, Length, Load, Loop, Mode, Need, NodeRef, Nodes, Offset,
+    Phase, PhaseKind, Popularity, RouterSpec, Scenario, Search, Threshold, UNSAMPLED_KEYS_MAX,
+    UNSAMPLED_RATE_MAX, Workload, de, name_of, threshold,
 };
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
@@ -21,8 +22,6 @@ use crate::former;
 
 /// The share of generated keys or values that may be too large. They are the tail of a distribution, and are cut.
 const OVERSIZED_MAX: f64 = 0.1;
-/// Maximum number of distinct keys in a workload.
-const KEYS_MAX: u64 = 10_000_000;
 /// The smallest allowed `time_scale` factor.
 const TIME_SCALE_MIN: f64 = 0.000_001;
 const TIME_SCALE_MAX: f64 = 10_000.0;
@@ -159,6 +158,7 @@ pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
         needs: Vec::new(),
         without_effect: Vec::new(),
     };
+    check_size(&scenario, &places)?;
     scenario.needs = needs(&scenario, remote, overrides, &places);
     scenario.thresholds = thresholds(file.threshold, overrides, &scenario, &places)?;
     Ok(scenario)
@@ -358,7 +358,7 @@ fn check_load(
             return places.refuse(
                 &["workload", "popularity"],
                 &format!("the buckets hold {keys} keys"),
-                "expected 1 to 10,000,000 keys in all, and a share above 0",
+                "expected 1 to 1,000,000,000 keys in all, and a share above 0",
             );
         }
     }
@@ -374,6 +374,30 @@ fn check_load(
             "a phase ends with the trace, but this trace does not end",
             "expected a trace without `loop`",
         );
+    }
+    Ok(())
+}
+
+/// Refuses a site that is too large to run whole, if no sample can stand for it.
+fn check_size(scenario: &Scenario, places: &Places<'_>) -> Result<()> {
+    let why = match () {
+        () if scenario.cluster.mode == Mode::Attach => "on a running cluster",
+        () if scenario.search.is_some() => "in a search",
+        () if scenario.replays() => "of a trace",
+        () => return Ok(()),
+    };
+    let (setting, keys) = match &scenario.workload.popularity {
+        Popularity::Histogram { buckets } => ("popularity", buckets.iter().map(|bucket| bucket.keys).sum()),
+        Popularity::Trace { .. } => ("popularity", 0),
+        _ => ("keys", scenario.workload.keys),
+    };
+    if keys > UNSAMPLED_KEYS_MAX {
+        let message = format!("too many keys {why}");
+        return places.refuse(&["workload", setting], &message, "expected at most 10,000,000");
+    }
+    if scenario.load.rate > UNSAMPLED_RATE_MAX {
+        let message = format!("too many requests {why}");
+        return places.refuse(&["load", "rate"], &message, "expected at most 1,000,000 a second");
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ mod overrides;
 mod read;
 pub mod threshold;
 mod unused;
+mod warm_up;
 mod words;
 
 use std::path::PathBuf;
@@ -25,6 +26,10 @@ use crate::workload::arrival::Arrival;
 
 /// Maximum number of nodes. With more, a run would measure the machine's limits.
 const NODES_MAX: usize = 64;
+/// The most keys of a site. The next limits are those of a run that cannot be a sample.
+pub(crate) const KEYS_MAX: u64 = 1_000_000_000;
+pub(crate) const UNSAMPLED_KEYS_MAX: u64 = 10_000_000;
+pub(crate) const UNSAMPLED_RATE_MAX: f64 = 1e6;
 
 /// A checked scenario: every name resolves, every number is in range, every event has a node to act on.
 #[derive(Debug, Clone, PartialEq)]
@@ -164,7 +169,7 @@ pub enum OnNodeDown {
 #[serde(default, deny_unknown_fields)]
 pub struct Workload {
     /// Number of distinct keys. Ignored for a trace, which has its own keys.
-    #[serde(deserialize_with = "count::<_, 1, 10_000_000>")]
+    #[serde(deserialize_with = "count::<_, 1, KEYS_MAX>")]
     pub keys: u64,
     pub popularity: Popularity,
     /// The distribution of key lengths, in bytes. Each key's length is drawn once. Ignored for a trace.
@@ -271,7 +276,7 @@ pub enum OnError {
 pub struct Load {
     pub mode: Loop,
     /// Open loop: requests per second.
-    #[serde(deserialize_with = "between::<_, 1, 1_000_000>")]
+    #[serde(deserialize_with = "between::<_, 1, 100_000_000>")]
     pub rate: f64,
     pub arrival: Arrival,
     /// Closed loop: outstanding requests per connection.
@@ -357,7 +362,8 @@ pub enum Length {
     Time(Duration),
     /// The phase ends after this many requests have been issued.
     Requests(u64),
-    /// The phase ends when the hit rate is steady, or at the latest after this duration.
+    /// The phase ends when the hit rate is steady, or at the latest after this duration. A warm-up before the first
+    /// event does not wait for that: it stores the items that the cache has in the long run.
     Steady(Duration),
     /// The phase ends when all requests of the trace have been replayed.
     TraceEnd,
@@ -449,7 +455,7 @@ pub enum Action {
     Popularity { rotate: Option<u64> },
     /// Changes the request rate to `rate`, ramping linearly for the duration `over`.
     Load {
-        #[serde(deserialize_with = "between::<_, 1, 1_000_000>")]
+        #[serde(deserialize_with = "between::<_, 1, 100_000_000>")]
         rate: f64,
         #[serde(default)]
         over: Time,
@@ -698,9 +704,9 @@ impl Scenario {
     #[must_use]
     pub fn planned_time(&self) -> Option<Duration> {
         let rate = (self.load.mode == Loop::Open).then_some(self.load.rate);
-        self.phases.iter().try_fold(Duration::ZERO, |sum, phase| {
+        (0..self.phases.len()).try_fold(Duration::ZERO, |sum, number| {
             Some(
-                sum + match phase.length {
+                sum + match self.length_of(number) {
                     Length::Time(length) | Length::Steady(length) => length,
                     Length::Requests(count) => Duration::from_secs_f64(count as f64 / rate?),
                     Length::TraceEnd => return None,

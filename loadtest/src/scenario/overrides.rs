@@ -97,6 +97,11 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
             spell_out_ttl(root);
         }
         tree::set(root, &path, value)?;
+        if let [(list, _), (phase, _), (length, _)] = &path[..]
+            && list == "phase"
+        {
+            drop_other_lengths(root, phase, length);
+        }
     }
     change_by_former_flags(root, &overrides.former)?;
     if let Some(seed) = overrides.seed {
@@ -119,6 +124,22 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
         root.take("threshold");
     }
     Ok(())
+}
+
+/// A phase has one length, so a flag that sets a length replaces the one of the file. `phase` is a name or a number.
+fn drop_other_lengths(root: &mut Node, phase: &str, length: &str) {
+    let others: &[&str] = match length {
+        "duration" => &["requests", "until", "max"],
+        "requests" => &["duration", "until", "max"],
+        "until" => &["duration", "requests"],
+        _ => return,
+    };
+    let phases = root.get_mut("phase").map(Node::items_mut).unwrap_or_default();
+    for (number, entry) in phases.iter_mut().enumerate() {
+        if phase.parse() == Ok(number) || entry.get("name").and_then(Node::text) == Some(phase) {
+            others.iter().for_each(|other| drop(entry.take(other)));
+        }
+    }
 }
 
 /// Turns `ttl = "5m"` into `ttl = { base = "5m" }`, so that a flag can add a key.

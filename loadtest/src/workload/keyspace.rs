@@ -75,6 +75,15 @@ impl KeySpace {
         }
     }
 
+    /// Gives each generated key the value length that `resize` returns for the lengths of its key and its value.
+    pub(crate) fn resize_values(&mut self, resize: impl Fn(u32, u32) -> u32) {
+        if let Texts::Numbered { lens } = &self.texts {
+            for (value_len, key_len) in self.value_lens.iter_mut().zip(lens) {
+                *value_len = resize(u32::from(*key_len), *value_len).min(VALUE_LEN_MAX);
+            }
+        }
+    }
+
     /// Adds a prefix to all keys. Returns `None` if a key would exceed 250 bytes.
     #[must_use]
     pub fn behind(mut self, prefix: &str) -> Option<Self> {

@@ -2,7 +2,9 @@
 //! seed, and nothing here uses sockets or clocks.
 
 pub mod arrival;
+pub(crate) mod fit;
 pub mod keyspace;
+pub(crate) mod long_run;
 pub mod popularity;
 pub mod seed;
 pub mod sizes;

@@ -26,7 +26,8 @@ pub enum Shift {
 pub struct Popularity {
     keys: u64,
     ranks: Ranks,
-    shuffle: Permutation,
+    /// Without it, keys are numbered by their rank.
+    shuffle: Option<Permutation>,
     /// The offset added to a rank before it is mapped to a key.
     turn: u64,
     /// Whether keys are ranked by how recently they were written.
@@ -50,6 +51,22 @@ struct Slice {
     up_to: f64,
 }
 
+/// Neighbouring ranks of about equal popularity, and the share of the requests that they get together.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Band {
+    pub(crate) keys: u64,
+    pub(crate) share: f64,
+}
+
+impl Band {
+    pub(crate) fn share_of_key(&self) -> f64 {
+        self.share / self.keys as f64
+    }
+}
+
+/// A band of a Zipf distribution has one key for each this many ranks before it.
+const BAND_RANKS: u64 = 50;
+
 impl Popularity {
     /// All keys are equally popular.
     #[must_use]
@@ -57,7 +74,7 @@ impl Popularity {
         Self {
             keys: keys.max(1),
             ranks: Ranks::Uniform,
-            shuffle: Permutation::new(keys, seed),
+            shuffle: Some(Permutation::new(keys, seed)),
             turn: 0,
             recent: false,
         }
@@ -71,7 +88,7 @@ impl Popularity {
         Some(Self {
             keys: keys.max(1),
             ranks: Ranks::Zipf { zipf, alpha },
-            shuffle: Permutation::new(keys, seed),
+            shuffle: Some(Permutation::new(keys, seed)),
             turn: 0,
             recent: false,
         })
@@ -103,7 +120,7 @@ impl Popularity {
         Some(Self {
             keys,
             ranks: Ranks::Histogram(buckets.into_iter().map(slice).collect()),
-            shuffle: Permutation::new(keys, seed),
+            shuffle: Some(Permutation::new(keys, seed)),
             turn: 0,
             recent: false,
         })
@@ -165,6 +182,65 @@ impl Popularity {
         }
     }
 
+    /// All keys in bands, the most popular ones first.
+    pub(crate) fn bands(&self) -> Vec<Band> {
+        let band = |keys, share| Band { keys, share };
+        let alpha = match &self.ranks {
+            Ranks::Uniform => return vec![band(self.keys, 1.0)],
+            Ranks::Histogram(slices) => return slices.iter().map(|one| band(one.keys, one.share)).collect(),
+            Ranks::Zipf { alpha, .. } => *alpha,
+        };
+        let (mut bands, mut first) = (Vec::new(), 0);
+        while first < self.keys {
+            let keys = (first / BAND_RANKS).clamp(1, self.keys - first);
+            let middle = first as f64 + (keys + 1) as f64 / 2.0;
+            bands.push(band(keys, keys as f64 * middle.powf(-alpha)));
+            first += keys;
+        }
+        let sum: f64 = bands.iter().map(|band| band.share).sum();
+        bands.iter_mut().for_each(|band| band.share /= sum);
+        bands
+    }
+
+    /// The distribution of a sample in which each key stands for `one_in` keys of neighbouring ranks, and gets the
+    /// share of them all. `one_in` is a whole number, or one divided by a whole number.
+    ///
+    /// A random sample would have far too many or too few requests, depending on whether it has the most popular keys.
+    /// SHARDS-adj (Waldspurger et al., FAST 2015) corrects that afterwards. This sample has the right requests at every
+    /// rank. Its first keys stand for fewer keys, so that no server gets much more than it does at the whole site.
+    pub(crate) fn sample(&self, one_in: f64) -> Self {
+        let (mut ranks, mut shares) = (vec![0.0], vec![0.0]);
+        for band in self.bands() {
+            ranks.push(ranks[ranks.len() - 1] + band.keys as f64);
+            shares.push(shares[shares.len() - 1] + band.share);
+        }
+        let share_before = |rank: f64| {
+            let next = ranks.partition_point(|end| *end < rank).clamp(1, ranks.len() - 1);
+            let part = (rank - ranks[next - 1]) / (ranks[next] - ranks[next - 1]);
+            shares[next - 1] + part * (shares[next] - shares[next - 1])
+        };
+        let all = self.keys as f64;
+        let head =
+            std::iter::successors(Some(1.0), |rank| Some(rank * 2.0)).take_while(|rank| *rank < one_in);
+        let rounded = ranks.iter().map(|rank| (rank / one_in).round() * one_in);
+        let inner = head.chain(rounded.filter(|rank| *rank > 0.0));
+        let mut ends: Vec<f64> = inner.filter(|rank| *rank + one_in.min(1.0) / 2.0 < all).collect();
+        ends.insert(0, 0.0);
+        ends.push(all);
+        ends.dedup();
+        let bucket = |ends: &[f64]| {
+            let keys = whole(((ends[1] - ends[0]) / one_in).round()).max(1);
+            (keys, share_before(ends[1]) - share_before(ends[0]))
+        };
+        let buckets: Vec<(u64, f64)> = ends.windows(2).map(bucket).collect();
+        Self {
+            recent: self.recent,
+            // What a simulation keeps of the popular keys then lies close together, and stays in the CPU's cache.
+            shuffle: None,
+            ..Self::histogram(&buckets, 0).expect("the shares add up to 1")
+        }
+    }
+
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.keys
@@ -173,7 +249,10 @@ impl Popularity {
     /// Returns the number of the key that has this popularity rank.
     #[must_use]
     pub fn key_of_rank(&self, rank: u64) -> u64 {
-        self.shuffle.apply((rank + self.turn) % self.keys)
+        let place = (rank + self.turn) % self.keys;
+        self.shuffle
+            .as_ref()
+            .map_or(place, |shuffle| shuffle.apply(place))
     }
 
     /// Changes which keys are popular, by rotating or reshuffling the ranks.
@@ -181,7 +260,13 @@ impl Popularity {
         match shift {
             // The key that had rank `r` moves to rank `r + by`.
             Shift::Rotate(by) => self.turn = (self.turn + self.keys - by % self.keys) % self.keys,
-            Shift::Reshuffle => self.shuffle = self.shuffle.next(),
+            Shift::Reshuffle => {
+                let shuffle = self
+                    .shuffle
+                    .take()
+                    .unwrap_or_else(|| Permutation::new(self.keys, 0));
+                self.shuffle = Some(shuffle.next());
+            }
         }
     }
 }
@@ -357,5 +442,27 @@ mod tests {
         assert_eq!(draw(9), draw(9));
         assert_ne!(draw(9), draw(10));
         assert_ne!(popularity.key_of_rank(0), 0);
+    }
+
+    #[test]
+    fn a_sample_has_the_requests_of_its_site_at_every_rank_and_no_key_that_is_much_more_popular() {
+        let site = Popularity::zipf(1_000_000, 1.0, 1).unwrap();
+        let beyond = |of: &Popularity, keys: u64| -> f64 {
+            let all: f64 = (0..of.keys()).map(|rank| of.weight(rank)).sum();
+            (of.keys() - keys..of.keys())
+                .map(|rank| of.weight(rank) / all)
+                .sum()
+        };
+        let sample = site.sample(100.0);
+        assert!(sample.keys().abs_diff(10_000) <= 7, "{}", sample.keys());
+        for keys in [1_000, 9_000, 9_990] {
+            let (ours, theirs) = (beyond(&sample, keys), beyond(&site, keys * 100));
+            assert!((ours / theirs - 1.0).abs() < 0.001, "{keys}: {ours}, {theirs}");
+        }
+        assert!(sample.bands()[0].share_of_key() <= 1.001 * site.bands()[0].share);
+        assert_eq!(
+            Popularity::zipf(700, 1.0, 1).unwrap().sample(1.0 / 3.0).keys(),
+            2_100
+        );
     }
 }

@@ -8,6 +8,7 @@ mod own_cluster;
 mod playground;
 mod recorded;
 mod resize;
+mod warm;
 
 use std::{
     fs,

@@ -145,4 +145,15 @@ fn a_running_router_gets_traffic_without_a_file_if_writes_are_allowed() {
     let (code, stdout, stderr) = run(cluster.addr().to_string(), &["--allow-writes"]);
     assert_eq!(code, Some(0), "{stdout}{stderr}");
     assert!(number(&outcome(&run_folder(out.path())), "/measured/run/totals/hits") > 0);
+    let steady = ["--set=phase.fill.until=steady", "--set=phase.fill.max=10s"];
+    let (code, stdout, stderr) = run(
+        cluster.addr().to_string(),
+        &[&steady[..], &["--allow-writes"]].concat(),
+    );
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    let said = Vec::from_iter(stdout.split_whitespace()).join(" ");
+    assert!(
+        said.contains("still filling") && said.contains("could not start warm"),
+        "{said}"
+    );
 }

@@ -146,3 +146,50 @@ fn a_file_that_is_no_trace_or_has_absurd_sizes_is_refused() {
         );
     }
 }
+
+fn of_numbers(flags: &str) -> (Option<i32>, String, String) {
+    let args = ["resize", "--dry-run", "--json"]
+        .into_iter()
+        .chain(flags.split(' '));
+    run_to_end(Program::Loadtest, &Vec::from_iter(args))
+}
+
+#[test]
+fn the_figures_of_a_dashboard_give_a_site_with_their_hit_rate_and_say_what_is_assumed() {
+    for (flags, hit_rate, assumed) in [
+        ("--items 8k --hit-rate 95% --ttl 1m", 0.95, "sets a second"),
+        ("--items 20,000 --hit-rate 80 --ttl 60", 0.8, "deletes a second"),
+        ("--items 6k --hit-rate 0.9 --value-size 4KB", 0.9, "full"),
+    ] {
+        let (code, stdout, stderr) = of_numbers(&format!("--from 4 --to 5 --rate 2000 {flags}"));
+        assert_eq!(code, Some(0), "{flags}: {stderr}");
+        let answer: Value = serde_json::from_str(&stdout).expect("one JSON document");
+        let figure = |pointer| answer.pointer(pointer).and_then(Value::as_f64).expect(pointer);
+        assert!(
+            (figure("/warm/hit_rate_before") - hit_rate).abs() < 0.005,
+            "{answer:#}"
+        );
+        assert!((figure("/calculated/first_hit_rate") - 0.8 * hit_rate).abs() < 1e-9);
+        assert!(figure("/calculated/recovery_seconds/0") < figure("/calculated/recovery_seconds/1"));
+        assert!(figure("/cold/lowest_hit_rate") < hit_rate - 0.03, "{answer:#}");
+        assert_eq!(number(&answer, "/warm/hits_lost"), 0, "{answer:#}");
+        assert!(answer["notes"].to_string().contains(assumed), "{answer:#}");
+    }
+}
+
+#[test]
+fn figures_that_no_cache_has_are_refused_with_their_option() {
+    for (flags, named) in [
+        ("--items 1M --rate 100", "--hit-rate"),
+        ("--ttl 1h", "--items"),
+        ("--items 1M --rate 100 --hit-rate 120%", "--hit-rate"),
+        (
+            "--items 1M --rate 100 --hit-rate 90% --value-size 2KB --memory 64",
+            "--memory",
+        ),
+        ("--items 1M --rate 100 --hit-rate 90% --trace mine.csv", "--trace"),
+    ] {
+        let (code, _, stderr) = of_numbers(&format!("--from 4 --to 5 {flags}"));
+        assert!(code == Some(2) && stderr.contains(named), "{flags}: {stderr}");
+    }
+}

@@ -1,10 +1,11 @@
-//! Decides what `resize` runs: the requests, the memory of the servers, and one scenario for each way to change them.
+//! Decides what `resize` runs for a trace: the requests, and the memory of the servers.
 
 use std::path::{Path, PathBuf};
 
 use cluster::HashKind;
 
 use super::ResizeArgs;
+use super::way::Way;
 use crate::conduct::recorded_memory_bytes;
 use crate::measure::caveat::Caveat;
 use crate::number::{bytes, count, percent, three_digits};
@@ -12,7 +13,7 @@ use crate::program;
 use crate::record::about::About;
 use crate::record::copies::Copies;
 use crate::record::file::Recorded;
-use crate::scenario::{self, Overrides, Scenario};
+use crate::scenario::Scenario;
 use crate::workload::trace::{Op, Trace};
 
 const PACKAGED_TRACE: &str = "builtin:twitter-c52";
@@ -40,14 +41,6 @@ const WHOLE: f64 = 0.99;
 /// The answer begins with a warning if the hit rate differs this much from that of the recorded servers, beyond chance.
 const DIFFERENCE: f64 = 0.03;
 
-/// One way to change the servers.
-#[derive(Debug, Clone)]
-pub(super) struct Way {
-    pub(super) name: String,
-    pub(super) hash: HashKind,
-    is_warm: bool,
-}
-
 /// The requests and the servers of all runs.
 pub(super) struct Plan<'a> {
     args: &'a ResizeArgs,
@@ -65,15 +58,6 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(args: &'a ResizeArgs) -> Result<Self, String> {
-        if args.from == args.to {
-            return Err(format!(
-                "--from and --to are both {}, so no server changes",
-                args.to
-            ));
-        }
-        if let Some(program) = args.program.as_ref().filter(|program| !is_installed(program)) {
-            return Err(format!("--program {}: no such program", program.display()));
-        }
         let (path, limit) = match &args.trace {
             Some(path) => (path.as_path(), REQUESTS_MAX),
             None => (Path::new(PACKAGED_TRACE), PACKAGED_REQUESTS),
@@ -131,77 +115,36 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// The cold runs, and then the warm one. A hash that the user names is compared with consistent hashing.
-    pub(super) fn ways(&self) -> Vec<Way> {
-        let mut hashes: Vec<HashKind> = Vec::new();
-        let consistent = (self.args.hash.len() == 1).then_some(HashKind::Rendezvous);
-        for hash in self.args.hash.iter().copied().chain(consistent) {
-            if !hashes.contains(&hash) {
-                hashes.push(hash);
-            }
-        }
-        if hashes.is_empty() {
-            let recorded = self.about.as_ref().and_then(|about| about.hash);
-            hashes.push(
-                recorded
-                    .filter(|_| self.copies == 1)
-                    .unwrap_or(HashKind::Rendezvous),
-            );
-        }
-        let cold = hashes.iter().map(|&hash| Way {
-            name: if hashes.len() == 1 {
-                "cold".to_owned()
-            } else {
-                format!("cold, {hash}")
-            },
-            hash,
-            is_warm: false,
-        });
-        let warm = Way {
-            name: "warm".to_owned(),
-            hash: hashes[0],
-            is_warm: true,
-        };
-        cold.chain([warm]).collect()
+    /// The hash of the runs, unless the user names one.
+    pub(super) fn hash(&self) -> HashKind {
+        let recorded = self.about.as_ref().and_then(|about| about.hash);
+        recorded
+            .filter(|_| self.copies == 1)
+            .unwrap_or(HashKind::Rendezvous)
     }
 
     /// The scenario of one run. The change comes after three quarters of the requests.
     pub(super) fn scenario(&self, way: &Way) -> Result<Scenario, String> {
-        let Way { name, hash, is_warm } = way;
-        let (from, to, copies) = (self.args.from, self.args.to, self.copies);
-        let quoted = |text: &str| toml::Value::from(text).to_string();
-        let program = self.program.iter();
-        let program = program.map(|path| format!(", program = {}", quoted(&path.to_string_lossy())));
         let (steady, after) = (self.requests / 12, self.requests / 4);
-        let text = format!(
-            r#"name = "{name}"
-            description = "From {from} to {to} servers, {name}"
-            phase = [
+        let settings = format!(
+            r#"phase = [
                 {{ name = "fill", kind = "warmup", requests = {fill} }},
                 {{ name = "steady", kind = "baseline", requests = {steady} }},
                 {{ name = "after", kind = "measure", requests = {after} }},
             ]
-            event = [{{ at = "after", do = "{action}", count = {servers} }}]
-            threshold = [{{ expr = "mismatches == 0" }}, {{ expr = "stale_reads == 0" }}]
             load = {{ mode = "closed", connections = 8, pipeline = 32, timeout = "5s" }}
-            workload.popularity = {{ dist = "trace", file = {trace}, limit = {requests} }}
-            [cluster]
-            nodes = {from}
-            copies = {copies}
-            router = {{ warm = {is_warm} }}
-            hash = "{hash}"
-            node = {{ memory = "{mebibytes}MiB"{program} }}"#,
+            workload.popularity = {{ dist = "trace", file = {trace}, limit = {requests} }}"#,
             fill = self.requests - steady - after,
-            action = if to > from { "add_node" } else { "remove_node" },
-            servers = from.abs_diff(to),
-            trace = quoted(&self.trace),
+            trace = toml::Value::from(self.trace.as_str()),
             requests = self.requests,
-            mebibytes = self.memory_bytes.div_ceil(MEBIBYTE),
-            program = String::from_iter(program),
         );
-        // The user has not written this text, so the message stands without it.
-        let scenario = scenario::from_text("resize", &text, &Overrides::default());
-        scenario.map_err(|mistake| format!("{}: {}", mistake.message, mistake.expected))
+        way.scenario(
+            self.args,
+            &settings,
+            self.copies,
+            self.memory_bytes,
+            self.program.as_deref(),
+        )
     }
 
     pub(super) fn describe(&self) -> String {
@@ -343,23 +286,17 @@ impl<'a> Plan<'a> {
 
 /// The copies of each key in the runs: those of `--copies`, or else the recorded ones.
 fn copies(args: &ResizeArgs, recorded: Copies) -> Result<u64, String> {
-    let (copies, source) = match (args.copies, recorded) {
-        (Some(copies), _) => (copies, format!("--copies {copies}")),
+    match (args.copies, recorded) {
+        (Some(copies), _) => args.checked_copies(copies, &format!("--copies {copies}")),
         (None, Copies::Several) => {
             let why = "the recorded servers hold copies of each key, and the recording does not show how many. Add --copies N";
-            return Err(why.to_owned());
+            Err(why.to_owned())
         }
-        (None, copies) => (copies.least().into(), format!("a recording with {copies} copies")),
-    };
-    if copies > args.from.min(args.to) {
-        return Err(format!(
-            "{source} needs {copies} or more servers in --from and in --to"
-        ));
+        (None, copies) => args.checked_copies(
+            copies.least().into(),
+            &format!("a recording with {copies} copies"),
+        ),
     }
-    if copies > 1 && args.hash.iter().any(|hash| *hash != HashKind::Rendezvous) {
-        return Err(format!("{source} places the keys by itself. Leave out --hash"));
-    }
-    Ok(copies)
 }
 
 /// The memory of each server if the user names none: that of the recorded servers, or room for `items` bytes.
@@ -398,7 +335,7 @@ fn machine_bytes() -> Option<u64> {
 }
 
 /// Whether a program exists at this path, or under this name in a folder of `PATH`.
-fn is_installed(program: &Path) -> bool {
+pub(super) fn is_installed(program: &Path) -> bool {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     match program.components().count() {
         1 => std::env::split_paths(&folders).any(|folder| folder.join(program).is_file()),

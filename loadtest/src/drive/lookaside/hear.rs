@@ -16,6 +16,9 @@ const SECOND: Nanos = 1_000_000_000;
 impl Lookaside {
     /// Records a hit, even if the value was wrong or stale.
     pub fn hit(&mut self, now: Nanos, ticket: Ticket) {
+        if ticket.kind == Kind::Warming {
+            return self.unseen_ended(false);
+        }
         if ticket.kind == Kind::Unseen || self.has_expired(&ticket) {
             return self.miss(At { now, line: 0 }, ticket);
         }
@@ -56,7 +59,7 @@ impl Lookaside {
         let second = self
             .trace_time
             .as_ref()
-            .map_or((now / SECOND) as u32, |_| ticket.second);
+            .map_or((now / SECOND).max(1) as u32, |_| ticket.second);
         let mut reason = classify(last, self.map.owner(ticket.key), second);
         // A miss of the trace itself is not the price of an event.
         if ticket.fate.is_miss() {

@@ -13,6 +13,7 @@ mod presence;
 mod replay;
 mod send;
 mod ttl;
+mod warm_start;
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -26,6 +27,7 @@ use self::history::History;
 use self::presence::{Presence, Sight};
 pub(crate) use self::replay::{Held, Script};
 use self::replay::{Preload, TraceTime};
+use self::warm_start::WarmStart;
 use super::backing_store::BackingStore;
 use super::shell::{At, Core, Failure, Lines};
 use super::source::{Request, Source};
@@ -149,6 +151,8 @@ enum Kind {
     Preload,
     /// Another request that only prepares the servers for a replay.
     Unseen,
+    /// A get of a warm start. Its miss is filled, and no report counts it.
+    Warming,
 }
 
 /// A pending backing store read.
@@ -286,6 +290,7 @@ pub struct Lookaside {
     trace_time: Option<TraceTime>,
     script: Arc<Script>,
     preload: Option<Preload>,
+    warm_start: Option<WarmStart>,
     /// The place in `script.held` of the next item that is read to keep it.
     next_kept: Option<usize>,
     /// `None` unless the cluster can change without the run knowing.
@@ -354,6 +359,7 @@ impl Lookaside {
             trace_time: None,
             script: Arc::default(),
             preload: None,
+            warm_start: None,
             next_kept: None,
             presence: None,
             multiget: setup.multiget,
@@ -387,6 +393,9 @@ impl Core for Lookaside {
     type Ticket = Ticket;
 
     fn value(&mut self, at: At, ticket: Ticket, flags: u32, data: &[u8]) {
+        if ticket.kind == Kind::Warming {
+            return self.hit(at.now, ticket);
+        }
         if ticket.kind == Kind::Unseen || self.has_expired(&ticket) {
             return self.miss(at, ticket);
         }
@@ -413,6 +422,9 @@ impl Core for Lookaside {
     }
 
     fn miss(&mut self, at: At, ticket: Ticket) {
+        if ticket.kind == Kind::Warming {
+            return self.warming_missed(ticket);
+        }
         if ticket.kind == Kind::Unseen {
             return self.unseen_ended(false);
         }
@@ -458,7 +470,7 @@ impl Core for Lookaside {
                 self.stored(at.now, ticket);
                 self.unseen_ended(false);
             }
-            (Kind::Unseen, _) => self.unseen_ended(false),
+            (Kind::Unseen | Kind::Warming, _) => self.unseen_ended(false),
             (Kind::Fill, ReplyKind::Stored) => {
                 self.stored(at.now, ticket);
                 self.fill_ended(ticket.key);
@@ -485,7 +497,8 @@ impl Core for Lookaside {
     }
 
     fn failed(&mut self, at: At, ticket: Ticket, why: Failure) {
-        if matches!(ticket.kind, Kind::Preload | Kind::Unseen) {
+        if matches!(ticket.kind, Kind::Preload | Kind::Unseen | Kind::Warming) {
+            self.warming_failed(why);
             return self.unseen_ended(true);
         }
         if ticket.kind != Kind::Get {
@@ -524,6 +537,9 @@ impl Core for Lookaside {
     }
 
     fn pump(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
+        if self.is_warming() {
+            return self.pump_warm_start(now, lines);
+        }
         if self.is_preloading() {
             return self.pump_preload(now, lines);
         }
@@ -580,6 +596,6 @@ impl Core for Lookaside {
     }
 
     fn wants_attention(&self) -> bool {
-        !self.is_preloading() && (self.at_mark() || self.idle())
+        !self.is_preloading() && !self.is_warming() && (self.at_mark() || self.idle())
     }
 }

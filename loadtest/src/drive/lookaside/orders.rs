@@ -20,6 +20,11 @@ impl Lookaside {
         self.running = true;
     }
 
+    /// Continues the load after [`Lookaside::stop`], with a new schedule.
+    pub(crate) fn resume(&mut self, pace: Pace) {
+        (self.pace, self.running) = (pace, true);
+    }
+
     /// Sets the jitter that the client adds to the scenario's times to live.
     pub(crate) fn set_jitter(&mut self, jitter: Jitter) {
         self.jitter = jitter;
@@ -110,7 +115,14 @@ impl Lookaside {
 
     /// Records that an event touched these keys. They expire in `ttl` seconds, or immediately for `None`.
     pub fn touched(&mut self, keys: &[u32], ttl: Option<u32>, now: Nanos) {
+        let this_second = now / 1_000_000_000;
         for key in keys {
+            // A touch does not bring back an item that has expired.
+            if (1..=this_second).contains(&self.states[*key as usize].expires_at.into())
+                && self.trace_time.is_none()
+            {
+                continue;
+            }
             let second = match (ttl, self.trace_second()) {
                 (None, _) => 1,
                 (Some(ttl), 0) => earliest_expiry(now, ttl, self.early),
@@ -137,6 +149,18 @@ impl Lookaside {
         });
         self.map.owners = owners;
         crate::measure::outcome::ratio(moved, all)
+    }
+
+    /// The keys that these owners move back to the node that has last stored them.
+    pub(crate) fn coming_home<'a>(&'a self, owners: &'a [u16]) -> impl Iterator<Item = u32> + 'a {
+        let moves = (0..).zip(self.map.owners.iter().zip(owners)).zip(&self.states);
+        moves.filter_map(|((key, (old, new)), state)| (old != new && state.home.node == *new).then_some(key))
+    }
+
+    /// Notes that these keys have lost their items by moving, whichever node owns them.
+    pub(crate) fn note_moved(&mut self, keys: &[u32]) {
+        keys.iter()
+            .for_each(|key| self.states[*key as usize].home.node = u16::MAX);
     }
 
     /// Returns the number of gets sent so far for each key.

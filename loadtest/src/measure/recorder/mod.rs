@@ -167,7 +167,9 @@ impl Recorder {
 
     /// Starts the first time series row at `now`.
     pub fn start(&mut self, now: Nanos) {
-        self.row_start = now;
+        // The time in which items were stored beforehand is no part of the run.
+        self.series.clear();
+        (self.row_start, self.run.span.start_seconds) = (now, seconds(now));
         self.epochs[0].at = now;
     }
 

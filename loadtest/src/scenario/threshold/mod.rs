@@ -188,13 +188,24 @@ impl Condition {
             // If the load generator fell behind, timing thresholds are not judged. A capacity search is exempt,
             // because a rate that passed is still valid.
             if late && outcome.probes.is_empty() {
-                return (
-                    ThresholdEnd::Void,
-                    "the load generator was too slow to judge this".to_owned(),
-                );
+                let why = match outcome.generator.is_resized() {
+                    true => "a sample does not have the load of the site",
+                    false => "the load generator was too slow to judge this",
+                };
+                return (ThresholdEnd::Void, why.to_owned());
             }
             let (Some(a), Some(b)) = (left.value(outcome), right.value(outcome)) else {
                 let missing = metrics.iter().filter(|(.., term)| term.value(outcome).is_none());
+                if outcome.one_in() > 1.0
+                    && missing
+                        .clone()
+                        .all(|(_, metric, _)| metric.name.starts_with("first_"))
+                {
+                    return (
+                        ThresholdEnd::Void,
+                        "a sample has too few of these reads".to_owned(),
+                    );
+                }
                 let names: Vec<&str> = missing.map(|(_, metric, _)| metric.title()).collect();
                 return (
                     ThresholdEnd::Failed,

@@ -1,0 +1,145 @@
+//! The options of `resize` that describe a site by the figures of its dashboard.
+
+use std::time::Duration;
+
+use service::amount;
+
+use crate::number::count;
+use crate::scenario::{KEYS_MAX, Time};
+
+const HEADING: &str = "Your own numbers, in place of a trace";
+const RATE_MAX: u64 = 50_000_000;
+const VALUE_LEN_MAX: u64 = 1 << 20;
+
+#[derive(Debug, Clone, clap::Args)]
+#[group(conflicts_with = "trace", requires_all = ["items", "rate", "hit_rate"], multiple = true)]
+pub(super) struct DashboardArgs {
+    /// Items that the cache holds now, without their copies. Example: --items 3.5M
+    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, KEYS_MAX), help_heading = HEADING)]
+    pub(super) items: Option<f64>,
+    /// Keys that clients read in a second. Example: --rate 20000
+    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, RATE_MAX), help_heading = HEADING)]
+    pub(super) rate: Option<f64>,
+    /// Share of these reads that hit. Example: --hit-rate 95%
+    #[arg(long, value_name = "SHARE", value_parser = share, help_heading = HEADING)]
+    pub(super) hit_rate: Option<f64>,
+    /// Mean size of a value. A number alone means bytes. Example: --value-size 2KB [default: 1KB]
+    #[arg(long, value_name = "SIZE", value_parser = value_size, help_heading = HEADING)]
+    pub(super) value_size: Option<u64>,
+    /// Time to live of most items. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
+    #[arg(long, value_name = "TIME", value_parser = ttl, help_heading = HEADING)]
+    pub(super) ttl: Option<Duration>,
+}
+
+/// Reads a decimal number. A comma groups the digits if three follow each one. Otherwise it is the decimal point.
+fn decimal(text: &str) -> Option<f64> {
+    let text = text.trim().replace(['_', ' ', '\'', '\u{a0}', '\u{202f}'], "");
+    let is_grouped_by = |mark| {
+        let whole = if mark == ',' {
+            text.split('.').next()
+        } else {
+            Some(text.as_str())
+        };
+        whole.is_some_and(|whole| whole.split(mark).skip(1).all(|group| group.len() == 3))
+    };
+    let plain = match () {
+        () if text.matches('.').count() > 1 && is_grouped_by('.') => text.replace('.', ""),
+        () if is_grouped_by(',') && !text.starts_with("0,") => text.replace(',', ""),
+        () => text.replace(',', "."),
+    };
+    plain.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+fn number(text: &str, most: u64) -> Result<f64, String> {
+    let lower = text.trim().trim_end_matches("/s").to_lowercase();
+    let units = [("k", 1e3), ("m", 1e6), ("g", 1e9), ("b", 1e9), ("", 1.0)];
+    let read = units
+        .iter()
+        .find_map(|(unit, size)| Some(decimal(lower.strip_suffix(unit)?)? * size));
+    read.filter(|number| (1.0..=most as f64).contains(number))
+        .ok_or_else(|| {
+            format!(
+                "expected a number from 1 to {}, such as 20000 or 3.5M",
+                count(most)
+            )
+        })
+}
+
+/// Reads `95%`, `95` or `0.95`.
+fn share(text: &str) -> Result<f64, String> {
+    let text = text.trim();
+    let read = decimal(&text.trim_end_matches('%').replace(',', "."));
+    let read = read.map(|number| {
+        if text.ends_with('%') || number > 1.0 {
+            number / 100.0
+        } else {
+            number
+        }
+    });
+    read.filter(|share| (0.0..=1.0).contains(share))
+        .ok_or_else(|| "expected a share from 0% to 100%, such as 95%".to_owned())
+}
+
+fn value_size(text: &str) -> Result<u64, String> {
+    let bytes = text.trim().parse().or_else(|_no_number| amount::bytes(text))?;
+    (bytes <= VALUE_LEN_MAX)
+        .then_some(bytes)
+        .ok_or_else(|| "expected at most 1 MiB, the usual limit of an item".to_owned())
+}
+
+/// A time to live of 0 means that items do not expire, as in memcached.
+fn ttl(text: &str) -> Result<Duration, String> {
+    let text = text.trim().to_lowercase();
+    let text = match (text.strip_suffix('d').and_then(decimal), decimal(&text)) {
+        (Some(days), _) => format!("{}h", days * 24.0),
+        (_, Some(seconds)) => format!("{seconds}s"),
+        (None, None) => text,
+    };
+    let time = text.parse::<Time>().ok().map(|time| time.0);
+    time.filter(|time| time.is_zero() || time.as_secs() >= 1)
+        .ok_or_else(|| "expected a time from 1s to 30d, such as 5m or 1h".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{number, share, ttl, value_size};
+
+    #[test]
+    fn numbers_are_read_as_dashboards_show_them() {
+        for text in [
+            "3.5M",
+            "3,5m",
+            "3500k",
+            "3,500,000",
+            "3.500.000",
+            "3_500_000",
+            " 3.5 M",
+            "3.5e6",
+        ] {
+            assert_eq!(number(text, 1 << 30), Ok(3.5e6), "{text}");
+        }
+        for text in ["95%", "95", "0.95", "95,0 %", "0,950"] {
+            assert_eq!(share(text), Ok(0.95), "{text}");
+        }
+        for text in ["24h", "1d", "86400", "1440M"] {
+            assert_eq!(ttl(text).map(|time| time.as_secs()), Ok(86_400), "{text}");
+        }
+        assert_eq!([value_size("2KB"), value_size("2048")], [Ok(2_048), Ok(2_048)]);
+    }
+
+    #[test]
+    fn what_no_cache_has_is_refused() {
+        assert!(
+            ["0", "-1", "many", "inf", "2G", ""]
+                .iter()
+                .all(|text| number(text, 1 << 30).is_err())
+        );
+        assert!(
+            ["101%", "-3%", "nan", "high"]
+                .iter()
+                .all(|text| share(text).is_err())
+        );
+        assert!(["31d", "20ms", "soon"].iter().all(|text| ttl(text).is_err()));
+        assert!(value_size("2MB").is_err());
+    }
+}

@@ -1,0 +1,316 @@
+//! Decides what `resize` runs for a site of which the user knows only some figures.
+
+use cache_node::embedded::{Config, Jitter};
+use service::amount::time_text;
+
+use super::ResizeArgs;
+use super::way::Way;
+use crate::conduct::{self, Meter, Prepared, Purpose, item_bytes, mean_life};
+use crate::number::{bytes, count, percent, short_count, whole};
+use crate::scenario::Scenario;
+use crate::workload::fit::{ALPHA, Cause, Fit, Numbers, Outlook};
+
+const MEBIBYTE: f64 = (1 << 20) as f64;
+const KEY_LEN: f64 = 16.0;
+const VALUE_LEN: u64 = 1 << 10;
+const VALUE_LEN_MAX: f64 = 1e6;
+/// The least memory of a server that the user has not sized.
+const SERVER_BYTES_MIN: f64 = 4.0 * MEBIBYTE;
+/// The reads per second of the sample that is run: with real servers, and in a simulation.
+const READS: (f64, f64) = (2_500.0, 2_000.0);
+/// A real run needs a sample with so many reads a second.
+const REAL_READS: std::ops::RangeInclusive<f64> = 800.0..=20_000.0;
+/// The most items of full servers that a real run can store in time.
+const REAL_EVICTING_ITEMS: f64 = 80_000.0;
+/// The seconds of a real run: before the change at the least and at the most, and after the change.
+const REAL_BEFORE_SECONDS: (f64, f64) = (8.0, 20.0);
+const REAL_AFTER_SECONDS: f64 = 15.0;
+/// A simulation follows the change for this multiple of the slowest recovery, or for a minute, within so many reads.
+const SIMULATED_AFTER: (f64, f64, f64) = (1.3, 60.0, 1.5e6);
+/// The standard error with which the hit rate before the change should be measured.
+const ERROR: f64 = 0.0013;
+/// The workload is corrected up to this many times, until its simulation is this close to the given hit rate.
+const CORRECTIONS: (usize, f64) = (6, 0.002);
+/// Numbers that differ by less than this share need no explanation.
+const CLOSE: f64 = 0.1;
+
+/// The workload and the servers of all runs.
+pub(super) struct Site<'a> {
+    args: &'a ResizeArgs,
+    pub(super) numbers: Numbers,
+    pub(super) fit: Fit,
+    pub(super) copies: u64,
+    pub(super) memory_bytes: u64,
+    /// The size of a value in the runs. On full servers, it is that with which the items fill the memory.
+    value_len: f64,
+    pub(super) is_simulated: bool,
+    before_seconds: f64,
+    pub(super) after_seconds: f64,
+}
+
+impl<'a> Site<'a> {
+    /// Returns `None` if the user has given no figures.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
+    pub(super) fn new(args: &'a ResizeArgs) -> Result<Option<Self>, String> {
+        let given = &args.dashboard;
+        let (Some(items), Some(reads), Some(hit_rate)) = (given.items, given.rate, given.hit_rate) else {
+            return Ok(None);
+        };
+        let copies = args.copies.unwrap_or(1);
+        let copies = args.checked_copies(copies, &format!("--copies {copies}"))?;
+        let per_server = |servers: u64| items * copies as f64 / servers as f64;
+        let (is_cache_node, memory) = (args.program.is_none(), args.memory.map(|memory| memory.0 as f64));
+        let least = per_server(args.from) * given.value_size.unwrap_or(0) as f64;
+        if let Some(memory) = memory.filter(|memory| *memory < least.max(per_server(args.from) * KEY_LEN)) {
+            return Err(format!(
+                "{} items of {}{} do not fit into {} servers of {}. --memory is that of one server",
+                whole(items),
+                given.value_size.map_or_else(|| "any size".to_owned(), bytes),
+                if copies > 1 {
+                    format!(" in {copies} copies")
+                } else {
+                    String::new()
+                },
+                args.from,
+                bytes(memory as u64)
+            ));
+        }
+        let value_len = given.value_size.unwrap_or(VALUE_LEN) as f64;
+        let each = item_bytes(KEY_LEN + value_len, is_cache_node);
+        let jitter = if is_cache_node {
+            Config::default().ttl_jitter
+        } else {
+            Jitter::NONE
+        };
+        let ttl = given.ttl.filter(|ttl| !ttl.is_zero());
+        let numbers = Numbers {
+            items,
+            reads,
+            miss_rate: 1.0 - hit_rate,
+            life: ttl.map(|ttl| mean_life(ttl.as_secs_f64(), jitter)),
+            room: memory.map(|memory| (items * memory / each / per_server(args.from)).max(items)),
+        };
+        let fit = numbers.fit(numbers.miss_rate);
+        let usual = match fit.cause {
+            Cause::Evictions => per_server(args.from) * each,
+            Cause::Sets | Cause::Deletes => 2.0 * per_server(args.from.min(args.to)) * each,
+        };
+        let memory = (memory.unwrap_or(usual.max(SERVER_BYTES_MIN)) / MEBIBYTE).ceil() * MEBIBYTE;
+        let overhead = item_bytes(KEY_LEN, is_cache_node);
+        let filling =
+            (memory / per_server(args.from) - overhead) * value_len.max(1.0) / (each - overhead).max(1.0);
+        let mut site = Self {
+            args,
+            numbers,
+            fit,
+            copies,
+            memory_bytes: memory as u64,
+            value_len: match fit.cause {
+                Cause::Evictions => filling,
+                Cause::Sets | Cause::Deletes => value_len.min(filling),
+            }
+            .clamp(0.0, VALUE_LEN_MAX),
+            is_simulated: args.dry_run,
+            before_seconds: 1.0,
+            after_seconds: REAL_AFTER_SECONDS,
+        };
+        site.choose_lengths()?;
+        site.correct()?;
+        Ok(Some(site))
+    }
+
+    /// The share of the items that consistent hashing loses: those whose servers all leave, or are all new.
+    pub(super) fn lost_share(&self) -> f64 {
+        let (from, to) = (self.args.from, self.args.to);
+        let of_copy =
+            |copy: u64| from.abs_diff(to).saturating_sub(copy) as f64 / (from.max(to) - copy) as f64;
+        (0..self.copies).map(of_copy).product()
+    }
+
+    pub(super) fn outlook(&self, lost: f64) -> Outlook {
+        self.numbers
+            .outlook(lost, self.args.to as f64 / self.args.from as f64)
+    }
+
+    /// Makes the phases long enough for the reads of the sample, or decides that only a simulation can.
+    fn choose_lengths(&mut self) -> Result<(), String> {
+        let miss_rate = self.numbers.miss_rate;
+        let needed = miss_rate * (1.0 - miss_rate) / (ERROR * ERROR);
+        let reads = self.sample_reads()?;
+        // A quarter of the reads have twice the error, which the correction removes.
+        let has_time = needed / 4.0 <= reads * REAL_BEFORE_SECONDS.1;
+        let items = self.numbers.items * self.copies as f64 * reads / self.numbers.reads;
+        let can_store = self.fit.cause != Cause::Evictions || items <= REAL_EVICTING_ITEMS;
+        if !self.is_simulated && REAL_READS.contains(&reads) && has_time && can_store {
+            self.before_seconds = (needed / reads)
+                .clamp(REAL_BEFORE_SECONDS.0, REAL_BEFORE_SECONDS.1)
+                .ceil();
+            return Ok(());
+        }
+        self.is_simulated = true;
+        let reads = self.sample_reads()?;
+        let slowest = match self.outlook(self.lost_share()) {
+            Outlook::Back { seconds, .. } => *seconds.end(),
+            Outlook::Lower { .. } => f64::INFINITY,
+        };
+        let (multiple, least, reads_max) = SIMULATED_AFTER;
+        self.after_seconds = (multiple * slowest).max(least).min(reads_max / reads).ceil();
+        self.before_seconds = (needed / reads).max(self.after_seconds / 10.0).ceil();
+        Ok(())
+    }
+
+    fn sample_reads(&self) -> Result<f64, String> {
+        Ok(self.numbers.reads / self.prepared(&self.before_change()?)?.one_in())
+    }
+
+    /// Corrects the workload until its simulation has the given hit rate. Servers evict more cleverly than the
+    /// calculation assumes.
+    fn correct(&mut self) -> Result<(), String> {
+        let (wanted, meter) = (self.numbers.miss_rate, std::sync::Arc::new(Meter::new()));
+        let (mut aim, mut best) = (wanted, (f64::INFINITY, self.fit));
+        for _ in 0..CORRECTIONS.0 {
+            self.fit = self.numbers.fit(aim);
+            let scenario = self.before_change()?;
+            let mut prepared = self.prepared(&scenario)?;
+            prepared.meter = Some(meter.clone());
+            let outcome = conduct::simulate(&scenario, &prepared)?;
+            let missed = 1.0 - outcome.measured.measured_totals().hit_rate().unwrap_or(0.0);
+            if (missed - wanted).abs() < best.0 {
+                best = ((missed - wanted).abs(), self.fit);
+            }
+            if best.0 <= CORRECTIONS.1 {
+                break;
+            }
+            // The odds of a miss are corrected, so that the aim stays between 0 and 1.
+            let odds = |share: f64| share.max(1e-6) / (1.0 - share).max(1e-6);
+            let next = odds(aim) * (odds(wanted) / odds(missed)).clamp(0.25, 4.0);
+            aim = next / (1.0 + next);
+        }
+        self.fit = best.1;
+        Ok(())
+    }
+
+    /// The scenario of a run, with a change that comes after its end.
+    fn before_change(&self) -> Result<Scenario, String> {
+        let mut scenario = self.scenario(&Way::warm(cluster::HashKind::Rendezvous))?;
+        scenario.phases.pop();
+        Ok(scenario)
+    }
+
+    pub(super) fn prepared(&self, scenario: &Scenario) -> Result<Prepared, String> {
+        let reads = if self.is_simulated { READS.1 } else { READS.0 };
+        let mut prepared =
+            conduct::prepare_for(scenario, Purpose::Reads(reads)).map_err(|why| why.to_string())?;
+        prepared.advises = false;
+        Ok(prepared)
+    }
+
+    pub(super) fn scenario(&self, way: &Way) -> Result<Scenario, String> {
+        let Fit {
+            keys,
+            lone,
+            writes,
+            cause,
+            ..
+        } = self.fit;
+        let write = if cause == Cause::Sets { "set" } else { "delete" };
+        let ttl = self.args.dashboard.ttl.filter(|ttl| !ttl.is_zero());
+        let settings = format!(
+            r#"phase = [
+                {{ name = "fill", kind = "warmup", until = "steady", max = "1m" }},
+                {{ name = "steady", kind = "baseline", duration = "{before}s" }},
+                {{ name = "after", kind = "measure", duration = "{after}s" }},
+            ]
+            load = {{ rate = {rate:.3}, timeout = "5s", max_in_flight = 100_000 }}
+            [workload]
+            keys = {keys}
+            popularity = {{ dist = "zipf", alpha = {ALPHA} }}
+            lone_get = {lone:.8}
+            mix = {{ get = {gets:.8}, {write} = {others:.8} }}
+            value_size = {value_len:.0}
+            {ttl}"#,
+            before = self.before_seconds,
+            after = self.after_seconds.min(30.0 * 86_400.0),
+            rate = self.numbers.reads * (1.0 + writes),
+            gets = 1.0 / (1.0 + writes),
+            others = writes / (1.0 + writes),
+            value_len = self.value_len,
+            ttl = ttl.map_or_else(String::new, |ttl| format!("ttl = \"{}s\"", ttl.as_secs())),
+        );
+        let program = self.args.program.as_deref();
+        way.scenario(self.args, &settings, self.copies, self.memory_bytes, program)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let how = match (self.is_simulated, self.args.dry_run) {
+            (true, true) => "Each run is simulated.",
+            (true, false) => {
+                "Real servers cannot measure this site within a minute, so each run is simulated."
+            }
+            (false, _) => "Each run takes under a minute.",
+        };
+        format!("The runs have a workload that fits your numbers, and start warm. {how}")
+    }
+
+    /// Says what the workload has that the user did not give.
+    pub(super) fn assumptions(&self) -> Vec<String> {
+        let (numbers, fit) = (self.numbers, self.fit);
+        let (items, writes) = (
+            short_count(numbers.items),
+            short_count(fit.writes * numbers.reads),
+        );
+        let stored = numbers.stored_by_misses().map(|stored| {
+            let ttl = time_text(self.args.dashboard.ttl.unwrap_or_default());
+            let is_close = (numbers.items / stored - 1.0).abs() < CLOSE;
+            let and = if is_close {
+                "and the cache holds"
+            } else {
+                "but the cache holds"
+            };
+            format!(
+                "Within {ttl}, the misses store {} items, {and} {items}.",
+                short_count(stored)
+            )
+        });
+        let stored = stored.unwrap_or_else(|| "Without --ttl, no item expires.".to_owned());
+        let unread = numbers.items - fit.items();
+        let cause = match fit.cause {
+            Cause::Sets if unread > CLOSE * numbers.items => format!(
+                "Assumed: {writes} sets a second, and {} items that nobody reads. If items live longer, raise --ttl.",
+                short_count(unread)
+            ),
+            Cause::Sets => format!("Assumed: {writes} sets a second store the others."),
+            Cause::Deletes => format!("Assumed: {writes} deletes a second, and no evictions."),
+            Cause::Evictions if numbers.room.is_some() => {
+                "Assumed: the servers are full, and evict items.".to_owned()
+            }
+            Cause::Evictions => {
+                "Assumed: the servers are full, and evict items. If they have room, give --memory.".to_owned()
+            }
+        };
+        let lone = (fit.lone >= 0.001)
+            .then(|| format!(" {} of the reads ask for new keys.", percent(Some(fit.lone))));
+        let room = (numbers.room.is_none() && fit.cause != Cause::Evictions && self.args.to < self.args.from)
+            .then(|| {
+                "Assumed: the remaining servers have room for all items. Give --memory to check that."
+                    .to_owned()
+            });
+        let size = (self.args.dashboard.value_size.is_none() && numbers.room.is_some()).then(|| {
+            format!(
+                "Assumed: values of {}, if they fit. Give --value-size.",
+                bytes(VALUE_LEN)
+            )
+        });
+        let popularity = format!(
+            "Assumed in the runs: {} keys, whose popularity is Zipf {ALPHA}.{}",
+            count(fit.keys),
+            lone.unwrap_or_default()
+        );
+        [format!("{stored} {cause}")]
+            .into_iter()
+            .chain(room)
+            .chain(size)
+            .chain([popularity])
+            .collect()
+    }
+}

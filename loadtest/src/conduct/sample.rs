@@ -1,0 +1,243 @@
+//! Makes a site that is too large run as a sample of its keys, with that share of the requests and of the memory.
+//!
+//! A key of the sample gets as many requests as one of the site, and its item lives as long. So the sample has the
+//! site's hit rates at the site's times, and only counts need to be scaled back.
+
+use super::site::{self, Site};
+use crate::cluster::{Behaviour, Cluster};
+use crate::measure::caveat::Caveat;
+use crate::measure::outcome::{Generator, Outcome};
+use crate::number::{count, percent, seconds, whole};
+use crate::scenario::{Action, Length, Loop, Offset, Scenario, UNSAMPLED_KEYS_MAX, UNSAMPLED_RATE_MAX};
+use crate::workload::keyspace::KeySpace;
+use crate::workload::popularity::Popularity;
+
+const MEBIBYTE: f64 = (1 << 20) as f64;
+/// The most keys of a sample, and the most requests of a simulation.
+const KEYS_MAX: f64 = 2e6;
+const REQUESTS_MAX: f64 = 2e6;
+/// The most items of a warm start with real servers, and the most of one with full servers.
+const STORED_ITEMS_MAX: f64 = 1e6;
+const EVICTING_ITEMS_MAX: f64 = 2e5;
+/// A sample may exceed these limits by this factor, if it would otherwise have less than `READS_MIN` reads a second.
+const STRETCH: f64 = 2.0;
+const READS_MIN: f64 = 1_000.0;
+/// A simulation is not made smaller than this many reads a second, and this many items, only to save time.
+const PRECISE: (f64, f64) = (2_000.0, 5_000.0);
+/// A small site is repeated only until it has this share of the most items.
+const REPEATED: f64 = 0.15;
+/// The reads per second of a real run that is a sample.
+const REAL_READS: f64 = 5_000.0;
+/// The memory of all servers above which values are made smaller: where only hits matter, and in a real run.
+const BYTES_MAX: (f64, f64) = (256.0 * MEBIBYTE, 1024.0 * MEBIBYTE);
+/// Values are not made smaller than this on average, so that they keep different sizes.
+const VALUE_LEN_MIN: f64 = 64.0;
+/// The least memory with which a server uses its memory like a large one: a cache-node, and memcached.
+const SERVER_BYTES_MIN: (f64, f64) = (4.0 * MEBIBYTE, 32.0 * MEBIBYTE);
+/// Values keep their size if rounding the memory to whole MiB changes it by less than this share.
+const ROUNDING: f64 = 0.015;
+
+/// What a scenario is prepared for.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Purpose {
+    Simulation,
+    /// A real run sends the load that its scenario asks for, if at all possible.
+    RealRun,
+    /// A run that should have this many reads a second. A smaller site is repeated, with other keys.
+    Reads(f64),
+}
+
+/// How a run differs in size from its site.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Sample {
+    /// The keys of the site that one key of the run stands for: a whole number, or one divided by a whole number.
+    pub(super) one_in: f64,
+    /// The factor by which the memory of each item is changed.
+    size_factor: f64,
+    memory_bytes: u64,
+}
+
+impl Sample {
+    /// Returns `None` if the site runs as it is. `item_len` is the mean length of a key with its value.
+    pub(super) fn choose(
+        scenario: &Scenario,
+        popularity: &Popularity,
+        item_len: f64,
+        purpose: Purpose,
+    ) -> Option<Self> {
+        let [_, _, servers] = site::servers(scenario).filter(|_| scenario.search.is_none())?;
+        let (behaviour, rate) = (Behaviour::of(scenario).ok()?, site::planned_rate(scenario));
+        let site = Site::of(scenario, &behaviour, popularity, item_len, rate);
+        let (keys, reads) = (popularity.keys() as f64, site.traffic.reads());
+        let seconds = planned_seconds(scenario, rate);
+        let is_warm = scenario.warm_start().is_some();
+        let items = if is_warm { site.items() } else { 0.0 };
+        let stores = seconds * (rate * scenario.workload.mix.set + site.traffic.lone_reads);
+        let stored = items + stores + site.items().min(seconds * reads);
+        let item_bytes = site::item_bytes(item_len, scenario.cluster.node.program.is_none());
+        let memory = behaviour.server.memory_limit_bytes as f64;
+        let bytes = (stored * item_bytes * site::copies(scenario, servers)).min(servers * memory);
+
+        let items_max = match (purpose, site.idle_limit) {
+            (_, Some(_)) => EVICTING_ITEMS_MAX,
+            (Purpose::Simulation, None) => f64::INFINITY,
+            (_, None) => STORED_ITEMS_MAX,
+        };
+        let bytes_max = if purpose == Purpose::RealRun {
+            BYTES_MAX.1
+        } else {
+            BYTES_MAX.0
+        };
+        let fits = keys <= UNSAMPLED_KEYS_MAX as f64
+            && rate <= UNSAMPLED_RATE_MAX
+            && (!is_warm || (items <= STRETCH * items_max && bytes <= STRETCH * bytes_max));
+        if purpose == Purpose::RealRun && fits {
+            return None;
+        }
+        let for_size = (keys / KEYS_MAX).max(items / items_max);
+        let for_size = (reads / READS_MIN).clamp(for_size / STRETCH, for_size);
+        let for_time = match purpose {
+            _ if scenario.load.mode == Loop::Closed => 1.0,
+            Purpose::Simulation => {
+                let precise = (reads / PRECISE.0).min(site.items() / PRECISE.1);
+                (seconds * reads.max(rate) / REQUESTS_MAX)
+                    .min(precise)
+                    .floor()
+                    .max(1.0)
+            }
+            Purpose::RealRun => (reads.max(rate) / REAL_READS).max(1.0),
+            Purpose::Reads(wanted) => {
+                let part = (reads / wanted).min((site.items() / PRECISE.1).max(1.0));
+                part.max((items / (REPEATED * items_max)).min(1.0))
+            }
+        };
+        let one_in = match for_size.max(for_time) {
+            one_in @ 1.0.. => one_in.round(),
+            part => 1.0 / (1.0 / part).floor(),
+        };
+        if one_in == 1.0 && bytes <= STRETCH * bytes_max {
+            return None;
+        }
+        let smallest = (VALUE_LEN_MIN + 2.0 * site::overhead_bytes(scenario)) / item_bytes;
+        let wanted = (bytes_max * one_in / bytes).max(smallest).min(1.0);
+        Some(Self::with_sizes(scenario, one_in, memory / one_in, wanted))
+    }
+
+    /// Chooses a whole number of MiB for each server, and sizes with which it holds the same items as `memory` would.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
+    fn with_sizes(scenario: &Scenario, one_in: f64, memory: f64, size_factor: f64) -> Self {
+        let least = match scenario.cluster.node.program {
+            None => SERVER_BYTES_MIN.0,
+            Some(_) => SERVER_BYTES_MIN.1,
+        };
+        let bytes = ((memory * size_factor).max(least) / MEBIBYTE).round() * MEBIBYTE;
+        Self {
+            one_in,
+            size_factor: Some(bytes / memory)
+                .filter(|factor| (factor - 1.0).abs() > ROUNDING)
+                .unwrap_or(1.0),
+            memory_bytes: bytes as u64,
+        }
+    }
+
+    /// Changes the size of each value by as much as the memory. A value that the servers refuse stays as it is.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "saturating"
+    )]
+    pub(super) fn resize_values(&self, scenario: &Scenario, keys: &mut KeySpace) {
+        let most = Behaviour::of(scenario).map_or(u64::MAX, |behaviour| behaviour.server.item_size_max_bytes);
+        keys.resize_values(|key_len, value_len| {
+            let beside = f64::from(key_len) + site::overhead_bytes(scenario);
+            match u64::from(key_len + value_len) > most {
+                true => value_len,
+                false => ((f64::from(value_len) + beside) * self.size_factor - beside).round() as u32,
+            }
+        });
+    }
+
+    /// The scenario of the sample.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts")]
+    pub(super) fn of(&self, site: &Scenario) -> Scenario {
+        let mut sample = site.clone();
+        let part = |count: &mut u64| *count = (*count as f64 / self.one_in).ceil() as u64;
+        let node = &mut sample.cluster.node;
+        if Behaviour::of(site)
+            .is_ok_and(|has| has.server.memory_limit_bytes.abs_diff(node.memory.0) >= 1 << 20)
+        {
+            // The memory stands in `args`, where the last option wins.
+            node.args.push(format!("-m{}", self.memory_bytes >> 20));
+        }
+        node.memory.0 = self.memory_bytes;
+        sample.load.rate /= self.one_in;
+        sample.backend.capacity /= self.one_in;
+        part(&mut sample.backend.queue);
+        for phase in &mut sample.phases {
+            if let Length::Requests(count) = &mut phase.length {
+                part(count);
+            }
+        }
+        for event in &mut sample.events {
+            if let Offset::Requests(count) = &mut event.offset {
+                part(count);
+            }
+            match &mut event.action {
+                Action::Load { rate, .. }
+                | Action::Backend {
+                    capacity: Some(rate), ..
+                } => *rate /= self.one_in,
+                Action::Popularity { rotate: Some(ranks) } | Action::Expire { rank: Some(ranks) } => {
+                    part(ranks)
+                }
+                _ => {}
+            }
+        }
+        sample
+    }
+
+    /// Turns the outcome of the sample into that of its site, and says so.
+    pub(super) fn scale_back(&self, site: &Scenario, window_seconds: Option<f64>, outcome: &mut Outcome) {
+        outcome.scale(self.one_in, 1.0 / self.size_factor);
+        outcome.cluster = Cluster::describe(&site.cluster);
+        let mut text = match self.one_in {
+            1.0 => String::new(),
+            ..1.0 => format!(
+                "The run repeats the site {} times with other keys, to see enough reads. Counts are those of one site.",
+                whole(1.0 / self.one_in)
+            ),
+            one_in => Caveat::Sample.with(&format!(
+                "{} of the keys, with that share of the requests and of the memory. Counts are scaled back to the \
+                 whole site.",
+                whole(one_in)
+            )),
+        };
+        if self.size_factor != 1.0 && !outcome.simulated {
+            let size = percent(Some(self.size_factor));
+            text += &format!(" Items and memory have {size} of their size in the run.");
+        }
+        if let Some(window) = window_seconds.filter(|window| *window >= 2.0 && self.one_in > 1.0) {
+            text += &format!(
+                " With so few requests, the worst moment is a mean over {} ({} reads). The first second is worse.",
+                seconds(window),
+                count(outcome.windows.iter().map(|row| row.done).max().unwrap_or(0))
+            );
+        }
+        outcome
+            .caveats
+            .extend((!text.is_empty()).then(|| text.trim().to_owned()));
+        if !outcome.simulated {
+            outcome.generator.late = Some(Generator::RESIZED.to_owned());
+        }
+    }
+}
+
+/// The longest time that the phases of a scenario can take at this request rate.
+fn planned_seconds(scenario: &Scenario, rate: f64) -> f64 {
+    let lengths = (0..scenario.phases.len()).map(|number| match scenario.length_of(number) {
+        Length::Time(length) | Length::Steady(length) => length.as_secs_f64(),
+        Length::Requests(count) => count as f64 / rate,
+        Length::TraceEnd => 0.0,
+    });
+    lengths.sum()
+}
