@@ -52,6 +52,7 @@ fn kinds() -> Vec<(&'static str, Servers)> {
     vec![
         ("without cas uniques", with(&["-C"])),
         ("without key lists", with(&["-X"])),
+        ("1.6.14", old(Release::NoBareGet)),
         ("1.6.9", old(Release::OtherMeta)),
         ("1.4.33", old(Release::NoMeta)),
     ]

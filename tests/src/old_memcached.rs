@@ -1,6 +1,8 @@
 //! Imitates old memcached releases with a proxy in front of a current one. The proxy rewrites the few lines
 //! in which they differ.
 //!
+//! - memcached before 1.6.18 refuses an `mg` without a flag.
+//! - memcached before 1.6.14 may close the connection on a line of more than 1,024 bytes, except `get` and `gets`.
 //! - memcached 1.6.10 to 1.6.12 compares the item's cas unique with 0 in `md`, whatever the request says.
 //! - memcached 1.6.0 to 1.6.9 uses the syntax `ms KEY S<length> …` (see its doc/protocol.txt). It rejects the
 //!   current syntax and then parses the value as commands.
@@ -17,6 +19,8 @@ use crate::process::{Process, Program};
 /// The memcached release to imitate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
+    /// memcached 1.6.14, which refuses an `mg` without a flag.
+    NoBareGet,
     /// memcached 1.6.12, which never deletes with a cas unique.
     NoConditionalDelete,
     /// memcached 1.6.9, which has the old `ms` syntax.
@@ -28,6 +32,7 @@ pub enum Release {
 impl Release {
     fn version(self) -> &'static str {
         match self {
+            Self::NoBareGet => "VERSION 1.6.14\r\n",
             Self::NoConditionalDelete => "VERSION 1.6.12\r\n",
             Self::OtherMeta => "VERSION 1.6.9\r\n",
             Self::NoMeta => "VERSION 1.4.33\r\n",
@@ -46,7 +51,13 @@ impl OldMemcached {
     /// Starts an imitation of `release`. memcached must be installed.
     #[track_caller]
     pub fn start(release: Release) -> Self {
-        let process = Process::start(Program::Memcached, &["-m", "64", "-t", "1"]);
+        Self::start_with(release, &[])
+    }
+
+    /// The same with further options of memcached.
+    #[track_caller]
+    pub fn start_with(release: Release, args: &[&str]) -> Self {
+        let process = Process::start(Program::Memcached, &[&["-m", "64", "-t", "1"], args].concat());
         let upstream = process.addr();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let addr = listener.local_addr().expect("a bound address");
@@ -82,7 +93,13 @@ fn requests(release: Release, client: TcpStream, mut server: TcpStream) {
     let mut line = Vec::new();
     while matches!(client.read_until(b'\n', &mut line), Ok(1..)) {
         let words: Vec<&[u8]> = line.trim_ascii_end().split(|byte| *byte == b' ').collect();
+        if release != Release::NoBareGet && line.len() > 1024 && !line.starts_with(b"get") {
+            break;
+        }
+        let has_meta = matches!(release, Release::NoBareGet | Release::NoConditionalDelete);
+        let number = |word: &[u8]| std::str::from_utf8(word).ok()?.parse::<usize>().ok();
         let data = match words.as_slice() {
+            [b"ms", _, length, ..] if has_meta => number(length),
             [
                 b"set" | b"add" | b"replace" | b"append" | b"prepend" | b"cas",
                 _,
@@ -90,19 +107,19 @@ fn requests(release: Release, client: TcpStream, mut server: TcpStream) {
                 _,
                 length,
                 ..,
-            ] => {
-                let length = std::str::from_utf8(length).ok();
-                length.and_then(|length| length.parse::<usize>().ok())
-            }
+            ] => number(length),
             _ => None,
         };
         let is_unknown = match (release, words[0]) {
-            (Release::NoConditionalDelete, _) => false,
+            (Release::NoBareGet | Release::NoConditionalDelete, _) => false,
             (_, b"ms") => true,
             (Release::NoMeta, verb) => matches!(verb, b"mg" | b"md" | b"ma" | b"me" | b"mn"),
             (Release::OtherMeta, _) => false,
         };
-        if release == Release::NoConditionalDelete && words[0] == b"md" {
+        if matches!(words.as_slice(), [b"mg", _]) {
+            // A key that is too long gets the same error.
+            line = format!("mg {} v\r\n", "x".repeat(251)).into_bytes();
+        } else if release == Release::NoConditionalDelete && words[0] == b"md" {
             let compared = |(place, word): (usize, &&[u8])| {
                 if place > 1 && word.starts_with(b"C") {
                     b"C0".to_vec()

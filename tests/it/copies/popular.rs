@@ -60,7 +60,7 @@ fn memcached_1_6_12_keeps_no_turn_and_no_claim_after_a_write() {
         });
         assert_eq!(client.ask("delete lock"), "DELETED");
         for server in &servers {
-            assert_eq!(Client::connect(server.addr()).ask("mg lock"), "EN");
+            assert_eq!(Client::connect(server.addr()).ask("mg lock s"), "EN");
         }
         for _ in 0..10 {
             assert_eq!(client.ask("add lock 0 0 1\r\n1"), "STORED");

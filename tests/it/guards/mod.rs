@@ -4,6 +4,7 @@ mod changes;
 mod deletes;
 mod injection;
 mod new_values;
+mod old_servers;
 mod options;
 mod own_items;
 mod races;

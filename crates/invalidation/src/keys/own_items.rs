@@ -81,9 +81,16 @@ pub(crate) mod lasting {
         format!("hearth.notices.{:08x}", crc32fast::hash(prefix.as_bytes()))
     }
 
+    /// The name of the item with the records in force, which stands beside that of the notices.
+    pub(crate) fn in_force_of(notices: &str) -> String {
+        format!("{notices}.in-force")
+    }
+
     /// The names of the items that the routers of this cluster keep on a server without any client.
     pub fn lasting_names(prefix: &str) -> Vec<String> {
-        vec!["hearth.debts".into(), "hearth.routers".into(), notices_of(prefix)]
+        let notices = notices_of(prefix);
+        let in_force = in_force_of(&notices);
+        vec!["hearth.debts".into(), "hearth.routers".into(), notices, in_force]
     }
 }
 

@@ -318,7 +318,7 @@ impl Poller {
 
     /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
     async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
-        let (cluster, key) = (&self.cluster, format!("{}.in-force", self.key));
+        let (cluster, key) = (&self.cluster, own_items::lasting::in_force_of(&self.key));
         let lacks_records = cluster.ledger.lacks_records.load(Ordering::Relaxed);
         if cluster.renewed.get().is_none() || lacks_records {
             if cluster.is_out_of_touch(clock::now()) || cluster.started + polls::LEASE <= clock::now() {

@@ -20,7 +20,8 @@ use crate::pending::cleared::{PatternDelete, digest};
 
 const RECEIPT_TTL_SECONDS: u32 = 3600;
 const OPENING_TTL_SECONDS: u32 = 86_400;
-/// A key that changes this often between a read and its delete is deleted whatever it holds.
+/// A key that changes this often between a read and its delete is deleted whatever it holds. So are all old values on
+/// memcached 1.6.10 to 1.6.12, which refuses every `md` with a cas unique.
 const TRIES: usize = 3;
 
 /// The receipts of some deletes by pattern on one server.
@@ -153,7 +154,8 @@ impl Receipts<'_> {
 }
 
 fn queue_read(connection: &mut Connection, name: &str) {
-    connection.queue_spelled(format!("mg {name}\r\n").as_bytes(), ReplyFormat::MetaPeek);
+    // memcached before 1.6.18 refuses an `mg` without a flag.
+    connection.queue_spelled(format!("mg {name} s\r\n").as_bytes(), ReplyFormat::MetaPeek);
 }
 
 fn queue_write(connection: &mut Connection, name: &str, ttl_seconds: u32) {

@@ -21,6 +21,7 @@ use super::listed::Listed;
 use super::new_owner::NewOwner;
 use super::progress::Copying;
 use crate::route::engine::task::unix;
+use crate::route::pool::dialect::CONDITIONAL_DELETES;
 use crate::route::pool::held::LAST_SECONDS;
 use crate::route::pool::transition::Moving;
 use crate::wire::reply::{Kind, Reply};
@@ -367,14 +368,20 @@ async fn return_tokens<'k>(
     keys: impl Iterator<Item = &'k [u8]>,
     replies: &[Option<Reply>],
 ) -> io::Result<()> {
-    let give_back = |(key, reply): (&[u8], &Option<Reply>), wire: &mut BytesMut| {
+    let returns = Vec::from_iter(keys.zip(replies).filter_map(|(key, reply)| {
         let won = reply.as_ref().filter(|reply| reply.has_won_stale_item())?;
-        Some(write(
-            wire,
-            &request_for(key).return_win(won.meta_flag(b'c')?, None)?,
-        ))
-    };
-    ask_each(connection, keys.zip(replies), give_back).await.map(drop)
+        request_for(key).return_win(won.meta_flag(b'c')?, None)
+    }));
+    let replies = ask_each(connection, &returns, |request, wire| Some(write(wire, request))).await?;
+    let is_refused = |reply: &Reply| reply.kind() == Kind::Exists;
+    // memcached 1.6.10 to 1.6.12 refuses them all. Without the cas unique, a new value may be refilled once more.
+    if replies.iter().flatten().any(is_refused)
+        && (connection.version().await?).is_some_and(|version| version < CONDITIONAL_DELETES)
+    {
+        let plain = returns.iter().filter_map(OwnedRequest::without_cas_compared);
+        ask_each(connection, plain, |request, wire| Some(write(wire, &request))).await?;
+    }
+    Ok(())
 }
 
 /// Drops the items that the server has already. Another source or an earlier pass often brings all of a batch, and this

@@ -30,8 +30,9 @@ pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<boo
 async fn present(connection: &mut Connection, names: &[String]) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for name in names {
+        // memcached before 1.6.18 refuses an `mg` without a flag.
         connection
-            .ask_for_lines(format!("mg {name}\r\n").as_bytes())
+            .ask_for_lines(format!("mg {name} s\r\n").as_bytes())
             .await?;
         found.extend(connection.line().await?.starts_with(b"HD").then(|| name.clone()));
     }

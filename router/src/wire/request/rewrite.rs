@@ -122,12 +122,20 @@ impl OwnedRequest {
 
     /// Returns the same command without the meta flag `N`, so that it creates no missing item.
     pub(crate) fn without_creating(self: &Rc<Self>) -> Rc<Self> {
-        let without = |flags: Flags<'_>| {
-            let kept = flags.iter().filter(|flag| !matches!(flag.letter, b'N' | b'J'));
-            Vec::from_iter(kept.map(|flag| [&[flag.letter], flag.arg].concat())).join(&b' ')
-        };
-        let plain = self.has_flag(b'N').then(|| self.with_flags(without));
+        let plain = self.has_flag(b'N').then(|| self.without_meta_flags(b"NJ"));
         plain.flatten().map_or_else(|| Rc::clone(self), Rc::new)
+    }
+
+    /// Returns the same meta command for an item with any cas unique.
+    pub(crate) fn without_cas_compared(&self) -> Option<Self> {
+        self.without_meta_flags(b"C")
+    }
+
+    fn without_meta_flags(&self, letters: &[u8]) -> Option<Self> {
+        self.with_flags(|flags| {
+            let kept = flags.iter().filter(|flag| !letters.contains(&flag.letter));
+            Vec::from_iter(kept.map(|flag| [&[flag.letter], flag.arg].concat())).join(&b' ')
+        })
     }
 
     /// Builds a request that changes the time to live as this `touch`, `gat` or `mg` does, and returns no value.
@@ -250,9 +258,7 @@ impl OwnedRequest {
                 wire.push(*letter);
             }
             let flags = Flags::parse(&wire).ok()?;
-            let read = self.like(&KeyRequest::MetaGet(meta::Get { flags, ..get }));
-            let expect = ReplyFormat::MetaPeek;
-            Some((Self { expect, ..read }, added))
+            Some((self.like(&KeyRequest::MetaGet(meta::Get { flags, ..get })), added))
         })
         .flatten()
     }

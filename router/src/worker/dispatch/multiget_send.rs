@@ -29,8 +29,8 @@ const UNREPEATABLE_KEYS_MAX: usize = 16;
 /// A portion fills the window of a server at most this often, so that its last line does not wait long.
 const WINDOWS_MAX: usize = 4;
 /// Maximum line length for `gat` and `gats`. memcached closes the connection on a longer line, which it
-/// allows only for `get` and `gets`.
-const TOUCH_LINE_LEN_BYTES: usize = 2048;
+/// allows only for `get` and `gets`. From 1.6.14 on, it allows twice as much.
+const TOUCH_LINE_LEN_BYTES: usize = 1024;
 /// Bytes to reserve on a `gat` line for the command, the exptime and one more key.
 const TOUCH_LINE_ROOM_BYTES: usize = "gats -9223372036854775808 \r\n".len() + Key::MAX_LEN + 1;
 

@@ -175,10 +175,6 @@ pub(super) async fn with_flags(route: Handle, request: &OwnedRequest, cx: &TaskC
     let Some((read, added)) = request.asking_for_flags() else {
         return Reply::server_error("the request has too many flags");
     };
-    let read = OwnedRequest {
-        expect: ReplyFormat::MetaGet,
-        ..read
-    };
     cx.ask(&route, &Rc::new(read)).await.without_flags(added)
 }
 

@@ -11,6 +11,7 @@
 //!
 //! memcached 1.5.19 to 1.6.9 would reject the current `ms` syntax and execute the value as commands. 1.6.10 to 1.6.12
 //! refuse every `md` with a cas unique, so they get [a store of an expired item](OwnedRequest::delete_as_store) instead.
+//! If the `md` keeps the item, the router compares the cas unique itself.
 //!
 //! This module also hides [claims](crate::wire::request::CLAIM_FLAGS) from clients that request an item
 //! without its client flags. If a reply includes the flags, a claim can be recognized from the reply alone.
@@ -37,7 +38,7 @@ const TRIES: usize = 5;
 /// The longest TTL of a claim, in seconds.
 const CLAIM_MAX: i64 = 10;
 /// The first memcached whose `md` compares the cas unique that it was given.
-const CONDITIONAL_DELETES: Version = Version(1, 6, 13);
+pub(crate) const CONDITIONAL_DELETES: Version = Version(1, 6, 13);
 
 /// One of a worker's connections to a server, with the command set (classic or meta) that the server was
 /// found to support.
@@ -189,18 +190,85 @@ impl Lane {
             (Dialect::Meta(claims), ReplyFormat::MetaSet) if RequestRef::from(request).is_claim() => {
                 self.claim(claims, &direct, server, request, cx).await
             }
-            (_, ReplyFormat::MetaDelete) if self.refuses_conditional_deletes.get() => {
-                delete(&direct, request, cx).await
-            }
+            (_, ReplyFormat::MetaDelete) => self.delete(&direct, request, cx).await,
             (_, ReplyFormat::MetaGet) => get(&direct, request, cx).await,
-            (_, ReplyFormat::MetaDebug) => debug(&direct, request, cx).await,
-            (_, ReplyFormat::MetaPeek) => peek(&direct, request, cx).await,
+            (_, ReplyFormat::MetaDebug) => self.debug(&direct, request, cx).await,
+            (_, ReplyFormat::MetaPeek) => self.peek(&direct, request, cx).await,
             _ => cx.ask(&direct, request).await,
         };
         if let Some(hello) = hello
             && !hello.await.failed()
         {
             self.greeted.set(Some(ended));
+        }
+        reply
+    }
+
+    /// Handles an `md`, also at a server that refuses those with a cas unique.
+    async fn delete(&self, direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        if !self.refuses_conditional_deletes.get() {
+            return cx.ask(direct, request).await;
+        }
+        let form = request
+            .delete_as_store()
+            .map_or_else(|| Rc::clone(request), Rc::new);
+        let reply = match cx.ask(direct, &form).await {
+            Reply::Encoded {
+                kind: Kind::Stored,
+                bytes,
+            } => Reply::Encoded {
+                kind: Kind::Deleted,
+                bytes,
+            },
+            reply => reply,
+        };
+        // No store can mark an item as stale. A value that is stored between these two requests is marked too, which
+        // costs one refill.
+        if reply.kind() == Kind::Exists
+            && request.keeps_item()
+            && let Some((inspect, plain)) = request.inspect().zip(request.without_cas_compared())
+            && let Some((cas, _)) = cx.ask(direct, &Rc::new(inspect)).await.inspected()
+            && request.cas_compared() == Some(cas)
+        {
+            return cx.ask(direct, &Rc::new(plain)).await;
+        }
+        reply
+    }
+
+    /// Handles an `mg` that the router issued itself. If the read takes a stale item's recache token (flag `W`),
+    /// the token is returned, or clients would wait for a value that nobody computes.
+    async fn peek(&self, direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        let reply = cx.ask(direct, request).await;
+        if reply.has_won_stale_item()
+            && let Some(read) = request.read_metadata()
+            && let item = cx.ask(direct, &Rc::new(read)).await
+            && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
+        {
+            // First try to keep the item's cas unique, which a client may hold. Older versions of memcached reject
+            // that, so then retry without it.
+            for new_cas in [Some(cas), None] {
+                if let Some(return_win) = request.return_win(cas, new_cas)
+                    && self.delete(direct, &Rc::new(return_win), cx).await.kind() != Kind::ClientError
+                {
+                    break;
+                }
+            }
+        }
+        reply
+    }
+
+    /// Handles `me`, whose reply has no client flags. An item with a short TTL may be a claim, so it is checked
+    /// with a second request.
+    async fn debug(&self, direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        let reply = cx.ask(direct, request).await;
+        // Older versions of memcached write all times with a minus sign. -1 means no expiry.
+        if let Some((_, ttl)) = reply.inspected()
+            && ttl != -1
+            && ttl.saturating_abs() <= CLAIM_MAX
+            && let Some(read) = request.read_metadata()
+            && self.peek(direct, &Rc::new(read), cx).await.is_claim()
+        {
+            return Reply::nothing(request);
         }
         reply
     }
@@ -273,69 +341,13 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
     reply.in_meta(request)
 }
 
-/// Handles an `md` at a server that refuses those with a cas unique.
-async fn delete(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-    let form = request
-        .delete_as_store()
-        .map_or_else(|| Rc::clone(request), Rc::new);
-    match cx.ask(direct, &form).await {
-        Reply::Encoded {
-            kind: Kind::Stored,
-            bytes,
-        } => Reply::Encoded {
-            kind: Kind::Deleted,
-            bytes,
-        },
-        reply => reply,
-    }
-}
-
 /// Handles an `mg` without the `f` flag. It requests the client flags to detect a claim, then removes them
 /// from the reply.
 async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let Some((read, added)) = request.asking_for_flags() else {
         return cx.ask(direct, request).await;
     };
-    let reply = cx.ask(direct, &Rc::new(read)).await;
-    if reply.is_claim() {
-        return Reply::nothing(request);
-    }
-    reply.without_flags(added)
-}
-
-/// Handles an `mg` that the router issued itself. If the read takes a stale item's recache token (flag `W`),
-/// the token is returned, or clients would wait for a value that nobody computes.
-async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-    let reply = cx.ask(direct, request).await;
-    if reply.has_won_stale_item()
-        && let Some(read) = request.read_metadata()
-        && let item = cx.ask(direct, &Rc::new(read)).await
-        && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
-    {
-        // First try to keep the item's cas unique, which a client may hold. Older versions of memcached reject
-        // that, so then retry without it.
-        for new_cas in [Some(cas), None] {
-            if let Some(return_win) = request.return_win(cas, new_cas)
-                && cx.ask(direct, &Rc::new(return_win)).await.kind() != Kind::ClientError
-            {
-                break;
-            }
-        }
-    }
-    reply
-}
-
-/// Handles `me`, whose reply has no client flags. An item with a short TTL may be a claim, so it is checked
-/// with a second request.
-async fn debug(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-    let reply = cx.ask(direct, request).await;
-    if let Some((_, 0..=CLAIM_MAX)) = reply.inspected()
-        && let Some(read) = request.read_metadata()
-        && peek(direct, &Rc::new(read), cx).await.is_claim()
-    {
-        return Reply::nothing(request);
-    }
-    reply
+    cx.ask(direct, &Rc::new(read)).await.without_flags(added)
 }
 
 /// A route that sends every request unchanged over one connection.
