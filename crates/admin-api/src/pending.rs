@@ -26,6 +26,8 @@ pub struct Pending {
     pub closed: bool,
     /// Whether the deletes cannot be applied: the server does not list its keys, and the router may not empty it.
     pub stuck: bool,
+    /// The server's answer, if it runs and keeps refusing the deletes.
+    pub refusal: Option<String>,
     /// Whether the server is so slow or unsteady that the router uses only the other copies.
     pub set_aside: bool,
     #[serde(flatten)]

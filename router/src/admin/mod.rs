@@ -493,6 +493,7 @@ fn pending(admin: &Admin) -> Invalidations {
             oldest_seconds: status.oldest_unix.map(|since| now.saturating_sub(since)),
             closed: status.is_closed,
             stuck: invalidations.is_stuck(&status.replica),
+            refusal: invalidations.refusal(&status.replica),
             set_aside: status.replica.is_set_aside(),
             more: more! {
                 "pool": status.pool,

@@ -8,6 +8,7 @@ mod old_servers;
 mod options;
 mod own_items;
 mod races;
+mod refused_deletes;
 
 use std::net::SocketAddr;
 

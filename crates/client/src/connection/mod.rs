@@ -50,7 +50,8 @@ impl Reply {
     /// Builds an "unexpected reply" error from this reply.
     #[must_use]
     pub fn unexpected(&self) -> io::Error {
-        violation(&format!("unexpected reply {:?}", self.bytes))
+        let text = String::from_utf8_lossy(self.bytes.trim_ascii_end());
+        violation(&format!("unexpected reply {text:?}"))
     }
 }
 

@@ -18,6 +18,7 @@ use crate::pending::conduct::Conduct;
 use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
+use crate::pending::refusals::Refusals;
 use crate::pending::unanswered::{FENCE_AFTER, Unanswered};
 
 /// The most deletes that are pipelined to a server in one batch.
@@ -137,6 +138,8 @@ pub(crate) struct Account {
     pub reaches: bool,
     /// Whether the last sweep failed because it needed `flush_all`, which `--own-keys` forbids.
     pub is_stuck: bool,
+    /// The refusals that each of the two tasks meets: the one for single keys, and the one for key sets.
+    pub refusals: [Refusals; 2],
     /// The last few origins of items that the cluster has used at the address, oldest first. They are not saved.
     pub met: Vec<Identity>,
     /// The account under the other spelling of the address, while routers rename `HOST/IP:PORT` to `HOST:PORT`.
@@ -182,6 +185,7 @@ impl Account {
             conduct: Conduct::default(),
             reaches: true,
             is_stuck: false,
+            refusals: Default::default(),
             met: Vec::new(),
             twin: None,
             kind: None,

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::ReplyKind;
+use client::{Reply, ReplyKind};
 use protocol::Request;
 use servers::clock;
 use servers::health::tko;
@@ -24,6 +24,7 @@ use crate::notices::statement::{Report, Text};
 use crate::pending::account::{Due, Job, Owner};
 use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
+use crate::pending::refusals::Refusals;
 use crate::pending::unanswered::Link;
 use crate::tasks::connections::is_outdated;
 use crate::tasks::contents::was_other_server;
@@ -67,7 +68,11 @@ impl Ledger {
             backlog.hand_out(backlog.last());
             Report::of_keys(backlog.last())
         };
-        match self.sweep_once(server, Target::NotOwned(&*rings), &order).await {
+        let attempt = async {
+            self.reach(server, &order).await?;
+            self.sweep_once(server, Target::NotOwned(&*rings), &order).await
+        };
+        match attempt.await {
             Ok(None) => Swept::Proxy,
             Ok(Some(Done::Emptied)) => {
                 self.state.lock().carried_out(gate.number, &None, &before);
@@ -81,6 +86,12 @@ impl Ledger {
         }
     }
 
+    /// Checks that a server runs, and that its items are the router's. That comes before each sweep.
+    async fn reach(self: &Arc<Self>, server: &Server, order: &SweepOrder) -> io::Result<()> {
+        self.expect_own_contents(&server.address)?;
+        self.connect(server, epoch_of(order)).await.map(drop)
+    }
+
     /// Returns `None` for a proxy, where `flush_all` would empty every server behind it.
     async fn sweep_once(
         self: &Arc<Self>,
@@ -88,12 +99,6 @@ impl Ledger {
         target: Target<'_>,
         order: &SweepOrder,
     ) -> Result<Option<Done>, InspectError> {
-        let epoch = order
-            .epoch
-            .as_ref()
-            .map(|(scope, epoch)| (scope.as_str(), *epoch));
-        self.expect_own_contents(&server.address)?;
-        drop(self.connect(server, epoch).await?);
         if self.is_proxy(server).await? {
             return Ok(None);
         }
@@ -108,7 +113,7 @@ impl Ledger {
             lists_folder: &self.lists_folder,
             kind: self.kind(&self.replica(server)),
             window: self.replica(server).own_window(server),
-            connect: || self.connect(server, epoch),
+            connect: || self.connect(server, epoch_of(order)),
         };
         sweep.run().await.map(Some)
     }
@@ -118,6 +123,17 @@ impl Ledger {
     pub fn is_stuck(&self, server: &ServerBacklog) -> bool {
         let account = &self.state.lock().accounts[server.number];
         account.is_stuck && (account.backlog.is_everything() || !account.key_sets.is_empty())
+    }
+
+    /// Why a running server keeps failing to apply its pending deletes: its answer, or the error of the connection.
+    #[doc(hidden)]
+    pub fn refusal(&self, server: &ServerBacklog) -> Option<String> {
+        let account = &self.state.lock().accounts[server.number];
+        account
+            .refusals
+            .iter()
+            .find_map(Refusals::lasting)
+            .map(str::to_owned)
     }
 
     /// Whether a server is a proxy. A server in use that is already known to be a cache is not contacted.
@@ -133,6 +149,29 @@ impl Ledger {
         };
         Ok(!is_cache && proxy::kind(server, &self.tls).await? == ServerKind::Proxy)
     }
+}
+
+fn epoch_of(order: &SweepOrder) -> Option<(&str, u64)> {
+    let (scope, epoch) = order.epoch.as_ref()?;
+    Some((scope, *epoch))
+}
+
+/// The two tasks of a server, which fail and succeed independently.
+#[derive(Debug, Clone, Copy)]
+enum Work {
+    Keys,
+    KeySets,
+}
+
+/// Why an attempt to apply pending deletes has failed.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    /// The server is down, or has another problem that is reported elsewhere.
+    #[error(transparent)]
+    Unusable(io::Error),
+    /// The server has accepted the connection, but has not done the work.
+    #[error(transparent)]
+    Refused(#[from] io::Error),
 }
 
 /// The task that applies the pending deletes of one server.
@@ -153,9 +192,10 @@ impl Deleter {
             && let Some(server) = self.server()
         {
             if let Err(error) = self.serve(&server, &mut failures).await {
-                self.rest(&server, &error, &mut failures).await;
+                self.rest(Work::Keys, &server, &error, &mut failures).await;
             }
         }
+        self.end_refusals(Work::Keys);
     }
 
     /// Applies the pending deletes that require listing the server's keys, such as patterns, until none is
@@ -178,10 +218,12 @@ impl Deleter {
             let turn = self.gate.turn.lock().await;
             let swept = self.forget(&server, target, &owner, &report).await;
             drop(turn);
-            if let Err(error) = swept {
-                self.rest(&server, &error, &mut failures).await;
+            match swept {
+                Ok(()) => self.end_refusals(Work::KeySets),
+                Err(error) => self.rest(Work::KeySets, &server, &error, &mut failures).await,
             }
         }
+        self.end_refusals(Work::KeySets);
     }
 
     /// Waits briefly until the other routers know this router's patterns. The announcement makes the keys unreadable,
@@ -206,8 +248,26 @@ impl Deleter {
         }
     }
 
-    async fn rest(&self, server: &Server, error: &io::Error, failures: &mut u32) {
+    fn end_refusals(&self, work: Work) {
+        self.ledger.state.lock().accounts[self.gate.number].refusals[work as usize] = Refusals::default();
+    }
+
+    fn note_refusal(&self, work: Work, server: &Server, why: &str) {
+        let mut state = self.ledger.state.lock();
+        let refusals = &mut state.accounts[self.gate.number].refusals[work as usize];
+        if refusals.note(why, clock::now()) {
+            let why = refusals.lasting().unwrap_or_default().to_owned();
+            drop(state);
+            error!(server = %server.name, %why, "the server keeps refusing its pending deletes: their keys stay misses");
+        }
+    }
+
+    async fn rest(&self, work: Work, server: &Server, error: &Failure, failures: &mut u32) {
         debug!(server = %server.name, %error, "cannot send pending deletes");
+        match error {
+            Failure::Unusable(_) => self.end_refusals(work),
+            Failure::Refused(why) => self.note_refusal(work, server, &why.to_string()),
+        }
         self.set_reaches(false);
         sleep(tko::pause_after(*failures, host::random::unit())).await;
         *failures = failures.saturating_add(1);
@@ -215,14 +275,15 @@ impl Deleter {
 
     /// Applies pending deletes over one connection, until it fails, the server's settings change, or none is
     /// left.
-    async fn serve(&self, server: &Arc<Server>, failures: &mut u32) -> io::Result<()> {
+    async fn serve(&self, server: &Arc<Server>, failures: &mut u32) -> Result<(), Failure> {
         // Lengthen the timeout after failures, so that a slow server gets its deletes instead of ever more
         // new connections.
         let patience = server
             .server_timeout
             .max(PATIENCE_MIN * (1 << (*failures).min(2)));
-        self.ledger.expect_own_contents(&server.address)?;
-        let (mut connection, _) = self.ledger.open_connection(server, patience).await?;
+        (self.ledger.expect_own_contents(&server.address)).map_err(Failure::Unusable)?;
+        let opened = self.ledger.open_connection(server, patience).await;
+        let (mut connection, _) = opened.map_err(Failure::Unusable)?;
         let (window, mut has_weighed) = (self.gate.own_window(server), false);
         while self.server().as_ref() == Some(server) {
             if let Some(deletes) = self.long_backlog().filter(|_| !has_weighed) {
@@ -255,7 +316,7 @@ impl Deleter {
                     // be cut off has ended too.
                     let reply = connection.line().await?;
                     if !matches!(&reply[..], b"OK" | b"ERROR") {
-                        return Err(io::Error::other(String::from_utf8_lossy(&reply)));
+                        return Err(says(&reply).into());
                     }
                     self.delete(server, (&mut connection, &window), &keys, (&owner, &report))
                         .await?;
@@ -296,9 +357,11 @@ impl Deleter {
         (connection, window): (&mut Connection, &OwnWindow),
         keys: &[Text],
         (owner, report): (&Owner, &Report),
-    ) -> io::Result<()> {
+    ) -> Result<(), Failure> {
         if keys.iter().any(|key| *key.0 == *EVERYTHING) {
-            return self.forget(server, Target::All, owner, report).await;
+            self.forget(server, Target::All, owner, report).await?;
+            self.end_refusals(Work::Keys);
+            return Ok(());
         }
         let (began, mut rest, mut refused) = (clock::now(), keys, Vec::new());
         while let Some((room, portion)) = window.next(&mut rest).await {
@@ -313,12 +376,13 @@ impl Deleter {
             let mut state = self.ledger.state.lock();
             refused
                 .iter()
-                .for_each(|key| state.carry_over(self.gate.number, &key.0));
+                .for_each(|(key, _)| state.carry_over(self.gate.number, &key.0));
             state.carried_out(self.gate.number, owner, report);
         }
-        if !refused.is_empty() {
-            return Err(io::Error::other("it refuses deletes"));
+        if let Some((_, reply)) = refused.first() {
+            return Err(says(&reply.bytes).into());
         }
+        self.end_refusals(Work::Keys);
         let count = u32::try_from(keys.len()).unwrap_or(u32::MAX);
         sleep_until((began + Duration::from_secs(1) * count / self.ledger.limits.replay_rate.max(1)).into())
             .await;
@@ -331,7 +395,8 @@ impl Deleter {
         target: Target<'_>,
         owner: &Owner,
         report: &Report,
-    ) -> io::Result<()> {
+    ) -> Result<(), Failure> {
+        (self.ledger.reach(server, &AT_ONCE).await).map_err(Failure::Unusable)?;
         let swept = self.ledger.sweep_once(server, target, &AT_ONCE).await;
         let is_stuck = matches!(&swept, Err(InspectError::Unreachable(error)) if needs_flush(error));
         let was_stuck = std::mem::replace(
@@ -344,7 +409,11 @@ impl Deleter {
                 "the server does not list its keys, and --own-keys forbids emptying it: the keys stay misses. `hearth status` has the cure"
             );
         }
-        let done = swept.map_err(io::Error::other)?;
+        let done = swept.map_err(|error| match error {
+            InspectError::Unreachable(error) if is_stuck => Failure::Unusable(error),
+            InspectError::Unreachable(error) => Failure::Refused(error),
+            InspectError::Refused(reply) => says(reply.as_bytes()).into(),
+        })?;
         self.set_reaches(true);
         let (mut state, number) = (self.ledger.state.lock(), self.gate.number);
         if done.is_some() {
@@ -374,8 +443,18 @@ async fn has_few_items(connection: &mut Connection, deletes: u64) -> io::Result<
     Ok(items.is_some_and(|items| items <= deletes * ITEMS_FOR_A_DELETE_MAX))
 }
 
-/// Returns the keys whose deletes the server answered with an error.
-async fn send_deletes<'k>(connection: &mut Connection, keys: &'k [Text]) -> io::Result<Vec<&'k Text>> {
+fn says(reply: &[u8]) -> io::Error {
+    io::Error::other(format!(
+        "it says {:?}",
+        String::from_utf8_lossy(reply.trim_ascii_end())
+    ))
+}
+
+/// Returns the keys whose deletes the server answered with an error, each with that reply.
+async fn send_deletes<'k>(
+    connection: &mut Connection,
+    keys: &'k [Text],
+) -> io::Result<Vec<(&'k Text, Reply)>> {
     // Skip keys that are not valid in a request, because no server can hold them.
     let asked: Vec<&Text> = keys
         .iter()
@@ -386,7 +465,7 @@ async fn send_deletes<'k>(connection: &mut Connection, keys: &'k [Text]) -> io::
         let reply = connection.reply().await?;
         match reply.kind {
             ReplyKind::Deleted | ReplyKind::NotFound => {}
-            ReplyKind::ServerError => refused.push(key),
+            ReplyKind::ServerError => refused.push((key, reply)),
             _ => return Err(reply.unexpected()),
         }
     }

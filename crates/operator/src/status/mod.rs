@@ -437,6 +437,12 @@ mod tests {
                 "POST /invalidations/discard",
             ),
             (
+                "/routers/9/report",
+                "invalidations",
+                json!({"servers": [{"server": "cache3", "closed": true, "refusal": "it says no", "oldest_seconds": 99}]}),
+                "keeps refusing their deletes: it says no",
+            ),
+            (
                 "/routers/9/report/change/cluster",
                 "trouble",
                 json!("refused"),

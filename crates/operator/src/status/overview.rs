@@ -50,8 +50,9 @@ fn has_returning_server(cluster: &Overview) -> bool {
         let mut pending = cluster
             .reports()
             .flat_map(|(_, report)| &report.invalidations.servers);
-        let is_closed =
-            pending.any(|pending| pending.closed && !pending.stuck && pending.server == server.name);
+        let is_closed = pending.any(|pending| {
+            pending.closed && !pending.stuck && pending.refusal.is_none() && pending.server == server.name
+        });
         let is_returning = is_closed || unused.any(|why| *why == Unused::Down);
         server.error.is_none() && is_returning && !cluster.is_set_aside(&server.name)
     })

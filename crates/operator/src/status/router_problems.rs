@@ -184,6 +184,19 @@ fn of_pending_deletes(cluster: &Overview, report: &Report, silent: &BTreeSet<&st
             );
             continue;
         }
+        if let Some(why) = &pending.refusal {
+            let server = &pending.server;
+            add(
+                "deletes_refused",
+                format!(
+                    "keys stay misses at the server {server}, because it keeps refusing their deletes: {why}"
+                ),
+                &format!(
+                    "Repair the server, or the proxy before it. The router keeps trying. Or run `hearth replace {server}=HOST:PORT`."
+                ),
+            );
+            continue;
+        }
         if pending.closed && report.unready.is_none() && !report.change.withheld.contains(&pending.server) {
             add(
                 "server_closed",

@@ -58,6 +58,9 @@ pub(crate) async fn status(
     if document["change"]["phase"] == "pull" {
         document["change"] = json!(super::change::with_leaders(&admin).await);
     }
+    let pending = super::pending(&admin).servers.into_iter();
+    let stuck = pending.filter(|pending| pending.stuck || pending.refusal.is_some());
+    document["stuck_deletes"] = json!(Vec::from_iter(stuck));
     document["members"] = super::members(&admin.shared);
     document["database"] = super::changes::to_json(&admin);
     (kind, format!("{document:#}\n")).into_response()

@@ -47,6 +47,10 @@ const problems = (status, cluster) => {
     found.push(["bad", names.length > 3 ? `${names.length} servers do not answer` : `${listed(names)} ${one ? "does" : "do"} not answer`, `The router uses ${listed(down(pool).map(withAddress))} again when ${one ? "it answers" : "they answer"}. ${meaning}`]);
   }
   for (const { title, what, cure } of cluster.overload) found.push(["bad", title, `${what} ${cure.replace(/`(.*?)`/g, "“$1”")}`]);
+  for (const { server, refusal } of [...new Map(status.stuck_deletes.map((one) => [one.server, one])).values()].slice(0, 5)) {
+    const why = refusal ? `it keeps refusing their deletes: ${refusal}` : "it does not list its keys, and --own-keys forbids emptying it";
+    found.push(["bad", `Deletes are stuck at ${server}`, `Keys stay misses at the server ${server}, because ${why}. “hearth status” has the cure.`]);
+  }
   const leaving = pools.flatMap((pool) => pool.leaving);
   for (const server of status.change.phase === "settle" ? [] : leaving.filter(isDown)) {
     found.push(["bad", `${server.name} does not answer`, `The leaving server ${withAddress(server)} does not answer, so its items cannot be copied. Start it again, or run “hearth confirm --cold”.`]);
