@@ -28,12 +28,16 @@ pub(crate) fn open_at(admin: SocketAddr, fragment: &str, range: &str) -> Option<
     Some(shown.to_owned())
 }
 
-/// Fails if a part of the page is wider than a phone of 400 px, or needs sideways scrolling.
+/// Fails if a part of the page is wider than a phone of 400 px or needs scrolling, or if a chart has fewer than two times.
 #[track_caller]
 pub(crate) fn expect_to_fit_a_phone(admin: SocketAddr) {
     let measure = r#"<script>setTimeout(() => {
         const parts = [document.documentElement, ...document.querySelectorAll(".scroll, .card")];
         const wide = parts.filter((part) => part.scrollWidth > part.clientWidth + 1).map((part) => part.innerText.slice(0, 40));
+        const charts = [...document.querySelectorAll(".chart:not(.small)")];
+        const isCut = (legend) => legend.scrollHeight > legend.clientHeight + 1;
+        const faulty = charts.filter((chart) => chart.querySelectorAll("text.time").length < 2 || isCut(chart.querySelector(".legend")));
+        wide.push(...faulty.map((chart) => chart.id));
         console.log(`drawn: ${document.body.dataset.state}, too wide: ${JSON.stringify(wide)}`);
     }, 4000)</script>"#;
     // Only a frame can be this narrow, and the admin port forbids frames. So the test shows a copy of the page,

@@ -88,6 +88,13 @@ fn the_headline_names_a_hit_rate_far_below_the_usual_one() {
                 let is_named = page
                     .as_ref()
                     .is_none_or(|page| page.contains("and is usually 94 %"));
+                if let Some(page) = page.as_ref().filter(|_| is_named) {
+                    let after = |start: &str, end: char| page.split(start).nth(1)?.split(end).next();
+                    let in_alarm = after("The hit rate was ", ',').expect("the alarm");
+                    let rate = after("class=\"biggest\">", '<').expect("the headline");
+                    let time = after("id=\"hits-note\" class=\"dim\">", '.').expect("its time");
+                    assert_eq!(in_alarm, format!("{rate} {time}"), "the page has one hit rate");
+                }
                 is_named.then_some(()).ok_or(page.unwrap_or_default())
             });
         });

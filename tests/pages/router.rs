@@ -140,7 +140,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     wait_for_event(admin, "n1 was replaced");
     if let Some(page) = page {
         for words in [
-            "n1 does not answer",
+            "n1 does not answer · Hearth router on ",
             "the clients of this router",
             "Why reads miss",
             "Server unavailable",
@@ -161,6 +161,14 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         assert!(
             after.iter().any(|(rate, _)| rate.is_some_and(|rate| rate < 90.0)),
             "{figures:?}"
+        );
+        let prefix = page
+            .split("user:</td><td data-head=\"Hit rate\"")
+            .nth(1)
+            .expect("its row");
+        assert!(
+            !prefix.split("</td>").next().expect("a cell").contains("about"),
+            "{prefix}"
         );
         for raw in ["router_", "tko", "epoch"] {
             assert!(

@@ -10,9 +10,9 @@ const classTable = (head, rows, field) =>
   tableOf([head, "", field === "memory" ? "Memory" : "Items"], rows.map(([name, one]) => [name, barOf(one[field]), share(one[field])]), ["", "bars", ""]);
 
 const drawStatus = (status) => {
-  const name = `${status.host}${status.port ? `:${status.port}` : ""}`;
+  const name = `Hearth cache-node on ${status.host}${status.port ? `:${status.port}` : ""}`;
   put("name", name);
-  put("about", `cache-node ${status.version}, up ${lasting(status.uptime_seconds)}, ${amount(status.connections)} ${status.connections === 1 ? "client" : "clients"}`);
+  put("about", `version ${status.version}, up ${lasting(status.uptime_seconds)}, ${amount(status.connections)} ${status.connections === 1 ? "client" : "clients"}`);
   const [tone, word] = status.is_stopping ? ["warn", "Stopping"] : !status.is_accepting ? ["bad", "Too many clients"]
     : fallOfHitRate() ? ["warn", fallOfHitRate()[0]] : ["good", "Ready"];
   put("state", word);

@@ -15,7 +15,7 @@ pub(super) fn html() -> &'static str {
         let body = include_str!("page.html").replace("{{dashboard}}", dashboard::BODY);
         let script = format!("{}{}", dashboard::SCRIPT, include_str!("page.js"));
         let page = Page {
-            title: "cache-node",
+            title: "Hearth cache-node",
             style: dashboard::STYLE,
             body: &body,
             script: &script,

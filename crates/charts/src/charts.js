@@ -188,6 +188,7 @@ const chart = (() => {
         self.keys = keys;
         legend.replaceChildren();
         legend.hidden = small || compact || series.length < (stacked ? 1 : 2);
+        legend.classList.toggle("long", series.length > 16);
         const button = (text, name, act) => {
           const made = legend.appendChild(make("button", text, name));
           made.type = "button";
@@ -210,26 +211,29 @@ const chart = (() => {
     };
 
     /* Finds room for the texts of marks, in three rows above the chart. No line crosses a text: when other marks are near, a
-       text goes to an upper row. A text that is wider than the room on both sides is shortened.
+       text goes to an upper row. A text without room on either side stands above its line. Only one that is wider than the chart is shortened.
        Failures and warnings choose first. A text that finds no row is only in the values at the cursor. Returns [mark, text, row]. */
     const placeMarks = (marks, x, width) => {
       const taken = [], urgency = ({ tone }) => ({ bad: 2, warn: 1 })[tone] || 0;
       const placeMark = (mark) => {
         if (self.spec.small || self.spec.compact) return [mark, null, 0];
-        const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), room = Math.max(place, width - place) - 8;
+        const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), room = width - 8;
         for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length).replace(/[\s:]*(about )?[\d,.]*$/, "")}…`;
         const size = text.getComputedTextLength() + 8;
         const near = marks.slice(marks.indexOf(mark) + 1).filter((other) => x(other.at) < place + size).length;
         const before = marks.slice(0, marks.indexOf(mark)).filter((other) => x(other.at) > place - size).length;
         const [rows, leftRows] = [near, before].map((count) => [[0, 1, 2], [1, 2, 0], [2, 1, 0]][Math.min(count, 2)]);
         const spots = [...rows.map((row) => ({ row, place, from: place, to: place + size })), ...leftRows.map((row) => ({ row, place, from: place - size, to: place }))];
+        if (size > Math.max(place, width - place)) {
+          const from = Math.max(0, Math.min(width - size, place - size / 2));
+          spots.push(...rows.map((row) => ({ row, place, from, to: from + size })));
+        }
         const crosses = (line, words) => line.row >= words.row && line.place > words.from && line.place < words.to;
         const collide = (one, other) => crosses(one, other) || crosses(other, one) || (one.row === other.row && one.from < other.to && other.from < one.to);
         const spot = spots.find((one) => one.from >= 0 && one.to <= width && !taken.some((other) => collide(one, other)));
         if (!spot) { text.remove(); return [mark, null, 0]; }
         taken.push(spot);
-        text.setAttribute("x", spot.from < place ? place - 4 : place + 4);
-        text.setAttribute("text-anchor", spot.from < place ? "end" : "start");
+        text.setAttribute("x", spot.from + 4);
         return [mark, text, spot.row];
       };
       const placed = new Map([...marks].sort((a, b) => urgency(b) - urgency(a)).map((mark) => [mark, placeMark(mark)]));
@@ -262,9 +266,11 @@ const chart = (() => {
         part(svg, "text", { x: left - 6, y: y(value) + 4, "text-anchor": "end" }, name);
       }
       const labels = spec.counts ? countLabels(from, to, (width - left) / 105, spec.counts) : timeLabels(from, to, Math.max(2, (width - left) / (width < 500 ? 68 : 95)), spec.clock);
-      if (!small) for (const [at, name] of labels) {
-        const place = x(at), half = 3.2 * name.length;
-        if (place + half <= width && place - half >= left - 20) part(svg, "text", { x: place, y: height - 5, "text-anchor": "middle" }, name);
+      const fitting = labels.filter(([at, name]) => x(at) + 3.2 * name.length <= width && x(at) - 3.2 * name.length >= left - 20);
+      /* One time does not tell how long the axis is. Its two ends do. */
+      const ends = [[from, "start"], [to, "end"]].map(([at, anchor]) => [at, timeText(spec, at, to - from > 43200), anchor]);
+      if (!small) for (const [at, name, anchor = "middle"] of fitting.length < 2 && times.length > 1 ? ends : fitting) {
+        part(svg, "text", { class: "time", x: x(at), y: height - 5, "text-anchor": anchor }, name);
       }
       for (const [line, i] of drawn) {
         const runs = [];

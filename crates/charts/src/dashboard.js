@@ -110,20 +110,28 @@ const hitRateOf = (one, step, [first, last], reach = 0, least = READS_MIN) => {
 const hitRates = (one, step) => one.hit_rate.map((rate, i) => (rate === null ? null : hitRateOf(one, step, [i, i], Math.floor(300 / step)).rate));
 const totalOf = (view) => view.series.find((one) => one.kind === "all");
 
+/* The hit rate that the page calls the current one, and its time in words. On a quiet site, it covers up to ten minutes. */
+const newestHitRate = (one, view) => {
+  const last = one?.hit_rate.findLastIndex((rate) => rate !== null) ?? -1;
+  if (last < view.steps - 3) return { rate: null };
+  const { rate, first } = hitRateOf(one, view.step_seconds, [last, last], 60);
+  return { rate, last, time: `in the last ${moment((last - first + 1) * view.step_seconds)}` };
+};
+
 let fall = null;
 const fallOfHitRate = () => fall;
 /* Usual is the median of the last day, or in the first hours the upper quartile of the last hour. Far below means 10 points
-   lower, and twice as many misses. */
+   lower, and twice as many misses. That must also hold for a longer time than that of the current hit rate. */
 const findFall = (hour, day) => {
-  const all = totalOf(hour), last = all?.hit_rate.findLastIndex((rate) => rate !== null) ?? -1;
-  if (last < hour.steps - 6) return null;
+  const all = totalOf(hour), { rate, last, time } = newestHitRate(all, hour);
+  if (rate === null) return null;
   const now = hitRateOf(all, hour.step_seconds, [last - 1, last], 60, 4 * READS_MIN);
   const sorted = (view, end) => (totalOf(view) ? hitRates(totalOf(view), view.step_seconds) : []).slice(0, end).filter((rate) => rate !== null).sort((a, b) => a - b);
   const [ofDay, ofHour] = [sorted(day, -1), sorted(hour, now.first)];
   const usual = ofDay.length >= 24 ? ofDay[ofDay.length >> 1] : ofHour.length >= 2 ? ofHour[Math.floor(.75 * ofHour.length)] : null;
-  if (now.rate === null || usual === null || usual - now.rate < Math.max(.1, 1 - usual)) return null;
-  const [low, high] = [now.rate, usual].map((rate) => `${Math.round(100 * rate)} %`);
-  return [`The hit rate has fallen to ${low}`, `The hit rate is ${low}, and is usually ${high}. “Why reads miss” below has the reasons.`];
+  if (now.rate === null || usual === null || usual - Math.max(rate, now.rate) < Math.max(.1, 1 - usual)) return null;
+  const low = amount(rate, "percent");
+  return [`The hit rate has fallen to ${low}`, `The hit rate was ${low} ${time}, and is usually ${Math.round(100 * usual)} %. “Why reads miss” below has the reasons.`];
 };
 
 const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
@@ -200,10 +208,10 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
       chart(byId(id), { ...common, label: `${title} in ${shown.name}`, unit, compact: id !== "hits", series, empty: isQuiet ? "Too few reads for a hit rate" : common.empty });
     }
     const latencies = lines.flatMap((one, i) => [
-      line(one, i, one.p99_seconds, { filled: false, name: `${nameOf(one)}, p99` }),
-      line(one, i, one.p50_seconds, { filled: false, name: `${nameOf(one)}, p50`, dashed: true }),
+      line(one, i, one.p50_seconds, { filled: false, name: `${nameOf(one)}, p50` }),
+      line(one, i, one.p99_seconds, { filled: false, name: `${nameOf(one)}, p99`, dashed: true }),
     ]);
-    chart(byId("latency"), { ...common, label: `Latency in ${shown.name}: p99 and p50`, unit: "seconds", compact: true, series: latencies });
+    chart(byId("latency"), { ...common, label: `Latency in ${shown.name}: p50 and p99`, unit: "seconds", compact: true, series: latencies });
     drawReasons(view, common, events, shown);
     const rows = [...events].reverse().map((event) => {
       const what = make("span");
@@ -213,11 +221,11 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     byId("events").replaceChildren(rows.length ? folded("events", rows, (some) => tableOf(null, some), 10) : make("p", `Nothing happened in ${shown.isSpan ? "this time" : shown.name}.`, "dim"));
   };
 
-  /* The newest figures of a series, of the last half minute. On a quiet site, its hit rate covers up to ten minutes. */
+  /* The newest figures of a series, of the last half minute. */
   const newest = (one, view) => (field) => {
+    if (field === "hit_rate") return newestHitRate(one, view).rate;
     const last = one[field].findLastIndex((value) => value !== null);
-    if (last < view.steps - 3) return null;
-    return field === "hit_rate" ? hitRateOf(one, view.step_seconds, [last, last], 60).rate : one[field][last];
+    return last < view.steps - 3 ? null : one[field][last];
   };
   const meansOf = (one, view, [first, last]) => (field) => {
     const values = one[field].slice(first, last + 1).filter((value) => value !== null);
@@ -228,14 +236,14 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     const found = new Map(view.series.map((one) => [`${one.kind} ${one.name}`, newest(one, view)]));
     return (kind, name = "") => found.get(`${kind} ${name}`) || (() => null);
   };
-  const headings = (all, isSpan) => {
+  const headings = (all, isSpan, time) => {
     const rate = all("hit_rate"), misses = all("misses_per_second");
     const none = misses + all("hits_per_second") > 0 ? "There are too few reads for a hit rate." : isSpan ? "No reads are known in this time." : "There are no reads at the moment.";
     put("hits-now", amount(rate, "percent"));
-    put("hits-note", rate === null ? none : `${amount(1 - rate, "percent")} of the reads went to the database: ${amount(misses, "per second")}`);
+    put("hits-note", rate === null ? none : `${time}. ${amount(1 - rate, "percent")} of the reads went to the database: ${amount(misses, "per second")}`);
     for (const [id, [, unit, field]] of Object.entries(MEASURES)) if (id !== "hits") put(`${id}-now`, amount(all(field), unit));
     put("latency-now", amount(all("p50_seconds"), "seconds"));
-    put("latency-note", all("p99_seconds") === null ? "" : `p99: ${amount(all("p99_seconds"), "seconds")}`);
+    put("latency-note", `p99: ${amount(all("p99_seconds"), "seconds")}`);
   };
 
   const load = async (which) => (await ask(`${path}?range=${which}`)).json();
@@ -255,7 +263,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
       const current = currentOf(hour), shown = shownOf(view, span);
       fall = findFall(hour, day);
       put("span-name", shown.name);
-      headings(span && totalOf(view) ? meansOf(totalOf(view), view, shown.steps) : current("all"), Boolean(span));
+      headings(span && totalOf(view) ? meansOf(totalOf(view), view, shown.steps) : current("all"), Boolean(span), span ? "in this time" : newestHitRate(totalOf(hour), hour).time);
       draw(view, events, shown);
       ready(current, hour);
       document.body.dataset.drawn = wanted;

@@ -98,8 +98,8 @@ const promiseLines = (name, unkept) => {
 
 const drawState = (status, cluster) => {
   const found = problems(status, cluster), [tone, words] = found[0] || allWell(status);
-  put("name", status.host);
-  put("about", `router ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")} here`);
+  put("name", `Hearth router on ${status.host}`);
+  put("about", `version ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")} here`);
   put("state", words);
   byId("state").className = `state ${tone}`;
   put("alarm", found.map(([, , meaning]) => meaning).join("\n\n"));
@@ -108,7 +108,7 @@ const drawState = (status, cluster) => {
   put("memory-note", isKnown ? `of ${amount([...limits.values()].reduce((a, b) => a + b), "bytes")}` : "");
   byId("alarm").hidden = !found.length;
   byId("alarm").className = `card alarm ${tone}`;
-  document.title = `${words} · ${status.host}`;
+  document.title = `${words} · Hearth router on ${status.host}`;
 };
 
 /* One small chart for each server. They stay when the table around them is drawn again. */
@@ -186,13 +186,24 @@ const routerState = (router) => {
   return make("span", router.unready ? "not ready" : "ready", `state ${router.unready ? "warn" : "good"}`);
 };
 
+/* A share that was found in a sample, with the margin that holds in 95 of 100 cases (Wilson's interval): "97.3 ± 0.9 %". */
+const estimated = (share, samples) => {
+  const z = 1.96, shift = z * z / samples, middle = (share + shift / 2) / (1 + shift);
+  const half = z * Math.sqrt(share * (1 - share) / samples + shift / (4 * samples)) / (1 + shift);
+  const margin = 100 * (half + Math.abs(middle - share)), digits = margin >= 2 ? 0 : margin >= .2 ? 1 : 2;
+  const rounded = (value, round) => grouped(round(value * 10 ** digits) / 10 ** digits, digits);
+  if (100 * share + margin > 100) return `above ${rounded(100 * (middle - half), Math.floor)} %`;
+  if (100 * share < margin) return `below ${rounded(100 * (middle + half), Math.ceil)} %`;
+  return `${rounded(100 * share, Math.round)} ± ${rounded(margin, Math.ceil)} %`;
+};
+
 const drawCluster = (cluster) => {
   const [tone, scope] = scopeOf(cluster), { coordinator, routers, traffic } = cluster;
   put("scope", scope);
   sayWhy(cluster.miss_sentence);
   byId("scope").className = tone;
   byId("cluster").hidden = !coordinator;
-  put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}` : "");
+  put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}. Rates are those of the last minute` : "");
   /* Rates are those of the last minute, or of the time since a router's start. */
   const secondsOf = (router) => Math.min(60, router.uptime_seconds), seconds = secondsOf(routers[0]);
   const rows = worstFirst(routers, (router) => Number(Boolean(!router.has_session || router.missing || router.unready))).map((router) => [
@@ -203,9 +214,7 @@ const drawCluster = (cluster) => {
   byId("routers").replaceChildren(folded("routers", rows, (some) => blocksOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], some, ["", "text"])));
   const kinds = traffic.prefixes.map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
-    /* A hit rate from fewer than 1,000 samples in the minute is uncertain by several points. */
-    const samples = (hits + misses) * seconds / 64;
-    const rate = samples < READS_MIN ? "–" : samples < 1000 ? `about ${5 * Math.round(20 * hits / (hits + misses))} %` : percent(hits, hits + misses);
+    const samples = (hits + misses) * seconds / 64, rate = samples < READS_MIN ? "–" : estimated(hits / (hits + misses), samples);
     /* The reasons rest on a larger sample, and add up to the exact number of misses. */
     const reads = one.miss_reasons ? Object.values(one.miss_reasons).reduce((sum, part) => sum + part, 0) : misses;
     return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(reads, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
