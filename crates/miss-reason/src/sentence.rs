@@ -11,6 +11,8 @@ const RARE_SHARE: f64 = 0.02;
 const RARE_PER_SECOND: f64 = 0.1;
 /// Stores without effect are named from this share of the misses on, even if another reason has more.
 const FUTILE_SHARE_MIN: f64 = 0.05;
+/// The same for a server that is still down.
+const DOWN_SHARE_MIN: f64 = 0.01;
 const FUTILE: [Futile; 3] = [Futile::TooLarge, Futile::PastDate, Futile::NoMemory];
 
 /// What is known of a miss beyond its reason.
@@ -135,8 +137,8 @@ fn of_reason(reason: Reason, misses: f64, causes: &Causes) -> Part {
     }
 }
 
-/// Names the main reason, each kind of store that has had no effect, and what helps. All figures are per second. `None`
-/// without misses.
+/// Names a server that is down, the main reason, each kind of store that has had no effect, and what helps. All figures
+/// are per second. `None` without misses.
 #[must_use]
 pub fn sentence(misses: &ByReason, causes: &Causes, gets: f64) -> Option<String> {
     let total = Some(misses.total()).filter(|total| *total > 0.0)?;
@@ -148,6 +150,8 @@ pub fn sentence(misses: &ByReason, causes: &Causes, gets: f64) -> Option<String>
     let mut main = parts.max_by(|one, other| one.misses.total_cmp(&other.misses))?;
     // A crash causes both of these, one after the other. Apart, each could be smaller than an everyday reason.
     let (away, cold) = (part(Reason::Unavailable), part(Reason::NodeCold));
+    let down =
+        Some(away.clone()).filter(|away| !away.advice.is_empty() && away.misses >= DOWN_SHARE_MIN * total);
     if away.misses + cold.misses > main.misses && 2.0 * main.misses < total {
         main = Part {
             misses: away.misses + cold.misses,
@@ -170,7 +174,9 @@ pub fn sentence(misses: &ByReason, causes: &Causes, gets: f64) -> Option<String>
     let others = futile
         .iter()
         .filter(|part| part.clause != main.clause && part.misses >= FUTILE_SHARE_MIN * total);
-    Some(Vec::from_iter([&main].into_iter().chain(others).map(words)).join(" "))
+    // A server that is down comes first, because it needs action now.
+    let down = down.filter(|down| !main.advice.starts_with(&down.advice));
+    Some(Vec::from_iter(down.iter().chain([&main]).chain(others).map(words)).join(" "))
 }
 
 impl ByReason {
@@ -216,6 +222,24 @@ mod tests {
                 |misses| said(json!({reason: 10}), json!({cause: misses}), 20.0).contains(advice);
             assert_eq!([4, 6].map(has_advice), [false, true], "{reason}");
         }
+    }
+
+    #[test]
+    fn a_server_that_is_down_is_named_once_and_first_whatever_the_main_reason_is() {
+        for other in ["expired", "evicted", "compulsory", "invalidated", "node_cold"] {
+            for down in [1, 9, 30] {
+                let sentence = said(
+                    json!({other: 10, "unavailable": down}),
+                    json!({"server_down": down}),
+                    50.0,
+                );
+                let first = sentence.split_inclusive('.').next().unwrap();
+                assert!(first.contains("bring the server back"), "{sentence}");
+                assert_eq!(sentence.matches("bring").count(), 1, "{sentence}");
+            }
+        }
+        let after = said(json!({"expired": 10, "unavailable": 3}), json!({}), 50.0);
+        assert!(!after.contains("server"), "{after}");
     }
 
     #[test]
