@@ -68,6 +68,14 @@ impl Staged<'_> {
     }
 }
 
+impl NewItem<'_> {
+    /// What the item adds to the count of stored items. A router's claims and turns hold no value.
+    #[inline(always)]
+    pub(super) fn values(&self) -> u64 {
+        u64::from(self.flags != protocol::CLAIM_FLAGS)
+    }
+}
+
 impl Shard {
     /// Stores an item. Returns its cas unique if `told` says that the client requested it, and otherwise 0.
     #[inline(always)]
@@ -90,7 +98,7 @@ impl Shard {
             }
         };
         match result {
-            Ok(_) => self.counters.items_stored += 1,
+            Ok(_) => self.counters.items_stored += new.values(),
             Err(StoreError::OutOfMemory) => return Err(self.refuse_write(now)),
             Err(StoreError::TooLarge) => self.counters.too_large += 1,
         }

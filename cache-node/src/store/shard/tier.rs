@@ -160,7 +160,7 @@ impl Shard {
         self.log.note_cas_sent(item.cas.unwrap_or(0));
         let cas = self.put(key, None, item, staged, false, now);
         let cas = cas.inspect_err(|_error| note(self, Whereabouts::FlashOnly))?;
-        self.counters.items_stored -= 1;
+        self.counters.items_stored -= item.values();
         Ok(cas)
     }
 
