@@ -25,7 +25,7 @@ use tests::{
 
 /// This timeout is long enough for a counter to change twice on a busy machine, with a scrape every half
 /// second.
-const PATIENCE: Duration = Duration::from_secs(40);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Metrics that are exported only with a TLS certificate, which these tests do not configure. The
 /// `router_tls` tests cover them.
@@ -151,13 +151,13 @@ fn reread_many_keys(node: &Process) {
 }
 
 /// A PromQL query, and the dashboard element that it comes from.
-struct Asked {
-    place: String,
-    text: String,
+pub(crate) struct Asked {
+    pub place: String,
+    pub text: String,
 }
 
 /// Substitutes Grafana's variables with match-all patterns and short intervals.
-fn filled(text: &str) -> String {
+pub(crate) fn filled(text: &str) -> String {
     text.replace("$__rate_interval", "10s")
         .replace("$compare", "2s")
         .replace("$cluster", ".*")
@@ -168,7 +168,7 @@ fn filled(text: &str) -> String {
 }
 
 /// Every dashboard, by its file's name.
-fn dashboards() -> Vec<(String, Value)> {
+pub(crate) fn dashboards() -> Vec<(String, Value)> {
     let folder = ops().join("grafana/dashboards");
     let mut all: Vec<PathBuf> = fs::read_dir(&folder)
         .expect("the folder of dashboards")
@@ -184,12 +184,12 @@ fn dashboards() -> Vec<(String, Value)> {
     all.iter().map(read).collect()
 }
 
-fn list<'a>(value: &'a Value, what: &str) -> &'a [Value] {
+pub(crate) fn list<'a>(value: &'a Value, what: &str) -> &'a [Value] {
     value[what].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// All queries in a dashboard's panels, annotations and variables.
-fn questions(name: &str, dashboard: &Value) -> Vec<Asked> {
+pub(crate) fn questions(name: &str, dashboard: &Value) -> Vec<Asked> {
     let mut asked = Vec::new();
     let panels = list(dashboard, "panels").iter();
     for panel in panels.flat_map(|panel| std::iter::once(panel).chain(list(panel, "panels"))) {

@@ -15,6 +15,7 @@ mod cold_cache;
 mod concurrent_replica_writes;
 mod connections_per_server;
 mod copies;
+mod dashboard_figures;
 mod dashboards;
 mod database_failover;
 mod database_log;

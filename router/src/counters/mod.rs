@@ -4,6 +4,7 @@
 
 pub(crate) mod closed;
 pub(crate) mod hot_keys;
+pub(crate) mod keys;
 pub(crate) mod large_keys;
 pub(crate) mod misses;
 pub(crate) mod of_servers;
@@ -16,6 +17,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
+use keys::{KeyCounters, Keys};
 use large_keys::{Carried, LargeKeys};
 use miss_reason::internal::Futile;
 use misses::MissLog;
@@ -53,7 +55,11 @@ pub(crate) struct ByError([Counter; UpstreamError::ALL.len()]);
 
 impl ByError {
     pub(crate) fn count(&self, error: UpstreamError) {
-        self.0[error.index()].add(1);
+        self.add(error, 1);
+    }
+
+    pub(crate) fn add(&self, error: UpstreamError, requests: u64) {
+        self.0[error.index()].add(requests);
     }
 
     pub(crate) fn get(&self, error: UpstreamError) -> u64 {
@@ -126,7 +132,7 @@ macro_rules! worker_counters {
         #[derive(Debug, Default)]
         pub(crate) struct WorkerCounters {
             pub requests: ByOp,
-            /// Replies to clients. A get with several keys counts once for each key.
+            /// Replies of servers that went to clients whole. [`Self::results`] also has the keys of multigets.
             pub replies: ByKind,
             /// Counts the requests that no server replied to, by error.
             pub failures: ByError,
@@ -200,6 +206,26 @@ worker_counters! {
 }
 
 impl WorkerCounters {
+    /// The results that clients have got. As in mcrouter, a get counts once for each key.
+    pub(crate) fn results(&self, kind: Kind) -> u64 {
+        match kind {
+            Kind::Hit => self.get_hits.get(),
+            Kind::Miss => self.get_misses.get(),
+            _ => self.replies.get(kind),
+        }
+    }
+
+    /// Counts the keys of a multiget.
+    #[inline]
+    pub(crate) fn count_keys(&self, op: Op, hits: u64, misses: u64) {
+        self.get_hits.add(hits);
+        self.get_misses.add(misses);
+        if matches!(op, Op::Gat | Op::Gats) {
+            self.touch_hits.add(hits);
+            self.touch_misses.add(misses);
+        }
+    }
+
     /// Iterates over all counters of this worker, in a fixed order.
     fn all(&self) -> impl Iterator<Item = &Counter> {
         let several = self
@@ -217,11 +243,10 @@ impl WorkerCounters {
 pub(crate) struct ServerCounters {
     pub requests: Counter,
     pub replies: ByKind,
-    /// The additional hits and misses in this server's multiget replies. The field `replies` counts only one
-    /// hit or miss for each reply, however many keys it covers.
-    more_hits: Counter,
-    more_misses: Counter,
+    pub keys: KeyCounters,
     pub errors: ByError,
+    /// The keys of failed multigets beyond the first of each line.
+    pub more_errors: ByError,
     /// Requests that had to wait for room in the window.
     pub queued: Counter,
     pub bytes_read: Counter,
@@ -265,31 +290,22 @@ impl ServerCounters {
             .unwrap_or(ServerState::New)
     }
 
-    /// Counts the hits and misses of a multiget reply in which `found` of `keys` keys were found. It leaves
-    /// out one key, which was already counted with the reply itself.
-    pub(crate) fn count_keys(&self, keys: usize, found: usize) {
-        let missing = keys.saturating_sub(found) as u64;
-        let found = found as u64;
-        self.more_hits.add(found.saturating_sub(1));
-        self.more_misses
-            .add(missing - u64::from(found == 0 && missing > 0));
+    pub(crate) fn by_key(&self) -> Keys {
+        self.keys.read(self.requests.get())
     }
 
-    /// Counts keys whose reply is counted with other keys.
-    pub(crate) fn count_more_keys(&self, keys: usize, found: usize) {
-        self.more_hits.add(found as u64);
-        self.more_misses.add(keys.saturating_sub(found) as u64);
+    /// The server's results as mcrouter counts them: a get counts once for each key.
+    pub(crate) fn results(&self, kind: Kind) -> u64 {
+        match kind {
+            Kind::Hit => self.by_key().found,
+            Kind::Miss => self.keys.misses.get(),
+            _ => self.replies.get(kind),
+        }
     }
 
-    /// Returns the server's request, hit and miss counts. Each key of a multi-get counts separately, as in
-    /// the client counters.
-    pub(crate) fn by_key(&self) -> (u64, u64, u64) {
-        let (more_hits, more_misses) = (self.more_hits.get(), self.more_misses.get());
-        (
-            self.requests.get() + more_hits + more_misses,
-            self.replies.get(Kind::Hit) + more_hits,
-            self.replies.get(Kind::Miss) + more_misses,
-        )
+    /// The same for the requests that it has not answered.
+    pub(crate) fn failed_keys(&self, error: UpstreamError) -> u64 {
+        self.errors.get(error) + self.more_errors.get(error)
     }
 
     /// Returns the total number of replies from this server.
@@ -335,6 +351,10 @@ pub(crate) struct ConnectionCounters {
 }
 
 impl ConnectionCounters {
+    pub(crate) fn keys_of(connections: &[&Self]) -> Keys {
+        (connections.iter()).fold(Keys::default(), |sum, one| sum + one.counters.by_key())
+    }
+
     fn is(&self, worker: usize, lane: usize, destination: &Server) -> bool {
         self.worker == worker && self.lane == lane && *self.destination == *destination
     }
@@ -433,8 +453,12 @@ impl Registry {
         let mut destinations = self.destinations.lock();
         if let Some(known) = destinations.get_mut(&destination.name) {
             for gone in known.extract_if(.., |counted| counted.is(worker, lane, destination)) {
-                let errors = self.former.errors.0.iter().zip(&gone.counters.errors.0);
-                errors.for_each(|(sum, count)| sum.add(count.get()));
+                for error in UpstreamError::ALL {
+                    self.former.errors.add(error, gone.counters.errors.get(error));
+                    self.former
+                        .more_errors
+                        .add(error, gone.counters.more_errors.get(error));
+                }
                 self.former.failures.add(gone.counters.failures.get());
                 self.former.tkos.add(gone.counters.tkos.get());
             }

@@ -166,25 +166,51 @@ impl ServerSums {
     }
 }
 
+/// Who counts the stored items.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StoresBy {
+    Servers,
+    /// With copies, memcached also counts each turn and each claim. So the router counts its clients' stores.
+    Router,
+}
+
 /// The sums of all groups.
 #[derive(Debug)]
-pub(crate) struct OfServers([ServerSums; 3]);
+pub(crate) struct OfServers {
+    groups: [ServerSums; 3],
+    total_items: u64,
+    /// The last count of each [`StoresBy`].
+    stores: [u64; 2],
+}
 
 impl Default for OfServers {
     fn default() -> Self {
-        Self([Group::General, Group::Items, Group::Slabs].map(ServerSums::new))
+        Self {
+            groups: [Group::General, Group::Items, Group::Slabs].map(ServerSums::new),
+            total_items: 0,
+            stores: [0; 2],
+        }
     }
 }
 
 impl OfServers {
     pub(crate) const fn of(&mut self, group: Group) -> &mut ServerSums {
-        &mut self.0[group as usize]
+        &mut self.groups[group as usize]
+    }
+
+    /// The statistic `total_items`. `of_clients` is the number of stores that this router has confirmed.
+    pub(crate) fn total_items(&mut self, by: StoresBy, of_clients: u64) -> u64 {
+        let of_servers = self.of(Group::General).sum("total_items").unwrap_or(0);
+        let before = std::mem::replace(&mut self.stores, [of_servers, of_clients]);
+        let more = self.stores[by as usize].saturating_sub(before[by as usize]);
+        self.total_items = self.total_items.saturating_add(more);
+        self.total_items
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Group, ServerSums};
+    use super::{Group, OfServers, ServerSums, StoresBy};
 
     /// Asks the servers, which give these replies. An empty reply stands for an error.
     fn round(sums: &mut ServerSums, replies: &[(&str, &str)]) {
@@ -240,6 +266,24 @@ mod tests {
             &[("a", "STAT pid 2\r\nSTAT evictions 7\r\nSTAT bytes 9\r\n")],
         );
         assert_eq!((sums.sum("evictions"), sums.sum("bytes")), (Some(12), None));
+    }
+
+    #[test]
+    fn total_items_neither_falls_nor_leaps_when_copies_come_and_go() {
+        let mut all = OfServers::default();
+        let steps = [
+            (StoresBy::Servers, 100, 10),
+            (StoresBy::Router, 150, 20),
+            (StoresBy::Servers, 153, 21),
+        ];
+        let totals = steps.map(|(by, of_servers, of_clients)| {
+            round(
+                all.of(Group::General),
+                &[("a", &format!("STAT total_items {of_servers}\r\n"))],
+            );
+            all.total_items(by, of_clients)
+        });
+        assert_eq!(totals, [100, 110, 113]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use service::histogram::Totals;
 
 use super::ServerCounters;
+use super::keys::Keys;
 use crate::wire::reply::Kind;
 use crate::wire::request::LatencyClass;
 
@@ -23,6 +24,7 @@ pub(crate) type Member = (Arc<ServerCounters>, Zone);
 #[derive(Debug, Default, Clone)]
 pub(crate) struct PoolSums {
     pub requests: u64,
+    pub keys: Keys,
     pub errors: u64,
     pub replies: [u64; Kind::ALL.len()],
     pub latency: [Totals; LatencyClass::ALL.len()],
@@ -38,6 +40,7 @@ impl PoolSums {
 
     fn add(&mut self, (counters, zone): &Member) {
         self.requests += counters.requests.get();
+        self.keys = self.keys + counters.by_key();
         self.errors += counters.errors.total();
         for kind in Kind::ALL {
             self.replies[kind.index()] += counters.replies.get(kind);

@@ -37,7 +37,7 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         .iter()
         .flat_map(|(_, counted)| counted.clone())
         .collect();
-    let replies = |kind| servers.sum(|c| c.counters.replies.get(kind));
+    let replies = |kind| servers.sum(|c| c.counters.results(kind));
     let status = shared.status.lock().clone();
     metrics! { page;
         gauge "mcrouter_up" = 1, "Always 1 while the router runs";
@@ -46,7 +46,7 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         gauge "mcrouter_commands" by "cmd" = commands.iter().map(rate),
             "Requests of clients per second, by command. Average of the last 4 minutes";
         counter "mcrouter_result_count" by "reply" = results.iter().map(total),
-            "Replies to clients by result, and requests that have failed at a server. The result `error` is the sum of all errors";
+            "Replies to clients by result, and requests that have failed at a server. A get counts once for each key. The result `error` is the sum of all errors";
         gauge "mcrouter_results" by "reply" = results.iter().map(rate),
             "Replies and failed requests per second, by result. Average of the last 4 minutes";
         counter "mcrouter_result_all_count" by "reply" = failed.iter().map(total), "Requests that have failed at a server, by result";
@@ -79,13 +79,13 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
 
         gauge "mcrouter_server_proxy_reqs_processing" by "server" = servers.sum(|c| c.counters.inflight()),
             "Requests that wait for a reply of this server";
-        gauge "mcrouter_server_memcached_found_count" by "server" = servers.sum(|c| c.counters.replies.get(Kind::Hit)),
-            "Hits of this server";
+        gauge "mcrouter_server_memcached_found_count" by "server" = servers.sum(|c| c.counters.results(Kind::Hit)),
+            "Keys that this server has returned";
         gauge "mcrouter_server_memcached_not_found_count" by "server" =
-            servers.sum(|c| c.counters.replies.get(Kind::Miss) + c.counters.replies.get(Kind::NotFound)),
-            "Misses of this server";
+            servers.sum(|c| c.counters.results(Kind::Miss) + c.counters.results(Kind::NotFound)),
+            "Keys that this server has lacked, in gets and other commands";
         gauge "mcrouter_server_memcached_stored_count" by "server" =
-            servers.sum(|c| c.counters.replies.get(Kind::Stored)), "Values stored on this server";
+            servers.sum(|c| c.counters.results(Kind::Stored)), "Values stored on this server";
         gauge "mcrouter_server_memcached_not_stored_count" by "server" = replies(Kind::NotStored),
             "Values that this server did not store because of their condition";
         gauge "mcrouter_server_memcached_exists_count" by "server" = replies(Kind::Exists),
@@ -93,11 +93,11 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         gauge "mcrouter_server_memcached_deleted_count" by "server" = replies(Kind::Deleted), "Items deleted on this server";
         gauge "mcrouter_server_memcached_touched_count" by "server" = replies(Kind::Touched), "Items touched on this server";
         gauge "mcrouter_server_memcached_timeout_count" by "server" =
-            servers.sum(|c| c.counters.errors.get(UpstreamError::Timeout)), "Requests that this server did not answer in time";
+            servers.sum(|c| c.counters.failed_keys(UpstreamError::Timeout)), "Requests that this server did not answer in time";
         gauge "mcrouter_server_memcached_connect_timeout_count" by "server" =
-            servers.sum(|c| c.counters.errors.get(UpstreamError::Connect)), "Requests that failed because the connection could not be opened";
+            servers.sum(|c| c.counters.failed_keys(UpstreamError::Connect)), "Requests that failed because the connection could not be opened";
         gauge "mcrouter_server_memcached_remote_error_count" by "server" =
-            servers.sum(|c| c.counters.replies.get(Kind::ServerError)), "Errors returned by this server";
+            servers.sum(|c| c.counters.results(Kind::ServerError)), "Errors returned by this server";
         gauge "mcrouter_server_duration_us" by "server" =
             servers.groups.iter().map(|(name, counted)| (*name, stats::recent_duration_us(counted))),
             "Reply time of this server. Moving average of about 16 requests of each connection";

@@ -33,6 +33,10 @@ pub(super) fn pools(
     let each = |of: fn(&PoolSums) -> u64| pools.iter().map(move |(pool, sums)| (*pool, of(sums)));
     metrics! { page;
         counter "router_pool_requests_total" by "pool" = each(|sums| sums.requests), "Requests for the servers of a pool";
+        counter "router_pool_gets_total" by "pool" = each(|sums| sums.keys.asked),
+            "Keys of clients' gets for a pool. Each counts once, however many servers are asked, and also if none answers";
+        counter "router_pool_hits_total" by "pool" = each(|sums| sums.keys.found),
+            "Keys of clients' gets that a server of the pool has returned";
         gauge "router_pool_inflight" by "pool" = inflight, "Requests that wait for a reply of the pool's servers";
         counter "router_pool_errors_total" by "pool" = each(|sums| sums.errors),
             "Requests that the servers of a pool did not answer";
@@ -40,7 +44,7 @@ pub(super) fn pools(
     page.metric(
         "router_pool_replies_total",
         "counter",
-        "Replies of a pool's servers, by kind",
+        "Replies of a pool's servers, by kind. A reply with several keys counts once",
     );
     for kind in Kind::ALL {
         for (pool, sums) in &pools {

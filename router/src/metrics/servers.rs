@@ -46,7 +46,9 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
         gauge "router_upstream_connections" by "server" =
             servers.sum(|c| u64::from(c.counters.state() == ServerState::Up)), "Open connections to a server";
         counter "router_upstream_requests_total" by "server" = servers.sum(|c| c.counters.requests.get()),
-            "Requests for a server";
+            "Requests for a server. A get with several keys counts once";
+        counter "router_upstream_keys_total" by "server" = servers.sum(|c| c.counters.by_key().requests),
+            "Requests for a server. A get with several keys counts once for each key. With copies, a write takes several requests";
         gauge "router_upstream_inflight" by "server" = servers.sum(|c| c.counters.inflight()),
             "Requests that wait for a reply of the server";
         counter "router_upstream_queued_total" by "server" = servers.sum(|c| c.counters.queued.get()),
@@ -58,7 +60,16 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
     }
     servers.split(
         page,
-        ("router_upstream_replies_total", "Replies of a server, by kind"),
+        ("router_upstream_gets_total", "Keys of clients' gets that a server has answered, by result. A key counts only at the server that is asked first"),
+        ("result", &["hit", "miss"], |result| result),
+        |c, result| if result == "hit" { c.counters.keys.hits.get() } else { c.counters.keys.misses.get() },
+    );
+    servers.split(
+        page,
+        (
+            "router_upstream_replies_total",
+            "Replies of a server, by kind. A reply with several keys counts once",
+        ),
         ("reply", &Kind::ALL, Kind::name),
         |c, kind| c.counters.replies.get(kind),
     );

@@ -87,7 +87,7 @@ pub(crate) fn general(shared: &Shared) -> Stats {
         let requests = shared.registry.since_reset(|worker| worker.requests.get(op));
         stats.push((format!("cmd_{}_count", op.name()), requests.to_string()));
     }
-    let replies = |kind| shared.registry.since_reset(|worker| worker.replies.get(kind));
+    let replies = |kind| shared.registry.since_reset(|worker| worker.results(kind));
     for kind in Kind::ALL {
         stats.push((format!("result_{}_count", kind.name()), replies(kind).to_string()));
     }
@@ -95,7 +95,8 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     let failed = shared.registry.since_reset(|worker| worker.failures.total());
     tell! { stats; "result_error_count" = refusals.iter().sum::<u64>() + failed; }
     stats.extend(errors(shared));
-    // It comes last, because a reply that is too long is cut at the end.
+    // These come last, because a reply that is too long is cut at the end.
+    tell! { stats; "max_connections" = settings.conn_limit; }
     if let Some(error) = &shared.status.lock().last_error {
         tell! { stats; "config_last_error" = error.replace(['\r', '\n'], " "); }
     }
@@ -106,6 +107,17 @@ pub(crate) fn general(shared: &Shared) -> Stats {
 /// That also holds for `cmd_get`, which is a counter in memcached's group.
 pub(crate) fn for_mcrouter(shared: &Shared) -> Stats {
     let mut stats = general(shared);
+    let process = Process::read();
+    tell! { stats;
+        "start_time" = clock::unix().saturating_sub(shared.settings.started.elapsed()).as_secs();
+        "ps_user_time_sec" = seconds(process.user);
+        "ps_system_time_sec" = seconds(process.system);
+        "ps_vsize" = process.virtual_bytes;
+        "ps_num_minor_faults" = process.minor_faults;
+        "ps_num_major_faults" = process.major_faults;
+        "num_clients" = shared.registry.sum(|worker| worker.connections_open.get());
+        "asynclog_requests" = shared.invalidations.enqueued();
+    }
     let figures = Figures::read(shared);
     for (prefix, list, suffix) in [
         ("cmd", &figures.commands, ""),
@@ -261,8 +273,8 @@ pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
             state.name(),
         );
         let sum = |of: &dyn Fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
-        let replies = Kind::ALL.map(|kind| (result_of_reply(kind), sum(&|c| c.replies.get(kind))));
-        let errors = UpstreamError::ALL.map(|error| (result_of_error(error), sum(&|c| c.errors.get(error))));
+        let replies = Kind::ALL.map(|kind| (result_of_reply(kind), sum(&|c| c.results(kind))));
+        let errors = UpstreamError::ALL.map(|error| (result_of_error(error), sum(&|c| c.failed_keys(error))));
         text.push_str(&results(replies.into_iter().chain(errors)));
         stats.push((name, text));
     }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-/// The resident memory and CPU times of the router process.
+/// The memory, page faults and CPU times of the router process.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Process {
     pub resident_bytes: u64,
+    pub virtual_bytes: u64,
+    pub minor_faults: u64,
+    pub major_faults: u64,
     pub user: Duration,
     pub system: Duration,
 }
@@ -23,16 +26,16 @@ impl Process {
         // In /proc/self/stat, the program name in parentheses may contain spaces. Split after it, where field
         // number 3 begins.
         let behind = stat.rsplit_once(')').map_or("", |(_, behind)| behind);
-        let time = |field: usize| {
-            let ticks: u64 = behind
-                .split_whitespace()
-                .nth(field - 3)
-                .and_then(|ticks| ticks.parse().ok())
-                .unwrap_or(0);
-            Duration::from_micros(ticks.saturating_mul(1_000_000 / tick))
+        let number = |field: usize| -> u64 {
+            let word = behind.split_whitespace().nth(field - 3);
+            word.and_then(|word| word.parse().ok()).unwrap_or(0)
         };
+        let time = |field| Duration::from_micros(number(field).saturating_mul(1_000_000 / tick));
         Self {
             resident_bytes: resident_pages * page,
+            virtual_bytes: number(23),
+            minor_faults: number(10),
+            major_faults: number(12),
             user: time(14),
             system: time(15),
         }

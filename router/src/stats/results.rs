@@ -36,7 +36,7 @@ impl Figures {
     pub(crate) fn read(shared: &Shared) -> Self {
         let registry = &shared.registry;
         let commands = Op::ALL.map(|op| (op.name(), registry.sum(|worker| worker.requests.get(op))));
-        let replies = Kind::ALL.map(|kind| (kind.name(), registry.sum(|worker| worker.replies.get(kind))));
+        let replies = Kind::ALL.map(|kind| (kind.name(), registry.sum(|worker| worker.results(kind))));
         let failovers = [("all", registry.sum(|worker| worker.failovers.get()))];
         let lists: [&[_]; 5] = [
             &commands,
@@ -83,7 +83,7 @@ fn failed(registry: &Registry) -> [(&'static str, u64); 7] {
     // Some requests fail before they have a server.
     let count = |error| {
         registry
-            .failures_at_servers(|server| server.errors.get(error))
+            .failures_at_servers(|server| server.failed_keys(error))
             .max(registry.sum(|worker| worker.failures.get(error)))
     };
     let counts = UpstreamError::ALL.map(|error| (result_of(error), count(error)));

@@ -5,6 +5,7 @@ mod closing;
 pub(crate) mod connection;
 mod greet;
 mod idle;
+mod key_counts;
 mod late;
 mod open;
 pub(crate) mod queue;

@@ -190,10 +190,7 @@ impl ServerConnection {
                 if entry.tag.op.is_get() {
                     self.second_tries.answered(entry.tag.keys);
                     self.window.learn(body.len(), entry.tag.keys.into());
-                    if entry.tag.keys > 1 && matches!(kind, Kind::Hit | Kind::Miss) {
-                        self.counters
-                            .count_keys(usize::from(entry.tag.keys), self.flight.found());
-                    }
+                    self.count_reply(&entry.tag, *kind, body);
                 }
                 let micros = entry.tag.latency_us(entry.sent_at, now);
                 self.round_trip_us = Some(micros);
@@ -220,7 +217,7 @@ impl ServerConnection {
         self.window.learn(first.len_bytes, first.keys);
         (self.counters.large_keys).count_values(&input[..first.len_bytes], clock::micros());
         if !first.is_given_up {
-            self.counters.count_more_keys(first.keys, first.values.len());
+            self.count_part(&first.tag, first.keys, first.values.len());
         }
         Some(first)
     }

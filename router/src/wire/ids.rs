@@ -74,11 +74,14 @@ pub(crate) struct Attempt {
     /// How many milliseconds the router waits for the get's reply before it fails the get as late. 0 means no
     /// limit.
     pub patience_ms: u8,
+    /// Whether another server was asked for the key before, and has counted it.
+    pub is_repeat: bool,
 }
 
 impl Attempt {
     pub(crate) const NONE: Self = Self {
         pool: PoolId::NONE,
         patience_ms: 0,
+        is_repeat: false,
     };
 }

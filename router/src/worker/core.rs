@@ -249,6 +249,7 @@ impl Core {
             .map(|(id, upstream)| ((Arc::clone(&upstream.destination), upstream.lane), id))
             .collect();
         let is_young = *now < Micros(0).after(CLAIM_TTL);
+        worker.server_counters.borrow_mut().clear();
         let mut connect = |destination: &Arc<servers::server::Server>, lane: usize| {
             let id = *known.entry((Arc::clone(destination), lane)).or_insert_with(|| {
                 let counters = shared.registry.destination((*number, lane), destination);
@@ -271,6 +272,8 @@ impl Core {
             kept.insert(id.index());
             if let Some(upstream) = servers.get_mut(id) {
                 upstream.preconnect(*now);
+                let counters = Arc::clone(&upstream.counters);
+                (worker.server_counters.borrow_mut()).insert(Arc::clone(destination), counters);
             }
             id
         };

@@ -46,8 +46,11 @@ impl RequestSink for Core {
             return Err((UpstreamError::Removed, FailureReply::Miss));
         };
         let admitted = takes(upstream, request, &self.shared);
-        if admitted.is_err() && request.op.leaves_old(false) {
-            self.withhold(self.serving, server, Entries::All);
+        if admitted.is_err() {
+            upstream.count_unsent(request, self.calls.worker.attempt.get());
+            if request.op.leaves_old(false) {
+                self.withhold(self.serving, server, Entries::All);
+            }
         }
         admitted
     }
@@ -63,6 +66,7 @@ impl RequestSink for Core {
             return Err((UpstreamError::Removed, FailureReply::Miss));
         };
         if let Err(refusal) = takes(upstream, request, &self.shared) {
+            upstream.count_unsent(request, self.calls.worker.attempt.get());
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
@@ -72,8 +76,10 @@ impl RequestSink for Core {
             self.note_overload();
             return refusal;
         }
-        let attempt = self.calls.worker.attempt.get();
+        let mut attempt = self.calls.worker.attempt.get();
+        attempt.is_repeat |= request.is_repeat();
         if attempt.patience_ms > 0 && upstream.is_late(attempt, self.now) {
+            upstream.count_unsent(request, attempt);
             return Err((UpstreamError::Skipped, upstream.destination.get_errors));
         }
         if let Some(batch) = self.batch
@@ -657,7 +663,7 @@ impl Core {
             if gets == FailureReply::Error {
                 retrieval.fail_with_line(body);
             } else {
-                self.sessions.counters.masked_get_errors.add(1);
+                (self.sessions.counters.masked_get_errors).add(retrieval.misses_of(part) as u64);
             }
             retrieval.missed(part);
         }
@@ -710,6 +716,7 @@ impl Core {
             return;
         };
         let failures = std::mem::take(&mut upstream.failures);
+        (failures.iter()).for_each(|(asked, error, _)| upstream.count_failed(asked, error));
         let server = Arc::clone(&upstream.destination);
         let gets = server.get_errors;
         let mut failures = failures.iter();
@@ -748,13 +755,13 @@ impl Core {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
-        let (op, has_plain_keys) = (retrieval.op, retrieval.misses_of(part) > 0);
-        if has_plain_keys {
-            self.sessions.counters.failures.count(error);
+        let (op, plain_keys) = (retrieval.op, retrieval.misses_of(part) as u64);
+        if plain_keys > 0 {
+            self.sessions.counters.failures.add(error, plain_keys);
             if gets == FailureReply::Error {
                 retrieval.fail(error);
             } else {
-                self.sessions.counters.masked_get_errors.add(1);
+                self.sessions.counters.masked_get_errors.add(plain_keys);
             }
         }
         retrieval.missed(part);

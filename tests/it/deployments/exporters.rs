@@ -13,7 +13,8 @@ use crate::cli_and_metrics::EXPORTER_STATS;
 /// The names that mcrouter_exporter requires in `stats all`. It treats other missing counters as 0.
 const MCROUTER_STATS: &str = "version cmd_get_count cmd_set_count cmd_delete_count dev_null_requests duration_us \
     proxy_reqs_processing proxy_reqs_waiting config_failures config_last_attempt config_last_success num_servers_up \
-    num_servers_down num_servers_new num_servers_closed ps_rss request_sent request_error_count result_tko \
+    num_servers_down num_servers_new num_servers_closed ps_rss ps_vsize ps_user_time_sec ps_system_time_sec start_time num_clients \
+    asynclog_requests request_sent request_error_count result_tko \
     result_tko_count result_data_timeout_all_count";
 
 #[track_caller]
@@ -34,8 +35,11 @@ fn exporters_of_memcached_and_mcrouter_read_a_router() {
     client.set("k", "v");
     client.get("k");
     all_numbers(&client.stats(""), EXPORTER_STATS);
-    all_numbers(&client.stats("all"), MCROUTER_STATS);
-    let settings = client.stats("settings");
+    let (all, settings) = (client.stats("all"), client.stats("settings"));
+    all_numbers(&all, MCROUTER_STATS);
+    assert_eq!(client.stats("")["max_connections"], settings["maxconns"]);
+    let virtual_bytes = all["ps_vsize"].parse::<u64>().expect("a number");
+    assert!(virtual_bytes.abs_diff(cluster.router().memory("VmSize")) < virtual_bytes / 2);
     assert!(
         settings
             .get("maxconns")

@@ -35,7 +35,7 @@ pub(crate) async fn page() -> Response {
         let script = format!("{}{}", dashboard::SCRIPT, include_str!("page.js"));
         let style = format!("{}{}", dashboard::STYLE, include_str!("page.css"));
         let page = Page {
-            title: "router",
+            title: "Hearth router",
             style: &style,
             body: &body,
             script: &script,
@@ -148,6 +148,7 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
             let here: Vec<&ConnectionCounters> = here.into_iter().flat_map(|(_, counted)| counted).collect();
             let over =
                 |of: &dyn Fn(&ConnectionCounters) -> u64| here.iter().map(|counted| of(counted)).sum::<u64>();
+            let keys = ConnectionCounters::keys_of(&here);
             let latency = stats::totals(&here);
             let state = shared.registry.state(&server.name);
             let memory = recorder.memory(&server.name).filter(|_| !is_down(state));
@@ -158,10 +159,10 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
                 "lacks": lacks(&server.name, &limited),
                 "zone": view.pool.zones.get(index),
                 "share": share,
-                "requests": over(&|c| c.counters.by_key().0),
-                "hits": over(&|c| c.counters.by_key().1),
-                "misses": over(&|c| c.counters.by_key().2),
-                "errors": over(&|c| c.counters.errors.total()),
+                "requests": keys.requests,
+                "hits": keys.hits,
+                "misses": keys.misses,
+                "errors": over(&|c| c.counters.errors.total() + c.counters.more_errors.total()),
                 "inflight": over(&|c| c.counters.inflight()),
                 "memory_bytes": memory.map(|memory| memory.used_bytes),
                 "memory_limit_bytes": memory.map(|memory| memory.limit_bytes),

@@ -293,7 +293,7 @@ impl Recorder {
                 }
             }
             let subject = Subject::new(Group::Pool, &view.pool.name);
-            let point = rates(&subject, counted_at(&of_pool), stats::totals(&of_pool));
+            let point = rates(&subject, counted_at_pool(&of_pool), stats::totals(&of_pool));
             pools.push((subject, with_memory(point, &pool_memory)));
         }
         let subject = Subject::new(Group::All, "");
@@ -353,11 +353,22 @@ fn with_memory(point: Point, memory: &Point) -> Point {
 
 fn counted_at(counted: &[&ConnectionCounters]) -> Counted {
     let sum = |of: &dyn Fn(&ConnectionCounters) -> u64| counted.iter().map(|counted| of(counted)).sum();
+    let keys = ConnectionCounters::keys_of(counted);
     Counted {
-        requests: sum(&|c| c.counters.by_key().0),
-        hits: sum(&|c| c.counters.by_key().1),
-        misses: sum(&|c| c.counters.by_key().2),
-        errors: sum(&|c| c.counters.errors.total()),
+        requests: keys.requests,
+        hits: keys.hits,
+        misses: keys.misses,
+        errors: sum(&|c| c.counters.errors.total() + c.counters.more_errors.total()),
+    }
+}
+
+/// A pool has a hit if any of its servers returns the item.
+fn counted_at_pool(counted: &[&ConnectionCounters]) -> Counted {
+    let keys = ConnectionCounters::keys_of(counted);
+    Counted {
+        hits: keys.found,
+        misses: keys.asked.saturating_sub(keys.found),
+        ..counted_at(counted)
     }
 }
 

@@ -163,7 +163,7 @@ impl<'v> Checker<'v> {
             probed,
         );
         Ok(match self.live.transitions.get(&pool.name) {
-            Some((phase, moving)) => transition::blueprint(placed, ring, *phase, moving),
+            Some((phase, moving)) => transition::blueprint(placed, (ring, &pool.servers), *phase, moving),
             None => placed,
         })
     }

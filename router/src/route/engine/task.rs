@@ -23,15 +23,18 @@ use invalidation::gutter_keys::GutterKeys;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
+use servers::server::Server;
+use service::counter::Counter;
 
 use super::reloads::Reloads;
 use super::{Answer, Handle, Route};
 use crate::counters::closed::ClosedConnections;
 use crate::counters::hot_keys::HotKeys;
-use crate::counters::{Registry, WorkerCounters};
+use crate::counters::keys::KeyCounters;
+use crate::counters::{Registry, ServerCounters, WorkerCounters};
 use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
-use crate::wire::request::OwnedRequest;
+use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// The name of a pool, and its route if it still has one.
 type NamedRoute = (String, Option<Weak<dyn Route>>);
@@ -115,6 +118,8 @@ pub(crate) struct WorkerContext {
     /// Maximum number of in-flight requests to each shadow route, which receives copies of the traffic.
     pub shadow_requests_max: usize,
     pub counters: Arc<WorkerCounters>,
+    /// The counters of one of this worker's connections to each server of the configuration.
+    pub server_counters: RefCell<AHashMap<Arc<Server>, Arc<ServerCounters>>>,
 }
 
 /// A worker's queue of tasks that other threads have woken.
@@ -189,6 +194,21 @@ impl PartialOrd for Timer {
 }
 
 impl WorkerContext {
+    /// Counts a result of a client's get that only the route of its pool knows.
+    #[cold]
+    pub(crate) fn count_get(
+        &self,
+        request: &RequestRef<'_>,
+        server: &Server,
+        result: fn(&KeyCounters) -> &Counter,
+    ) {
+        if request.counts_as_get()
+            && let Some(counters) = self.server_counters.borrow().get(server)
+        {
+            result(&counters.keys).add(1);
+        }
+    }
+
     /// Creates a worker's context and registers its counters in `registry`. `flushes` is the process-wide
     /// flush count.
     pub(crate) fn new(

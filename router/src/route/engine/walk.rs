@@ -721,7 +721,7 @@ fn descend<'l, C: RequestSink>(
         let calls = sink.calls();
         let waits = calls.waits(base);
         if let Step::Attempt(_, terms) = step {
-            attempt.patience_ms = terms.patience_ms;
+            (attempt.patience_ms, attempt.is_repeat) = (terms.patience_ms, terms.is_repeat);
         }
         match step {
             Step::Forward(child) => at = At::new(child),
@@ -735,7 +735,10 @@ fn descend<'l, C: RequestSink>(
             }
             Step::Send(server) => {
                 let sent = if waits {
-                    sink.admits(server, request).and_then(|()| {
+                    sink.calls().worker.attempt.set(attempt);
+                    let admitted = sink.admits(server, request);
+                    sink.calls().worker.attempt.set(Attempt::NONE);
+                    admitted.and_then(|()| {
                         // Route handles wait for this request's reply, so the reply must not be suppressed,
                         // even if the client asked for that.
                         let call = sink.calls().suspend(base, request, (to, quiet), false);

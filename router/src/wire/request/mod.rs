@@ -431,6 +431,12 @@ impl<'a> KeyRequest<'a> {
     }
 }
 
+/// Whether a get with this reply is a client's. The routers read for themselves with [`ReplyFormat::MetaPeek`].
+#[inline]
+pub(crate) const fn is_clients_read(expect: ReplyFormat) -> bool {
+    matches!(expect, ReplyFormat::Retrieval | ReplyFormat::MetaGet)
+}
+
 /// Selects `get`, `gets`, `gat` or `gats` by whether the request wants the cas unique and whether it touches
 /// the item.
 pub(crate) const fn retrieval_op(with_cas: bool, touches: bool) -> Op {

@@ -24,6 +24,8 @@ pub(crate) struct OwnedRequest {
     pub routing_prefix: Bytes,
     /// Whether a get must not be answered with a value that the router has read earlier.
     pub needs_server: bool,
+    /// Whether a server was asked for the key of this get before, and has counted it.
+    pub is_repeat: bool,
 }
 
 impl OwnedRequest {
@@ -43,6 +45,7 @@ impl OwnedRequest {
             from: 0,
             routing_prefix: Bytes::new(),
             needs_server: false,
+            is_repeat: false,
         }
     }
 
@@ -79,6 +82,7 @@ impl OwnedRequest {
             from: 0,
             routing_prefix: Bytes::new(),
             needs_server: false,
+            is_repeat: false,
         }
     }
 
@@ -120,6 +124,7 @@ impl OwnedRequest {
             from: 0,
             routing_prefix: Bytes::new(),
             needs_server: false,
+            is_repeat: false,
         }
     }
 
@@ -134,8 +139,17 @@ impl OwnedRequest {
             from: self.from,
             routing_prefix: self.routing_prefix.clone(),
             needs_server: false,
+            is_repeat: self.is_repeat,
             hashed: self.hashed.clone(),
             ..Self::new(request)
+        }
+    }
+
+    /// The same get for a second time.
+    pub(crate) fn repeated(&self) -> Self {
+        Self {
+            is_repeat: true,
+            ..self.clone()
         }
     }
 

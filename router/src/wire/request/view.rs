@@ -120,6 +120,17 @@ impl<'a> RequestRef<'a> {
         self.op == Op::Cas || may_have && self.read(has_cas) == Some(true)
     }
 
+    /// See [`OwnedRequest::is_repeat`].
+    #[inline]
+    pub(crate) fn is_repeat(&self) -> bool {
+        matches!(self.body, Body::Owned(request) if request.is_repeat)
+    }
+
+    /// Whether this is a get of a client that no server has counted yet.
+    pub(crate) fn counts_as_get(&self) -> bool {
+        self.op.is_get() && super::is_clients_read(self.expect) && !self.is_repeat()
+    }
+
     /// See [`OwnedRequest::needs_server`].
     pub(crate) fn needs_server(&self) -> bool {
         matches!(self.body, Body::Owned(request) if request.needs_server)

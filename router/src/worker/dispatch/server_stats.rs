@@ -13,7 +13,7 @@ use servers::server::FailureReply;
 
 use super::merged_stats;
 use crate::counters::Registry;
-use crate::counters::of_servers::{Group, Question, ServerSums};
+use crate::counters::of_servers::{Group, Question, ServerSums, StoresBy};
 use crate::route::engine::task::TaskContext;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, Tried};
 use crate::shared::Shared;
@@ -22,8 +22,8 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// How long a client waits for the servers. Many agents give up after one second.
-const PATIENCE: Duration = Duration::from_millis(350);
+/// How long a client waits for the servers. memcached_exporter allows one second for three groups, one after the other.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// A `stats` command that is answered here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +75,7 @@ pub(super) struct ServerStats {
     servers: Vec<(String, Handle)>,
     /// The router's own statistics, which lack the servers' totals.
     own: Stats,
+    stores_by: StoresBy,
     registry: Arc<Registry>,
 }
 
@@ -87,16 +88,32 @@ impl ServerStats {
             Asked::Items | Asked::Slabs => Stats::new(),
         };
         let registry = Arc::clone(&shared.registry);
+        let has_copies = shared.config.load().pools.iter().any(|view| view.copies() > 1);
         Self {
             asked,
             servers,
             own,
+            stores_by: if has_copies {
+                StoresBy::Router
+            } else {
+                StoresBy::Servers
+            },
             registry,
         }
     }
 
     fn sums(&self) -> MappedMutexGuard<'_, ServerSums> {
         self.asked.sums(&self.registry)
+    }
+
+    /// The value of a statistic that must not fall.
+    fn counter(&self, name: &str) -> Option<u64> {
+        if name != "total_items" {
+            return self.sums().sum(name);
+        }
+        let mut of_servers = self.registry.of_servers.lock();
+        let of_clients = self.registry.sum(|worker| worker.replies.get(Kind::Stored));
+        Some(of_servers.total_items(self.stores_by, of_clients))
     }
 
     /// The replies that come in time, in the order of the servers.
@@ -156,7 +173,7 @@ impl Route for ServerStats {
             let replies =
                 replies.map(|(reply, (address, _))| reply.unwrap_or_else(|| self.stand_in(address)));
             let replies = Vec::from_iter(replies);
-            let counter = |name: &str| self.sums().sum(name);
+            let counter = |name: &str| self.counter(name);
             let general = || merged_stats::general(self.own.clone(), &replies, counter);
             let list = match self.asked {
                 Asked::Items | Asked::Slabs => return merged_stats::merged(replies, counter),
@@ -200,3 +217,6 @@ impl Route for Counted {
         None
     }
 }
+
+// memcached_exporter's three commands must leave a fifth of its second for the network.
+const _: () = assert!(3 * PATIENCE.as_millis() <= 800);

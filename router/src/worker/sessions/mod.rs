@@ -497,10 +497,8 @@ impl Sessions {
         {
             return false;
         }
-        self.counters.get_hits.add(values.len() as u64);
-        self.counters
-            .get_misses
-            .add(retrieval.misses() - values.len() as u64);
+        let hits = values.len() as u64;
+        (self.counters).count_keys(retrieval.op, hits, retrieval.misses() - hits);
         self.tally.is_line_whole = retrieval.misses() == values.len() as u64;
         self.count_kept(client_id, body.len());
         self.answer(whom, body.len(), Got::Values(body), |out| {
@@ -562,8 +560,7 @@ impl Sessions {
         if retrieval.failed() {
             self.counters.replies.count(Kind::ServerError);
         } else {
-            self.counters.get_hits.add(retrieval.hits as u64);
-            self.counters.get_misses.add(retrieval.misses());
+            (self.counters).count_keys(retrieval.op, retrieval.hits as u64, retrieval.misses());
         }
         let whom = (retrieval.client, retrieval.seq);
         self.answer(whom, retrieval.len_bytes(), Got::Gathered(&retrieval), |out| {

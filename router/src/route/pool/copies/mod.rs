@@ -174,7 +174,15 @@ impl CopiesRoute {
     async fn read_or_create(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let route: Handle = Rc::<Self>::clone(&self);
         match cx.ask(&route, &request.without_creating()).await {
-            miss if miss.is_miss() => self.writes.write(&request, &cx).await,
+            miss if miss.is_miss() => {
+                let reply = self.writes.write(&Rc::new(request.repeated()), &cx).await;
+                if reply.is_hit() {
+                    let request = RequestRef::from(&request);
+                    let leader = &self.owners.leader(&request).server;
+                    cx.worker().count_get(&request, leader, |keys| &keys.later_hits);
+                }
+                reply
+            }
             reply => reply,
         }
     }

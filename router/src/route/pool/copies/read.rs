@@ -264,7 +264,15 @@ impl Reads {
             return self.next(owners, search, cx);
         }
         cx.memo = search.memo();
-        Step::Attempt(&first.handle, Attempt { pool, patience_ms })
+        let is_repeat = false;
+        Step::Attempt(
+            &first.handle,
+            Attempt {
+                pool,
+                patience_ms,
+                is_repeat,
+            },
+        )
     }
 
     fn after<'r>(
@@ -300,6 +308,12 @@ impl Reads {
                 let patience = Duration::from_millis(self.patience_ms(now).into());
                 if search.was_overtaken && self.overtaken_at.get().after(patience) <= now {
                     self.grow_patience(now);
+                }
+                if cx.tried > 1
+                    && reply.is_hit()
+                    && let Some(last) = owners.members.get(usize::from(search.last))
+                {
+                    (cx.worker).count_get(cx.request, &last.server, |keys| &keys.later_hits);
                 }
                 let first = owners.members.get(usize::from(search.first));
                 if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
@@ -355,11 +369,11 @@ impl Reads {
             search.passed += 1;
             if member.may_read(key) {
                 cx.memo = search.asking(member);
-                let (pool, patience_ms) = (PoolId::NONE, self.patience_ms(cx.worker.now.get()));
+                let patience_ms = self.patience_ms(cx.worker.now.get());
                 let is_last = search.was_overtaken && !waiting.any(|other| other.may_read(key));
                 return match search.is_patient || is_last || Start::of(cx.request) == Start::Leader {
-                    true => Step::Try(&member.handle),
-                    false => Step::Attempt(&member.handle, Attempt { pool, patience_ms }),
+                    true => ask(member, 0, cx),
+                    false => ask(member, patience_ms, cx),
                 };
             }
         }
@@ -375,7 +389,7 @@ impl Reads {
             {
                 Some(first) => {
                     cx.memo = search.asking(first);
-                    Step::Try(&first.handle)
+                    ask(first, 0, cx)
                 }
                 None => self.next(owners, search, cx),
             };
@@ -384,7 +398,7 @@ impl Reads {
             && let Some(slow) = take_back(owners, cx.request)
         {
             cx.memo = search.asking(slow);
-            return Step::Try(&slow.handle);
+            return ask(slow, 0, cx);
         }
         match cx.last {
             _ if search.has_missed => Step::Reply(cx.request.nothing()),
@@ -454,6 +468,19 @@ impl Reads {
             .copied()
             .unwrap_or(usual)
     }
+}
+
+/// The step that asks a further owner, and comes back with any reply. A patience of 0 means no limit.
+fn ask<'r>(member: &'r Member, patience_ms: u8, cx: &RouteContext<'_>) -> Step<'r> {
+    let (pool, is_repeat) = (PoolId::NONE, cx.last.is_some());
+    Step::Attempt(
+        &member.handle,
+        Attempt {
+            pool,
+            patience_ms,
+            is_repeat,
+        },
+    )
 }
 
 /// Whether the reply is a hit that a repair could copy. A repair cannot copy a stale item, and would only keep its

@@ -291,6 +291,10 @@ impl<'m> Write<'m, '_> {
             }
             reply @ Reply::Encoded { .. } => (self.survey.held.is_absent() && !request.op.is_get(), reply),
         };
+        if reply.is_miss() {
+            // No server gets this `gat`.
+            (self.cx.worker()).count_get(&request.into(), &leader.server, |keys| &keys.misses);
+        }
         if is_invalidation(request) || says_missing && !is_certain {
             self.clear().await;
         }

@@ -31,6 +31,7 @@ use std::time::{Duration, Instant};
 use cluster::transition::{FENCE_MAX, Phase};
 use invalidation::{MARKER_SUFFIX, ServerBacklog};
 use servers::clock;
+use servers::server::Server;
 
 use super::hash::ring::KeyRing;
 use super::held::Held;
@@ -57,10 +58,11 @@ const POLL: Duration = Duration::from_millis(1);
 /// Builds the route to a pool whose servers are changing. `new` is the route that uses the ring `after`.
 pub(crate) fn blueprint(
     new: Blueprint,
-    after: Arc<KeyRing>,
+    (after, new_servers): (Arc<KeyRing>, &[Arc<Server>]),
     phase: Phase,
     moving: &Arc<Moving>,
 ) -> Blueprint {
+    let new_servers = Arc::<[_]>::from(new_servers);
     let moving = Arc::clone(moving);
     let servers = moving.servers.iter();
     let old: Vec<Blueprint> = servers
@@ -85,6 +87,7 @@ pub(crate) fn blueprint(
                 moving: Arc::clone(&moving),
             }),
             new,
+            new_servers: Arc::clone(&new_servers),
             after: Arc::clone(&after),
             moving: Arc::clone(&moving),
         });
@@ -103,6 +106,7 @@ struct TransitionRoute {
     /// Whether pending deletes can outlive this process.
     saves: bool,
     new: Handle,
+    new_servers: Arc<[Arc<Server>]>,
     copier: Rc<Copier>,
     after: Arc<KeyRing>,
     moving: Arc<Moving>,
@@ -339,7 +343,16 @@ impl Route for TransitionRoute {
         };
         match (request.op, tried.last) {
             _ if self.phase == Phase::Fence => Box::pin(self.wait(old, request, cx)),
-            (_, Some(first)) => Box::pin(self.read(old, first, request, cx)),
+            (_, Some(first)) => Box::pin(async move {
+                let again = Rc::new(request.repeated());
+                let reply = Rc::clone(&self).read(old, first, again, cx.clone()).await;
+                // The old owner may be leaving the pool, so the hit is noted at the new one.
+                let new = self.new.chosen(&request.hashed).unwrap_or(0);
+                if let Some(new) = self.new_servers.get(new).filter(|_| reply.is_hit()) {
+                    (cx.worker()).count_get(&(&request).into(), new, |keys| &keys.later_hits);
+                }
+                reply
+            }),
             (Op::Add | Op::Cas, _) if self.phase == Phase::Pull && request.key.ends_with(MARKER_SUFFIX) => {
                 Box::pin(self.store_marker(old, request, cx))
             }
