@@ -6,16 +6,15 @@ use protocol::Response;
 use super::PendingRequest;
 use super::connection::ServerConnection;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{Attempt, ReplyTo};
+use crate::wire::ids::Attempt;
 use crate::wire::reply::Kind;
 use crate::wire::request::{RequestRef, is_clients_read};
 
 impl PendingRequest {
-    /// Whether this get is a client's, and this server is the first to be asked. A superseded get has counted as
-    /// unanswered.
+    /// Whether this get is a client's, and this server is the first to be asked.
     #[inline]
     fn is_first(&self) -> bool {
-        is_clients_read(self.expect) && !self.attempt.is_repeat && !matches!(self.to, ReplyTo::Superseded)
+        is_clients_read(self.expect) && !self.attempt.is_repeat()
     }
 }
 
@@ -76,7 +75,7 @@ impl ServerConnection {
     /// Counts a request that the connection has not taken.
     #[cold]
     pub(crate) fn count_unsent(&self, request: &RequestRef<'_>, attempt: Attempt) {
-        if request.counts_as_get() && !attempt.is_repeat {
+        if request.counts_as_get() && !attempt.is_repeat() {
             self.counters.keys.unanswered.add(1);
         }
     }

@@ -32,11 +32,11 @@ impl Attempt {
     /// Returns the time at which a get that was queued at `sent_at` becomes overdue, or `None` if it has no
     /// time limit.
     pub(super) fn late_at(self, sent_at: Micros) -> Option<Micros> {
-        (self.patience_ms > 0).then(|| sent_at.after(self.patience()))
+        (self.patience_ms() > 0).then(|| sent_at.after(self.patience()))
     }
 
     fn patience(self) -> Duration {
-        Duration::from_millis(self.patience_ms.into())
+        Duration::from_millis(self.patience_ms().into())
     }
 }
 
@@ -83,9 +83,9 @@ impl ServerConnection {
                     if self.second_tries.take(entry.tag.keys, now) {
                         self.failures.push(entry.tag, note, UpstreamError::Overtaken);
                         entry.tag.to = ReplyTo::Superseded;
-                        (entry.tag.attempt, entry.tag.watcher) = (Attempt::NONE, Watcher::NONE);
+                        (entry.tag.attempt, entry.tag.watcher) = (Attempt::REPEAT, Watcher::NONE);
                     }
-                    entry.tag.attempt.patience_ms = 0;
+                    entry.tag.attempt = entry.tag.attempt.without_limit();
                 }
                 late => {
                     self.next_attempt_late = self.next_attempt_late.into_iter().chain(late).min();

@@ -56,7 +56,7 @@ impl ServerConnection {
         let note_at = self.flight.note().len() - self.flight.noted();
         let note = self.flight.note().split_off(note_at).into();
         // The get has chosen this server although it is busy.
-        asked.attempt.patience_ms = 0;
+        asked.attempt = asked.attempt.without_limit();
         if !self.has_waiting() {
             if self.backlog.grew.after(CALM) <= now {
                 self.window.widen();

@@ -71,17 +71,41 @@ pub(crate) struct Attempt {
     /// The pool whose route looks for missed keys on other replicas. `NONE` if a suspended request waits for
     /// the reply instead.
     pub pool: PoolId,
-    /// How many milliseconds the router waits for the get's reply before it fails the get as late. 0 means no
-    /// limit.
-    pub patience_ms: u8,
-    /// Whether another server was asked for the key before, and has counted it.
-    pub is_repeat: bool,
+    /// [`Self::patience_ms`], which is even, plus 1 for [`Self::is_repeat`]. A third byte would make each get 2 % dearer.
+    terms: u8,
 }
 
 impl Attempt {
-    pub(crate) const NONE: Self = Self {
-        pool: PoolId::NONE,
-        patience_ms: 0,
-        is_repeat: false,
-    };
+    pub(crate) const NONE: Self = Self::new(PoolId::NONE, 0);
+    pub(crate) const REPEAT: Self = Self::NONE.repeated();
+
+    #[inline]
+    pub(crate) const fn new(pool: PoolId, patience_ms: u8) -> Self {
+        let terms = patience_ms & !1;
+        Self { pool, terms }
+    }
+
+    #[inline]
+    pub(crate) const fn repeated(self) -> Self {
+        let terms = self.terms | 1;
+        Self { terms, ..self }
+    }
+
+    pub(crate) const fn without_limit(self) -> Self {
+        let terms = self.terms & 1;
+        Self { terms, ..self }
+    }
+
+    /// How many milliseconds the router waits for the get's reply before it fails the get as late. 0 means no
+    /// limit.
+    #[inline]
+    pub(crate) const fn patience_ms(self) -> u8 {
+        self.terms & !1
+    }
+
+    /// Whether a server has counted the key of this get already.
+    #[inline]
+    pub(crate) const fn is_repeat(self) -> bool {
+        self.terms & 1 != 0
+    }
 }

@@ -77,8 +77,10 @@ impl RequestSink for Core {
             return refusal;
         }
         let mut attempt = self.calls.worker.attempt.get();
-        attempt.is_repeat |= request.is_repeat();
-        if attempt.patience_ms > 0 && upstream.is_late(attempt, self.now) {
+        if request.is_repeat() {
+            attempt = attempt.repeated();
+        }
+        if attempt.patience_ms() > 0 && upstream.is_late(attempt, self.now) {
             upstream.count_unsent(request, attempt);
             return Err((UpstreamError::Skipped, upstream.destination.get_errors));
         }

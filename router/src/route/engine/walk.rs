@@ -721,7 +721,8 @@ fn descend<'l, C: RequestSink>(
         let calls = sink.calls();
         let waits = calls.waits(base);
         if let Step::Attempt(_, terms) = step {
-            (attempt.patience_ms, attempt.is_repeat) = (terms.patience_ms, terms.is_repeat);
+            attempt = terms;
+            attempt.pool = PoolId::NONE;
         }
         match step {
             Step::Forward(child) => at = At::new(child),

@@ -264,15 +264,7 @@ impl Reads {
             return self.next(owners, search, cx);
         }
         cx.memo = search.memo();
-        let is_repeat = false;
-        Step::Attempt(
-            &first.handle,
-            Attempt {
-                pool,
-                patience_ms,
-                is_repeat,
-            },
-        )
+        Step::Attempt(&first.handle, Attempt::new(pool, patience_ms))
     }
 
     fn after<'r>(
@@ -472,15 +464,8 @@ impl Reads {
 
 /// The step that asks a further owner, and comes back with any reply. A patience of 0 means no limit.
 fn ask<'r>(member: &'r Member, patience_ms: u8, cx: &RouteContext<'_>) -> Step<'r> {
-    let (pool, is_repeat) = (PoolId::NONE, cx.last.is_some());
-    Step::Attempt(
-        &member.handle,
-        Attempt {
-            pool,
-            patience_ms,
-            is_repeat,
-        },
-    )
+    let attempt = Attempt::new(PoolId::NONE, patience_ms);
+    Step::Attempt(&member.handle, cx.last.map_or(attempt, |_| attempt.repeated()))
 }
 
 /// Whether the reply is a hit that a repair could copy. A repair cannot copy a stale item, and would only keep its
