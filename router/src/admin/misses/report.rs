@@ -10,6 +10,10 @@ use miss_reason::{ByReason, Reason};
 use serde_json::json;
 use service::history::{History, MarkId};
 
+/// The hit rate is not back to normal after an event if another one lowers it this many seconds later. An outage ends
+/// like that when its server comes back empty.
+const HANDOVER_SECONDS: u64 = 10;
+
 const WINDOW: Duration = Duration::from_secs(60);
 /// Two routers notice the same event within this many seconds. An idle router asks its servers every ten.
 const SAME_EVENT_SECONDS: u64 = 15;
@@ -166,7 +170,26 @@ fn put_into_words(report: &mut Misses) {
         &report.causes_per_second,
         report.gets_per_second,
     );
-    for price in report.events.iter_mut().filter_map(|event| event.price.as_mut()) {
+    // The times in which events have lowered the hit rate.
+    let falls = report.events.iter().filter_map(|event| {
+        let price = event.price.as_ref().filter(|price| price.hits_lost > 0)?;
+        Some(
+            event.at
+                ..event
+                    .at
+                    .saturating_add(price.normal_after_seconds.unwrap_or(u64::MAX)),
+        )
+    });
+    let falls = Vec::from_iter(falls);
+    for (at, price) in report
+        .events
+        .iter_mut()
+        .filter_map(|event| Some((event.at, event.price.as_mut()?)))
+    {
+        let is_still_low = |seconds: u64| {
+            let after = at.saturating_add(seconds).saturating_add(HANDOVER_SECONDS);
+            falls.iter().any(|fall| fall.contains(&after))
+        };
         let lost = match price.hits_lost {
             0 => "no hits lost".to_owned(),
             1 => "about 1 hit lost".to_owned(),
@@ -176,6 +199,7 @@ fn put_into_words(report: &mut Misses) {
             (_, None) => format!("{lost} so far"),
             (0, _) => lost,
             (_, Some(0)) => format!("{lost}, too few to lower the hit rate"),
+            (_, Some(seconds)) if is_still_low(seconds) => format!("{lost} in {}", lasting(seconds)),
             (_, Some(seconds)) => format!("{lost}, back to normal after {}", lasting(seconds)),
         };
     }
@@ -239,6 +263,18 @@ mod tests {
             "b restarted empty: about 1,230,000 hits lost so far",
         ];
         assert_eq!(Vec::from_iter(texts), expected);
+    }
+
+    #[test]
+    fn the_hit_rate_is_not_back_while_the_next_event_lowers_it() {
+        let events = json!([
+            {"at": 100, "text": "b is away", "price": {"hits_lost": 900, "normal_after_seconds": 63}},
+            {"at": 165, "text": "b restarted", "price": {"kind": "restart", "hits_lost": 500}},
+        ]);
+        let mut sum: Misses = from_value(json!({"events": events})).unwrap();
+        add(&mut sum, Misses::default());
+        let text = &sum.events[0].price.as_ref().unwrap().text;
+        assert!(text.starts_with("about 900 hits lost in "), "{text}");
     }
 
     #[test]
