@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use cluster::transition::Phase;
 use host::Rule;
-use host::simulation::Link;
+use host::simulation::{Dice, Link, elapsed};
 use tokio::time::sleep;
 
-use super::plan::{Cluster, Extra};
-use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
+use super::operator::Operator;
+use super::plan::{Cluster, Extra, Plan, Process, Way};
+use super::script::{SECOND, cluster, in_cluster, in_cluster_without, in_edited_cluster, set_links};
 use super::talk::Talk;
 
 #[test]
@@ -51,6 +53,46 @@ fn requests_that_wait_for_each_other_get_an_error_at_the_deadline() {
         stuck.iter().any(|line| line.starts_with("SERVER_ERROR")),
         "{stuck:?}"
     );
+}
+
+#[test]
+fn no_get_finds_an_item_that_a_write_has_missed_at_the_gutter_during_a_change() {
+    let found = |without: Option<&str>| {
+        let with_gutter = Cluster {
+            extra: Extra::Failover,
+            servers: 4,
+            ..cluster(1, 1)
+        };
+        in_edited_cluster(without.map(str::to_owned), (with_gutter, |_| {}), async |world| {
+            let mut talk = Talk::with(&world, 0).await;
+            let sets = String::from_iter((0..40).map(|key| format!("set moved:{key} 0 0 1~x~")));
+            talk.ask(&sets, 40).await;
+            // The items stay at the slow server that leaves, and one of their new servers fails.
+            set_links(&world, 0, Link::Slow(Duration::from_millis(100)));
+            let plan = Plan {
+                events: Vec::new(),
+                cluster: world.cluster,
+                ..Plan::draw(0)
+            };
+            let operator = Operator::new(&world, &plan);
+            let change = operator.request(0, world.list(Some(0)), Way::File, Duration::ZERO, Dice(0));
+            let writes = async {
+                while world.running(0).unwrap().shared.change.progress.borrow().phase != Phase::Pull {
+                    assert!(elapsed() < 60 * SECOND, "the change must begin");
+                    sleep(Duration::from_millis(1)).await;
+                }
+                world.machine(Process::Server(1)).kill();
+                sleep(Duration::from_millis(10)).await;
+                let requests = (0..40).map(|key| format!("prepend moved:{key} 0 0 1~y~get moved:{key}~"));
+                talk.ask(&String::from_iter(requests), 80).await.0
+            };
+            let (lines, ()) = tokio::join!(biased; writes, change);
+            let is_wrong = |pair: &&[String]| pair[0] == "NOT_STORED" && pair[1].starts_with("VALUE");
+            lines.windows(2).filter(is_wrong).count()
+        })
+    };
+    assert_eq!(found(None), 0);
+    assert!(found(Some("FailoverTrustsOnlySets")) > 0);
 }
 
 #[test]

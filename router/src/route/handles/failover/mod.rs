@@ -348,7 +348,7 @@ impl FailoverRoute {
                 let renamed = !Rc::ptr_eq(&asked, &request);
                 break Some((child, if renamed { reply.naming(&request) } else { reply }));
             }
-            match writes::will_forget(request.op, &reply, self.fans_out[child]) {
+            match writes::will_forget(request.op, &reply) {
                 true => forgetting.push(child),
                 false => behind.push(child),
             }

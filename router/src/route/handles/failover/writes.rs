@@ -41,11 +41,10 @@ const NOT_CLEARED: Reply = Reply::Failed {
 
 /// Whether the failure `reply` of a write has already queued a pending delete of the key for that child.
 ///
-/// A pending delete covers only the server that has failed. If the child `fans_out`, its other servers may have refused
-/// a write with a condition, and kept their item.
-pub(super) fn will_forget(op: Op, reply: &Reply, fans_out: bool) -> bool {
-    (!fans_out || matches!(op, Op::Set | Op::Delete))
-        && matches!(reply, Reply::Failed { error, .. } if error.leaves_pending() && op.leaves_old(error.may_have_been_done()))
+/// Only a `set` and a delete are sure to have. Another write may have failed in a read before it, as during a change of
+/// servers, or other servers of the child may have refused it and kept their item.
+pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
+    op.ignores_item() && reply.is_pending() || host::without("FailoverTrustsOnlySets") && op.leaves_old(false)
 }
 
 impl FailoverRoute {
@@ -385,6 +384,9 @@ mod tests {
             ("ma k N0~", "HD~", true),
             ("add k 0 0 1~x~", "NOT_STORED~", false),
             ("incr k 1~", "NOT_FOUND~", true),
+            ("prepend k 0 0 1~x~", "NOT_STORED~", true),
+            ("append k 0 0 1~x~", "STORED~", true),
+            ("replace k 0 0 1~x~", "NOT_STORED~", true),
         ] {
             let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
             let delete = if deletes { "a: down\n" } else { "" };
