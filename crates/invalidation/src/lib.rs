@@ -27,6 +27,7 @@ mod exchange;
 
 mod ledger;
 
+mod client_writes;
 mod failover_mark;
 mod tasks;
 
@@ -58,6 +59,7 @@ pub use tasks::sweep::{Pace, SweepOrder, Swept};
 /// Items that only cross the crates of Hearth. They promise nothing.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::client_writes::{Doubt, Overwrite, has_room_for};
     pub use crate::failover_mark::FailoverMark;
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::turns::{is_turn, turn_of};

@@ -43,6 +43,12 @@ impl ClientQueues {
             .store(clock::micros().saturating_add(span), Relaxed);
     }
 
+    /// How many small requests of the router's own make a portion, if clients wait.
+    pub fn portion(&self) -> Option<usize> {
+        let window_bytes = self.window_bytes()?;
+        Some((window_bytes / CROWDED_PART as usize / REQUEST_BYTES).max(1))
+    }
+
     /// The clients' window, if they wait.
     fn window_bytes(&self) -> Option<usize> {
         (clock::micros() < self.until_micros.load(Relaxed)).then(|| self.window_bytes.load(Relaxed))

@@ -5,8 +5,10 @@
 //! or announced to other routers: that delete may be older than the write that the server missed now. Entries
 //! are completed oldest first. If there is no room for another key, a pending flush ([`EVERYTHING`]) replaces
 //! all entries.
+//!
+//! An entry becomes *void* if a write has replaced its item, or if a newer entry of its key stands for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ahash::RandomState;
@@ -15,6 +17,9 @@ use super::packed::Packed;
 
 /// The memory that an entry takes beside its key, with its place in the index. On disk it takes less.
 const ENTRY_BYTES: u64 = 64;
+
+/// The most repeated keys whose older entries wait to become void. Further ones are deleted twice.
+const REPEATED_MAX: usize = 4096;
 
 /// The empty key, which no item has. A pending delete of it means that the whole server must be flushed.
 pub(crate) const EVERYTHING: &[u8] = b"";
@@ -34,6 +39,8 @@ pub(crate) struct Backlog {
     /// at worst. A hash table would stall all requests when it grows.
     newest: BTreeMap<u64, u64>,
     hasher: RandomState,
+    /// The sequence numbers of entries whose key was already pending, each with that of the older entry.
+    repeated: VecDeque<(u64, u64)>,
     /// The sequence number of the pending flush.
     flush: Option<u64>,
     handed_out: u64,
@@ -74,6 +81,17 @@ impl Backlog {
         let fits = key.len() as u64 + ENTRY_BYTES <= room_bytes;
         let (key, sequence) = (if fits { key } else { EVERYTHING }, self.last + 1);
         self.restore(sequence, key, now_unix);
+        let is_same = |older: &u64| {
+            self.entries
+                .find(*older)
+                .is_some_and(|(_, pending)| pending == key)
+        };
+        if let Some(older) = newest
+            .filter(is_same)
+            .filter(|_| self.repeated.len() < REPEATED_MAX)
+        {
+            self.repeated.push_back((sequence, older));
+        }
         let to_save = Some(key.into());
         Added { sequence, to_save }
     }
@@ -92,6 +110,55 @@ impl Backlog {
 
     pub(crate) fn hand_out(&mut self, upto: u64) {
         self.handed_out = self.handed_out.max(upto);
+    }
+
+    /// Hands out the newest pending delete of `key` to a write that can [end](Self::end) it.
+    pub(crate) fn hand_out_key(&mut self, key: &[u8]) -> Option<u64> {
+        let sequence = *self.newest.get(&self.hasher.hash_one(key))?;
+        self.entries
+            .find(sequence)
+            .filter(|(_, pending)| *pending == key && key != EVERYTHING)?;
+        self.hand_out(sequence);
+        Some(sequence)
+    }
+
+    /// Makes a pending delete void, unless its key has got a newer one. Returns whether it did.
+    pub(crate) fn end(&mut self, sequence: u64) -> bool {
+        let Some((entry, key)) = self.entries.find(sequence) else {
+            return false;
+        };
+        let hash = self.hasher.hash_one(key);
+        let is_newest = self.newest.get(&hash) == Some(&sequence);
+        if is_newest {
+            entry.is_void = true;
+            self.newest.remove(&hash);
+        }
+        is_newest
+    }
+
+    pub(crate) fn has_repeated_keys(&self) -> bool {
+        !self.repeated.is_empty()
+    }
+
+    /// Lets the entries up to `upto` stand for the older ones of their keys. The first entry stays, because its removal
+    /// shows that some router reaches the server.
+    pub(crate) fn merge_repeated_keys(&mut self, upto: u64) {
+        while let Some((newer, older)) = self.repeated.pop_front_if(|(newer, _)| *newer <= upto) {
+            let is_saved = self
+                .entries
+                .find(newer)
+                .is_some_and(|(entry, _)| !entry.is_unsaved);
+            let may_go = is_saved && self.first() != Some(older);
+            if let Some((entry, _)) = self.entries.find(older).filter(|_| may_go) {
+                entry.is_void = true;
+            }
+        }
+    }
+
+    /// Extends `upto` over the void entries that follow it.
+    pub(crate) fn past_void(&self, upto: u64) -> u64 {
+        let next = (upto < self.last).then(|| self.iter().find(|(sequence, _)| *sequence > upto));
+        next.flatten().map_or(self.last, |(sequence, _)| sequence - 1)
     }
 
     /// Removes the pending deletes up to a sequence number, and returns how many were removed.
@@ -190,6 +257,37 @@ pub(crate) mod tests {
         assert!(backlog.has(b"a"));
         backlog.settle(2);
         assert!(backlog.is_empty() && !backlog.has(b"a") && backlog.bytes() == 0);
+    }
+
+    #[test]
+    fn a_write_ends_only_the_pending_delete_that_is_older_than_it() {
+        let mut backlog = Backlog::default();
+        let _ = ["a", "b", "c"].map(|key| add(&mut backlog, key));
+        let [a, b, c] = [b"a", b"b", b"c"].map(|key| backlog.hand_out_key(key).unwrap());
+        add(&mut backlog, "c");
+        assert!(backlog.end(b) && !backlog.end(c) && backlog.has(b"c") && !backlog.has(b"b"));
+        assert_eq!(backlog.past_void(0), 0);
+        assert!(backlog.end(a));
+        assert_eq!(backlog.past_void(0), b);
+        backlog.add(b"d", 1, 0);
+        assert!(
+            !backlog.end(4) && backlog.hand_out_key(b"c").is_none(),
+            "a flush stays"
+        );
+    }
+
+    #[test]
+    fn a_key_that_is_missed_again_and_again_is_deleted_once() {
+        let mut backlog = Backlog::default();
+        for key in ["first", "a", "a", "first", "a"] {
+            add(&mut backlog, key);
+            backlog.hand_out(backlog.last());
+        }
+        let mut left = |upto| {
+            backlog.merge_repeated_keys(upto);
+            Vec::from_iter(backlog.iter().map(|(sequence, _)| sequence))
+        };
+        assert_eq!([left(4), left(5)], [vec![1, 3, 4, 5], vec![1, 4, 5]]);
     }
 
     #[test]

@@ -12,6 +12,8 @@ pub(super) struct Entry {
     pub since_unix: u64,
     /// Whether the last attempt to save this pending delete to disk failed.
     pub is_unsaved: bool,
+    /// Whether it needs no delete any more. It keeps its place until those before it are removed.
+    pub is_void: bool,
     /// Where its key ends in the block's bytes.
     end: u32,
 }
@@ -46,6 +48,7 @@ impl Packed {
             sequence,
             since_unix,
             is_unsaved: false,
+            is_void: false,
             end: u32::try_from(block.bytes.len()).expect("keys are short"),
         });
         if block.entries.len() == BLOCK_KEYS {
@@ -82,12 +85,14 @@ impl Packed {
         Some((&mut entries[place], key))
     }
 
+    /// The entries that are not void.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &[u8])> {
-        let all = self.blocks.iter().flat_map(|block| {
-            let entries = block.entries.iter().enumerate();
-            entries.map(|(place, entry)| (entry.sequence, block.key(place)))
-        });
-        all.skip(self.removed)
+        let all =
+            (self.blocks.iter()).flat_map(|block| (0..block.entries.len()).map(move |place| (block, place)));
+        let left = all
+            .skip(self.removed)
+            .filter(|(block, place)| !block.entries[*place].is_void);
+        left.map(|(block, place)| (block.entries[place].sequence, block.key(place)))
     }
 
     pub(super) fn len(&self) -> usize {

@@ -2,8 +2,8 @@
 //! blocks the whole server. This module does no I/O.
 //!
 //! The announcement (notice) lists the oldest keys. Any router that reaches the server deletes them, and the
-//! next keys are listed. If that does not happen for [`STALLED_AFTER`], no router reaches the server, and the
-//! list grows.
+//! next keys are listed. If that does not happen for [`STALLED_AFTER`], and this router's own deletes fail,
+//! no router reaches the server, and the list grows. A server that is only slow is never blocked.
 //!
 //! When the list is full, the announcement blocks the whole server and so *covers* all pending deletes, also
 //! later ones. Writes then no longer wait for the other routers. It stays `whole` until every covered delete
@@ -62,6 +62,7 @@ pub(crate) struct Outgoing {
     /// also future ones.
     covers_since: Option<u64>,
     was_whole: bool,
+    is_long: bool,
 }
 
 impl Outgoing {
@@ -69,6 +70,15 @@ impl Outgoing {
     /// whole server.
     pub(crate) fn promise(&mut self, upto: u64) {
         self.promised = self.promised.max(upto);
+    }
+
+    pub(crate) const fn promised(&self) -> u64 {
+        self.promised
+    }
+
+    /// Whether the list of keys takes more than four fifths of its room.
+    pub(crate) const fn is_long(&self) -> bool {
+        self.is_long
     }
 
     /// Whether the announcement already blocks the whole server, so that a new pending delete needs no new
@@ -122,16 +132,19 @@ impl Outgoing {
             .back()
             .filter(|_| !self.was_whole && !self.covers_all());
         let kept = kept.map_or(0, |(_, upto)| *upto).max(first);
-        let (mut keys, mut upto, mut bytes, mut next) = (BTreeSet::new(), 0, 0, None);
+        let (mut keys, mut bytes, mut next) = (BTreeSet::new(), 0, None);
         for (sequence, key) in backlog.iter() {
-            bytes += Text::written_bytes(key);
-            if sequence > kept && (keys.len() >= keys_max || bytes > terms.room_bytes) {
-                next = Some(sequence);
-                break;
+            if !keys.contains(key) {
+                bytes += Text::written_bytes(key);
+                if sequence > kept && (keys.len() >= keys_max || bytes > terms.room_bytes) {
+                    next = Some(sequence);
+                    break;
+                }
+                keys.insert(Text(key.into()));
             }
-            keys.insert(Text(key.into()));
-            upto = sequence;
         }
+        let upto = next.map_or(backlog.last(), |next| next - 1);
+        self.is_long = 5 * keys.len() > 4 * KEYS_MAX || 5 * bytes > 4 * terms.room_bytes;
         backlog.hand_out(upto);
         self.promise(upto);
         if self
@@ -188,7 +201,7 @@ impl Outgoing {
             self.front = Some((first, terms.now));
         }
         let is_stalled = |(_, since): (u64, Instant)| since + STALLED_AFTER <= terms.now;
-        if !fits && self.front.is_some_and(is_stalled) {
+        if !fits && !terms.reaches && self.front.is_some_and(is_stalled) {
             self.covers_since.get_or_insert(terms.version);
         }
     }
@@ -285,6 +298,13 @@ mod tests {
         assert_eq!(router.at(60_200), (6, false));
         router.miss(1);
         assert!(router.outgoing.is_known(6, 5) && !router.outgoing.is_known(7, 5));
+    }
+
+    #[test]
+    fn a_server_that_answers_slowly_is_never_closed() {
+        let mut router = Router::with_keys(5000);
+        router.terms.reaches = true;
+        assert_eq!([0, 10, 60_000].map(|at| router.at(at)), [(1000, false); 3]);
     }
 
     #[test]

@@ -482,6 +482,7 @@ impl LedgerState {
         }
         let since_unix = clock::unix().as_secs();
         let room_bytes = self.limit_bytes.saturating_sub(self.bytes);
+        self.merge_repeated_keys(account);
         let was_empty = self.accounts[account].backlog.is_empty();
         if let Some(gaps) = &mut self.accounts[account].gaps {
             gaps.add(key);
@@ -511,6 +512,20 @@ impl LedgerState {
             }
         }
         sequence
+    }
+
+    /// Drops the older entries of repeated keys, if the other routers must obey the newer ones and no request relies on
+    /// the older ones alone.
+    fn merge_repeated_keys(&mut self, number: usize) {
+        let account = &mut self.accounts[number];
+        if account.backlog.has_repeated_keys() {
+            let needs = self.waiters.iter().flat_map(|waiter| &waiter.needs);
+            let needed = needs
+                .filter(|need| need.account == number)
+                .map(|need| need.sequence);
+            let promised = self.standing.as_ref().map(|_| account.outgoing.promised());
+            (account.backlog).merge_repeated_keys(needed.chain(promised).min().unwrap_or(u64::MAX));
+        }
     }
 
     /// Logs why a server loses all its items.
@@ -588,7 +603,8 @@ impl LedgerState {
     /// Removes this router's pending deletes and timed-out writes that `report` names. Returns how many were
     /// removed.
     pub(crate) fn remove(&mut self, number: usize, report: &Report) -> u64 {
-        let upto = report.upto.min(self.accounts[number].backlog.last());
+        let backlog = &mut self.accounts[number].backlog;
+        let upto = backlog.past_void(report.upto.min(backlog.last()));
         let keys = self.with_backlog(number, |account| account.backlog.settle(upto));
         if keys > 0 {
             self.save(Change::Settled {
