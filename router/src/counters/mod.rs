@@ -179,6 +179,10 @@ worker_counters! {
         "Gets of missing keys that were answered with the last known value (serve_stale)";
     late_stores "router_late_stores_dropped_total" []
         "Sets and adds that were dropped or stored only briefly, because their value may be from before a delete";
+    refused_checked "router_refused_writes_checked_total" []
+        "Keys that the router has checked for an old value, because it had refused a set or delete";
+    refused_deleted "router_refused_writes_deleted_total" []
+        "Keys that the router has deleted, because they did not have the value of a refused write";
     marker_failures "router_marker_failures_total" []
         "Times the marker of a key could not be read or changed. A late store of the key may then pass";
     coalesced "router_coalesced_gets_total" ["coalesced_gets"]

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 use rustix::net::{RecvFlags, SendFlags};
@@ -187,6 +187,23 @@ impl Socket {
             Poll::Pending => Ok(then),
             Poll::Ready(result) => result.map(|()| now),
         }
+    }
+
+    /// Whether the peer has closed its sending side, also if some of its bytes are still unread. This makes no system
+    /// call: the runtime has learned it together with those bytes.
+    pub(crate) fn has_peer_closed(&mut self, waker: &Waker) -> bool {
+        let cx = &mut Context::from_waker(waker);
+        #[cfg(test)]
+        if let Self::Simulated(stream) = self {
+            return tokio::io::AsyncRead::poll_read(Pin::new(stream), cx, &mut ReadBuf::new(&mut []))
+                .is_ready();
+        }
+        let ready = match (&*self, self.tcp()) {
+            (Self::Unix(stream), _) => std::pin::pin!(stream.ready(Interest::READABLE)).poll(cx),
+            (_, Some(stream)) => std::pin::pin!(stream.ready(Interest::READABLE)).poll(cx),
+            (_, None) => Poll::Pending,
+        };
+        matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
     /// Closes the socket and discards the data that is still in the kernel's send buffer.

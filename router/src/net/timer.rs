@@ -1,15 +1,22 @@
 //! Wakes workers at their deadlines from a separate thread. With its own timers, the runtime would read the
 //! clock three times per turn and scan them. That costs 200 instructions per request, for timers that rarely
 //! fire.
+//!
+//! The thread also notices when the whole process has stood still. A worker cannot tell that from having been idle.
 
 use std::io;
 use std::sync::Arc;
 use std::task::Waker;
 use std::thread::{Builder, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use servers::clock;
+
+/// The thread runs at least this often.
+const BEAT: Duration = Duration::from_millis(100);
+/// If it has not run for this long, the process has stood still.
+pub(crate) const STANDSTILL: Duration = Duration::from_millis(250);
 
 /// The thread that serves all workers' timers. It stops when this is dropped.
 pub(crate) struct TimerThread {
@@ -36,6 +43,9 @@ struct State {
     /// The earliest deadline, which the thread sleeps until.
     nearest: Option<Instant>,
     ended: bool,
+    /// When the thread last ran, and when it last did so after a standstill.
+    ran_at: Option<Instant>,
+    resumed_at: Option<Instant>,
 }
 
 struct Entry {
@@ -52,6 +62,13 @@ impl TimerThread {
         let timers = Arc::new(TimerState::default());
         #[cfg(test)]
         if host::simulation::is_running() {
+            let beating = Arc::clone(&timers);
+            host::spawn(async move {
+                while !beating.state.lock().ended {
+                    beating.state.lock().beat(clock::now());
+                    tokio::time::sleep(BEAT).await;
+                }
+            });
             return Ok(Self { timers, thread: None });
         }
         let works = Arc::clone(&timers);
@@ -62,6 +79,13 @@ impl TimerThread {
             timers,
             thread: Some(thread),
         })
+    }
+
+    /// Whether the process has stood still until a moment ago.
+    pub(crate) fn has_stood_still(&self) -> bool {
+        let (state, now) = (self.timers.state.lock(), clock::now());
+        state.ran_at.is_some_and(|at| at + STANDSTILL <= now)
+            || state.resumed_at.is_some_and(|at| now < at + BEAT)
     }
 
     /// A timer that wakes `waker`.
@@ -108,18 +132,24 @@ impl TimerState {
     fn run(&self) {
         let mut state = self.state.lock();
         while !state.ended {
-            match state.nearest {
-                None => self.changed.wait(&mut state),
-                Some(nearest) => {
-                    self.changed.wait_until(&mut state, nearest);
-                    state.ring(clock::now());
-                }
-            }
+            let now = clock::now();
+            state.beat(now);
+            state.ring(now);
+            let until = state
+                .nearest
+                .map_or(now + BEAT, |nearest| nearest.min(now + BEAT));
+            self.changed.wait_until(&mut state, until);
         }
     }
 }
 
 impl State {
+    fn beat(&mut self, now: Instant) {
+        if self.ran_at.replace(now).is_some_and(|at| at + STANDSTILL <= now) {
+            self.resumed_at = Some(now);
+        }
+    }
+
     /// Fires all timers that are due, and finds the next deadline.
     fn ring(&mut self, now: Instant) {
         for sleeper in &mut self.sleepers {

@@ -132,6 +132,18 @@ impl Client {
         true
     }
 
+    /// Sends a request, and returns the lines of its reply without judging them. Dropping the future hangs up.
+    pub(super) async fn lines(&mut self, request: &str, is_last: fn(&str) -> bool) -> Option<Vec<String>> {
+        let read = async |mut exchange: Exchange<'_>| {
+            let mut lines = vec![exchange.line().await?];
+            while !lines.last().is_some_and(|line| is_last(line)) {
+                lines.push(exchange.line().await?);
+            }
+            Ok(lines)
+        };
+        self.ask(request, read).await
+    }
+
     /// Connects if needed. As behind a load balancer, only a router that has started gets new clients.
     pub(super) async fn is_connected(&mut self) -> bool {
         let router = &self.world.routers[self.router];

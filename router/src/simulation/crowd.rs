@@ -136,6 +136,7 @@ impl Crowd {
             _ => self.set(number, ""),
         };
         let mut talk = self.connect(number).await;
+        talk.ask(&format!("get {PAGE}{number}~"), 1).await;
         let reply = talk.ask(&edit, 1).await.0;
         if !reply[0].contains("ERROR") {
             page.oldest.set(page.version.get());
@@ -170,6 +171,26 @@ impl Crowd {
             }
         }
         began..elapsed()
+    }
+
+    /// Describes a page whose last edit has not reached the cache, whatever its reply was.
+    pub(super) async fn old_page(&self) -> Option<String> {
+        let mut talk = self.connect(0).await;
+        for (number, page) in self
+            .pages
+            .iter()
+            .enumerate()
+            .filter(|(_, page)| page.version.get() > 0)
+        {
+            let reply = talk.ask(&format!("get {PAGE}{number}~"), 1).await.0;
+            let version = reply
+                .get(1)
+                .map(|value| value[..VERSION_DIGITS].parse::<u32>().unwrap());
+            if version.is_some_and(|version| version < page.version.get()) {
+                return Some(format!("{PAGE}{number} still has version {version:?}"));
+            }
+        }
+        None
     }
 
     pub(super) fn count(&self, is_meant: impl Fn(&Get) -> bool) -> f64 {

@@ -187,6 +187,10 @@ impl Faults {
                         .update(|has_lost| has_lost || folder == Folder::Empty);
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
                     let is_lost = folder != Folder::Same || is_unsynced || had_bad_disk;
+                    world.routers[router].stopped_at.set(Some(ended));
+                    if is_lost || end != End::Orderly {
+                        world.routers[router].killed_at.set(Some(ended));
+                    }
                     world
                         .has_lost_flags
                         .update(|has| has || is_lost && world.cluster.keeper().is_none());

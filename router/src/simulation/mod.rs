@@ -33,6 +33,7 @@ mod machines;
 mod operator;
 
 mod commands;
+mod editors;
 mod load;
 mod prefix;
 
@@ -50,6 +51,7 @@ mod script;
 
 mod busy;
 mod costs;
+mod dropped;
 mod holds;
 mod regressions;
 mod replies;

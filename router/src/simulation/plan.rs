@@ -17,6 +17,8 @@ pub(super) struct Plan {
     pub events: Vec<Event>,
     /// Whether further clients send [every command](super::commands). They double the cost of a run.
     pub has_commands: bool,
+    /// Whether further clients [ignore replies and hang up](super::editors).
+    pub has_editors: bool,
 }
 
 /// The kind of faults in a simulation run. The milder the faults, the stronger the guarantees that are
@@ -314,6 +316,7 @@ impl Plan {
             cluster,
             events,
             has_commands: true,
+            has_editors: true,
         }
     }
 }

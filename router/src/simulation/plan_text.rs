@@ -18,7 +18,8 @@ use crate::{OnPartition, SyncPolicy};
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed: {}, has_commands: {}", self.seed, self.has_commands)?;
+        write!(f, "seed: {}, has_commands: {}", self.seed, self.has_commands)?;
+        writeln!(f, "{}", if self.has_editors { ", has_editors" } else { "" })?;
         writeln!(f, "{:?}", self.cluster)?;
         self.events.iter().try_for_each(|event| {
             let (at, lasts, what) = (event.at, event.lasts, event.what);
@@ -36,6 +37,7 @@ impl FromStr for Plan {
             lines.flat_map(|line| line.split(|sign: char| !sign.is_alphanumeric() && !"._".contains(sign)));
         let words = &mut Words(words.filter(|word| !word.is_empty()).collect());
         let (seed, has_commands) = (words.after("seed")?, words.after("has_commands")?);
+        let has_editors = words.0.pop_front_if(|word| *word == "has_editors").is_some();
         let (cluster, mut events) = (words.after("Cluster")?, Vec::new());
         while !words.0.is_empty() {
             events.push(Event {
@@ -50,6 +52,7 @@ impl FromStr for Plan {
             cluster,
             events,
             has_commands,
+            has_editors,
         })
     }
 }

@@ -64,6 +64,7 @@ fn keeps_the_promises_with(
             cluster,
             events,
             has_commands: false,
+            has_editors: false,
         };
         let verdict = Runner::default().run(&plan);
         let is_unavoidable = |excuse: &Situation| match excuse {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use host::simulation::{Dice, DiskState};
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::capacity::Limit;
 use super::crowd::{Crowd, Get};
@@ -21,6 +22,8 @@ const BEFORE: Duration = Duration::from_secs(1);
 const SPIKE: Duration = Duration::from_secs(4);
 const RECOVERY_MAX: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(1);
+/// This long after the load has ended, no edited page is old.
+const CLEAN_UP_MAX: Duration = Duration::from_secs(2);
 /// In the spike, this share of the capacity reaches clients within twice the timeout, if they only read.
 const DELIVERED_MIN: f64 = 0.85;
 /// Clients that store after a miss get this part of that.
@@ -144,6 +147,10 @@ pub(super) async fn happen(
         let how =
             format!("clients got {share:.2} of the capacity, and servers sent {sent:.2} pages for each hit");
         world.fail(Broken::WastedWork, how);
+    }
+    sleep(CLEAN_UP_MAX).await;
+    if let Some(how) = crowd.old_page().await {
+        world.fail(Broken::OldValue, how);
     }
     if missed > 0.0 && !is_hindered {
         world.fail(

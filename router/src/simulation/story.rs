@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::client::{Client, Write};
 use super::commands::Commands;
 use super::cures;
+use super::editors::Editors;
 use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
@@ -30,6 +31,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(15);
 const REST_MAX: Duration = Duration::from_secs(30);
 /// Routers notice a restarted server within this time.
 const NOTICE_MAX: Duration = Duration::from_millis(2500);
+/// After the recovery, the old values of writes that were refused or abandoned are gone within this time.
+const CLEAN_UP_MAX: Duration = Duration::from_secs(3);
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
 /// How many clients store keys side by side, so that a seed spends little time on that.
 const STORERS: usize = 4;
@@ -88,6 +91,9 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         }
         let commands = (plan.has_commands && !unpromised.contains(&Broken::WrongReply))
             .then(|| Commands::begin(&world, Dice(dice.roll())));
+        let editors = plan
+            .has_editors
+            .then(|| Editors::begin(&world, Dice(dice.roll())));
         story.faults.back_up();
         let mut events = JoinSet::new();
         for event in &plan.events {
@@ -95,6 +101,13 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         }
         events.join_all().await;
         story.recover().await;
+        if let Some(editors) = editors {
+            editors.end().await;
+            eventually(&world, Broken::OldValue, CLEAN_UP_MAX, async || {
+                editors.old_value().await
+            })
+            .await;
+        }
         world.is_over.set(true);
         for probe in probes {
             longest_gap = longest_gap.max(probe.await.unwrap());

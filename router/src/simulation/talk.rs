@@ -16,6 +16,11 @@ impl Talk {
         Self(BufReader::new(connect(address.into()).await.unwrap()))
     }
 
+    /// Closes the sending side.
+    pub(super) async fn shut_down(&mut self) {
+        self.0.shutdown().await.unwrap();
+    }
+
     /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
     pub(super) async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
         let (began, mut lines) = (elapsed(), Vec::<String>::new());

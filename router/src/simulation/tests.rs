@@ -113,6 +113,7 @@ fn broken_only_without(rule: Rule, plan: &Plan) -> Option<Broken> {
 fn timed(rule: Rule, (seed, timing): (u64, u64)) -> Plan {
     Plan {
         has_commands: needs_commands(rule),
+        has_editors: false,
         ..Plan::of(seed).with_timing(timing)
     }
 }

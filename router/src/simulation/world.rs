@@ -54,6 +54,9 @@ pub(super) struct Router {
     pub process: RefCell<RouterProcess>,
     /// Until when the router could not answer, because it was paused or had no power.
     pub frozen_until: Cell<Duration>,
+    /// When its process last ended in any way, and when it last did so without keeping all that it knew.
+    pub stopped_at: Cell<Option<Duration>>,
+    pub killed_at: Cell<Option<Duration>>,
 }
 
 pub(super) struct Server {
@@ -113,6 +116,8 @@ impl World {
             file: RefCell::new(file.clone()),
             process: RefCell::default(),
             frozen_until: Cell::default(),
+            stopped_at: Cell::default(),
+            killed_at: Cell::default(),
         });
         let world = Rc::new(Self {
             cluster,

@@ -279,7 +279,7 @@ impl ServerConnection {
         self.unanswered_requests() > self.max_inflight / SILENT_PART
     }
 
-    pub(super) fn has_pending_deletes(&self) -> bool {
+    pub(crate) fn has_pending_deletes(&self) -> bool {
         self.account.is_behind.load(Ordering::Acquire)
     }
 

@@ -19,6 +19,8 @@ pub(crate) use connection::ServerConnection;
 pub(crate) use late::usual_delay;
 pub(crate) use receive::Received;
 
+use std::num::NonZeroU16;
+
 use client::Tag;
 use servers::clock::Micros;
 
@@ -41,6 +43,8 @@ pub(crate) struct PendingRequest {
     /// How long it has waited in the router before it was sent.
     pub waited_us: u32,
     pub load: window::Load,
+    /// Set if this write replaces an item that has a pending delete.
+    pub overwrite: Option<NonZeroU16>,
 }
 
 impl PendingRequest {
@@ -57,6 +61,7 @@ impl PendingRequest {
             keys: 1,
             waited_us: 0,
             load: window::Load::default(),
+            overwrite: None,
         }
     }
 

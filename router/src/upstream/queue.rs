@@ -89,6 +89,18 @@ impl<T> Queue<T> {
         ))
     }
 
+    /// All requests, those of each sender in their order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+        let lanes = self
+            .turns
+            .iter()
+            .flatten()
+            .filter_map(|sender| self.lanes.get(sender));
+        lanes
+            .flat_map(|lane| &lane.requests)
+            .map(|(_, waiting)| &waiting.request)
+    }
+
     pub(super) fn oldest(&self) -> Option<Micros> {
         let senders = self.turns.iter().flatten();
         senders.filter_map(|sender| Some(self.of(*sender)?.2)).min()

@@ -12,7 +12,7 @@ use super::backlog::Unsent;
 use super::connection::ServerConnection;
 use super::queue::{Class, Sender, Waiting};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, ReplyTo};
+use crate::wire::ids::{ClientId, PoolId, ReplyTo};
 use crate::wire::request::KeyRequest;
 
 /// A longer request keeps the buffer into which it was written.
@@ -22,6 +22,13 @@ const CLIENT_REQUESTS_MAX: usize = 4096;
 const CLIENT_MAX_BYTES: usize = 512 << 10;
 /// The queue is checked this often within its patience.
 const CHECKS: u32 = 16;
+/// A write to copies waits at the server in each of its round trips. If it lasts long, it must renew its turn, and other
+/// writes wait for it. Their requests would then take the place of most gets.
+const COPIES_QUEUEING_MAX: Duration = Duration::from_millis(32);
+/// A get of such a pool may wait at two servers in turn. It must fail well before its client gives up, or its store is
+/// not known to follow a shed get. It waits for this part of the timeout, unless that is very short.
+const COPIES_PATIENCE_PART: u32 = 3;
+const COPIES_PATIENCE_MIN: Duration = Duration::from_millis(250);
 /// The window opens fully if no request has had to wait for this long.
 const CALM: Duration = Duration::from_secs(10);
 /// A client that closes its side sooner after a request still waits for the reply.
@@ -57,6 +64,7 @@ impl ServerConnection {
         let note = self.flight.note().split_off(note_at).into();
         // The get has chosen this server although it is busy.
         asked.attempt = asked.attempt.without_limit();
+        self.backlog.has_copies |= asked.attempt.pool != PoolId::NONE;
         if !self.has_waiting() {
             if self.backlog.grew.after(CALM) <= now {
                 self.window.widen();
@@ -82,6 +90,40 @@ impl ServerConnection {
     pub(crate) fn is_for_turn(&self, start: usize) -> bool {
         let mut words = self.out[start..].splitn(2, |byte| *byte == b' ');
         words.nth(1).is_some_and(invalidation::internal::is_turn)
+    }
+
+    /// Whether a store would take the place of a get: the server answers, but not as many requests as it gets.
+    pub(crate) fn lacks_time(&self, now: Micros) -> bool {
+        let is_answering = now < self.progress_at.after(self.destination.server_timeout / 2);
+        // The queue of one thread may be empty for a moment, while those of the others are not.
+        let is_crowded = || {
+            invalidation::internal::client_queues(&self.account)
+                .portion()
+                .is_some()
+        };
+        let has_queue = self.has_waiting() || !self.flight.is_empty() && is_crowded();
+        has_queue && is_answering && !self.window.is_filled_by_replies()
+    }
+
+    pub(crate) fn has_waiting_of(&self, client: ClientId) -> bool {
+        self.backlog.queue.of(Some(client)).is_some()
+    }
+
+    /// Whether a write waits here, or was sent and has not timed out.
+    pub(crate) fn has_writes(&self) -> bool {
+        let waiting = self.backlog.queue.iter().map(|unsent| &unsent.asked);
+        self.awaits_replies() && self.flight.tags().chain(waiting).any(|asked| !asked.op.is_get())
+    }
+
+    /// The targets and keys of the unanswered writes that could bring back an old value.
+    pub(crate) fn late_writes(&mut self) -> Vec<(ReplyTo, Vec<u8>)> {
+        let mut writes = Vec::new();
+        let mut note = |asked: &PendingRequest, key: &[u8]| {
+            writes.extend(asked.op.may_land_late().then(|| (asked.to, key.to_vec())));
+        };
+        self.flight.for_each_awaited(|entry, key| note(&entry.tag, key));
+        (self.backlog.queue.iter()).for_each(|unsent| note(&unsent.asked, &unsent.note));
+        writes
     }
 
     /// Whether `client` must send no more for now.
@@ -159,6 +201,10 @@ impl ServerConnection {
     fn patience(&self, now: Micros) -> Duration {
         let timeout = self.destination.server_timeout;
         let longest = timeout.saturating_sub(self.window.allowed()).max(timeout / 2);
+        let longest = match self.backlog.has_copies {
+            true => longest.min(COPIES_PATIENCE_MIN.max(timeout / COPIES_PATIENCE_PART)),
+            false => longest,
+        };
         self.backlog.impatience.map_or(longest, |(patience, since)| {
             let passed = Duration::from_micros(now.0.saturating_sub(since.0));
             patience
@@ -196,7 +242,10 @@ impl ServerConnection {
         }
         let (patience, timeout) = (self.patience(now), self.destination.server_timeout);
         self.backlog.check_at = now.after(patience / CHECKS);
-        self.window.hurry(patience);
+        self.window.hurry(match self.backlog.has_copies {
+            true => COPIES_QUEUEING_MAX.min(patience / 2),
+            false => patience / 2,
+        });
         invalidation::internal::client_queues(&self.account)
             .note(self.window.limit_bytes() * self.peers, patience / 2);
         let expired = self.backlog.queue.expire(|waiting| match waiting.class {

@@ -13,6 +13,8 @@ use servers::internal::own_window::REQUEST_BYTES;
 
 /// The time of such a request alone shows how far away the server is. A larger one also takes time to be carried.
 const SMALL_BYTES: u32 = 32 << 10;
+/// With larger values, a server runs out of bandwidth before it runs out of time for requests.
+const BULKY_BYTES: usize = 24 * REQUEST_BYTES;
 /// The part of the timeout that a request may spend behind others at the server.
 const QUEUEING_PART: u64 = 8;
 /// The server counts as busy until this many requests in a row have not had to wait in the router.
@@ -79,6 +81,11 @@ impl Window {
     #[inline]
     pub(crate) const fn value_bytes(&self) -> usize {
         self.value_bytes
+    }
+
+    /// Whether the bytes of replies fill the window, and not the number of requests.
+    pub(super) const fn is_filled_by_replies(&self) -> bool {
+        self.value_bytes > BULKY_BYTES
     }
 
     #[inline]
@@ -200,10 +207,10 @@ impl Window {
         }
     }
 
-    /// Aims at shorter queues at the server while clients give up after `patience`.
-    pub(super) fn hurry(&mut self, patience: Duration) {
-        let patience_us = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
-        self.queueing_us = (self.timeout_us / QUEUEING_PART).min(patience_us / 2);
+    /// Aims at shorter queues at the server, in which a request spends at most `queueing`.
+    pub(super) fn hurry(&mut self, queueing: Duration) {
+        let queueing_us = u64::try_from(queueing.as_micros()).unwrap_or(u64::MAX);
+        self.queueing_us = (self.timeout_us / QUEUEING_PART).min(queueing_us);
     }
 
     /// How long a request that is sent now may take.

@@ -104,6 +104,7 @@ impl<T, N> Arena<T, N> {
         Some(value)
     }
 
+    #[inline]
     pub(crate) fn get(&self, id: Id<N>) -> Option<&T> {
         let place = self.places.get(id.index as usize)?;
         (place.generation == id.generation)
@@ -111,6 +112,7 @@ impl<T, N> Arena<T, N> {
             .flatten()
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, id: Id<N>) -> Option<&mut T> {
         let place = self.places.get_mut(id.index as usize)?;
         if place.generation == id.generation {
@@ -121,6 +123,7 @@ impl<T, N> Arena<T, N> {
     }
 
     /// The ID and value in slot `index`, if it is occupied.
+    #[inline]
     pub(crate) fn at_mut(&mut self, index: u32) -> Option<(Id<N>, &mut T)> {
         let place = self.places.get_mut(index as usize)?;
         let id = Id {

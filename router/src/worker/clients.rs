@@ -103,6 +103,7 @@ impl Core {
                     client.closing = true;
                     self.sessions.mark(id);
                     self.lose_client(id);
+                    self.abandon_writes(id);
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Scratch)) => {
@@ -125,11 +126,7 @@ impl Core {
                     self.take_input(id);
                     return;
                 }
-                Err(error) => {
-                    debug!(%error, "client gone");
-                    self.disconnect(id);
-                    return;
-                }
+                Err(error) => return self.client_gone(id, &error),
             }
         }
         if let Some(client) = self.sessions.clients.get(id) {
@@ -307,6 +304,20 @@ impl Core {
         if let Some(client) = self.sessions.clients.get(id) {
             client.ready.queue();
         }
+    }
+
+    /// Handles a connection that has broken. Its session lasts until the writes that it has abandoned have ended.
+    #[cold]
+    pub(super) fn client_gone(&mut self, id: ClientId, error: &io::Error) {
+        debug!(%error, "client gone");
+        if !self.abandon_writes(id) {
+            return self.disconnect(id);
+        }
+        if let Some(client) = self.sessions.clients.get_mut(id) {
+            client.hang_up();
+            client.closing = true;
+        }
+        self.sessions.mark(id);
     }
 
     pub(super) fn disconnect(&mut self, id: ClientId) {

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
 
+use super::refused_writes::RefusedWrites;
 use super::shed_gets::ShedGets;
 use crate::net::timer::TimerThread;
 use crate::route::engine::reloads::Reloads;
@@ -20,6 +21,7 @@ pub(crate) struct Common {
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
     pub(super) shed_gets: ShedGets,
+    pub(super) refused_writes: RefusedWrites,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
     pub background: OnceLock<Handle>,
 }
@@ -33,6 +35,7 @@ impl Common {
             timer: TimerThread::start()?,
             reloads: Arc::default(),
             shed_gets: ShedGets::default(),
+            refused_writes: RefusedWrites::default(),
             background: OnceLock::new(),
         })
     }

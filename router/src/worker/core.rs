@@ -8,12 +8,13 @@ use std::task::Waker;
 use bytes::Bytes;
 use cluster::transition::CLAIM_TTL;
 use servers::clock::Micros;
-use servers::server::FailureReply;
 use socket_ring::Ring;
 use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
+use super::clean_up::CleanUp;
+use super::overwrites::Overwrites;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::deadline::SERVER_WAITS_MAX;
@@ -30,7 +31,7 @@ use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::upstream::{ServerConnection, usual_delay};
 use crate::wire::arena::Arena;
-use crate::wire::ids::{ClientId, ServerId, ServerTag};
+use crate::wire::ids::{ClientId, ServerId, ServerTag, TaskId};
 use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::follower::Follower;
@@ -92,10 +93,12 @@ pub(crate) struct Core {
     pub(super) writing: Option<ServerId>,
     /// The client whose `noreply` request is being routed.
     pub serving: Option<ClientId>,
-    /// Whether the request that is being routed is a store that must not [take the place of a get](super::shedding).
-    pub(super) sheds_writes: bool,
-    /// Whether some pool answers a failed set without an error.
-    pub(super) hides_set_errors: bool,
+    pub(super) clean_up: Rc<CleanUp>,
+    /// The task that runs the next batch of `clean_up`.
+    pub(super) cleaner: Option<TaskId>,
+    pub(super) overwrites: Overwrites,
+    /// Until this time, a request may have waited in its socket while the router stood still.
+    pub(super) catches_up_until: Micros,
     /// The client, key and size of each write that runs as a task, by task index.
     pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize)>,
     pub(super) batch_delay: BatchDelay,
@@ -148,12 +151,14 @@ impl Core {
             Arc::clone(&counters),
             Arc::clone(&common.client_bytes),
         );
+        let closed = ClosedRoute::new(Arc::clone(&shared.gate), crate::route::pool::null::handle());
         let mut core = Self {
             sessions: Sessions::new(counters, (tally, meter), &shared.invalidations, &ack_queue),
             calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::pool::null::handle(),
-            closed: ClosedRoute::new(Arc::clone(&shared.gate), crate::route::pool::null::handle()),
+            clean_up: CleanUp::new(&closed, &shared, &common),
+            closed,
             is_open: false,
             recovery: None,
             began_micros: servers::clock::micros(),
@@ -174,8 +179,9 @@ impl Core {
             client_memory: ClientMemory::default(),
             writing: None,
             serving: None,
-            sheds_writes: false,
-            hides_set_errors: false,
+            cleaner: None,
+            overwrites: Overwrites::default(),
+            catches_up_until: Micros(0),
             writers: ahash::AHashMap::new(),
             dirty_servers: Vec::new(),
             nearest: None,
@@ -300,9 +306,6 @@ impl Core {
         self.closed.routes.replace(root);
         self.follow_gate();
         self.trees.replaced(named.values());
-        self.hides_set_errors = config
-            .servers()
-            .any(|(_, server)| server.set_failure() != FailureReply::Error);
         self.config = config;
         // A write to several copies takes several steps, and may still need a server that has just left.
         let gone = self.servers.iter().filter(|(id, _)| !kept.contains(&id.index()));

@@ -5,12 +5,14 @@
 //! sockets, polls its tasks, and then writes to servers and to clients. Requests that arrive together are
 //! therefore sent together.
 
+mod abandoned;
 mod acks;
 mod attempts;
 #[cfg(test)]
 mod audit;
 mod backpressure;
 mod batch_delay;
+mod clean_up;
 mod client_memory;
 mod clients;
 pub(crate) mod common;
@@ -19,8 +21,10 @@ mod core;
 mod dispatch;
 mod downloads;
 pub(crate) mod listener;
+mod overwrites;
 mod panics;
 mod pauses;
+mod refused_writes;
 mod request_sink;
 mod retired_routes;
 mod rounds;
@@ -294,7 +298,7 @@ impl Worker {
         if !spins {
             self.batch_delay(sockets);
         }
-        if self.draining && self.core.sessions.clients.len() == 0 {
+        if self.draining && self.core.sessions.clients.len() == 0 && !self.core.has_writes() {
             return Poll::Ready(());
         }
         Poll::Pending
@@ -354,6 +358,7 @@ impl Worker {
                     self.listener = None;
                     self.unix = None;
                     self.tls = None;
+                    self.core.clean_up.hurry(self.core.now);
                     self.core.close_gently(&mut self.scratch);
                 }
                 Control::Server(name, order) => self.core.order(&name, order),
@@ -362,7 +367,10 @@ impl Worker {
                     // Sending fails only if the admin request has timed out meanwhile.
                     let _ = requester.send(found.iter().map(|server| server.name.clone()).collect());
                 }
-                Control::Stop => return Poll::Ready(()),
+                Control::Stop => {
+                    self.core.give_up_writes();
+                    return Poll::Ready(());
+                }
             }
         }
         Poll::Pending

@@ -33,7 +33,7 @@ impl Core {
     /// Cleans up the work that a panic interrupted.
     #[cold]
     pub(super) fn clean_up_after_panic(&mut self) {
-        (self.serving, self.sheds_writes) = (None, false);
+        self.serving = None;
         self.calls().forget_walk();
         if let Some(batch) = self.batch.take() {
             multiget_send::abandon(self, batch);

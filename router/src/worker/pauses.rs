@@ -9,13 +9,23 @@ use invalidation::internal::lease_end;
 use servers::clock::Micros;
 
 use super::core::{Core, PAUSE_MIN_MICROS};
+use crate::net::timer::STANDSTILL;
 use crate::route::engine::Handle;
 use crate::route::state::recovery::Recovery;
 
 /// How long requests wait for leases at most.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
+/// How long a worker may need to read the requests that have arrived during a pause.
+const CATCHES_UP_WITHIN: Duration = Duration::from_millis(100);
 
 impl Core {
+    /// Finds out whether a worker that has not run since `before` was only idle.
+    fn notice_pause(&mut self, before: Micros) {
+        if before.after(STANDSTILL) <= self.now && self.common.timer.has_stood_still() {
+            self.catches_up_until = self.now.after(CATCHES_UP_WITHIN);
+        }
+    }
+
     /// Lets no request time out at once if the timer that was `due` is late. Its reply may have arrived meanwhile.
     pub(super) fn excuse_servers(&mut self, due: Micros) {
         let late_micros = self.now.0.saturating_sub(due.0);
@@ -24,9 +34,11 @@ impl Core {
         }
     }
 
-    /// Whether requests must wait for leases that have ended since the worker last ran, at the time `before`.
+    /// Handles a worker that may have been paused. Returns whether requests must wait for leases that have ended since the
+    /// worker last ran, at the time `before`.
     #[cold]
     pub(super) fn awaits_leases(&mut self, before: Micros) -> bool {
+        self.notice_pause(before);
         if let Some(recovery) = &self.recovery {
             if recovery.is_over(self.now) {
                 self.recovery = None;

@@ -1,12 +1,13 @@
 //! The worker's side of request routing: queues requests on server connections and delivers the replies.
 
 use std::cell::Cell;
+use std::num::NonZeroU16;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
 use invalidation::AckOutcome;
-use invalidation::internal::is_turn;
+use invalidation::internal::{Overwrite, is_turn};
 use invalidation::{Entries, Ledger};
 use servers::server::FailureReply;
 
@@ -70,10 +71,9 @@ impl RequestSink for Core {
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
-        if upstream.has_waiting() && self.sheds_writes && !request.op.is_get() {
+        if request.op == Op::Set && self.calls.worker.sheds_set.get() {
             let refusal = refused(upstream, UpstreamError::Late, request, &self.shared.invalidations);
             self.write_failed(server, (request.op, to), UpstreamError::Late);
-            self.note_overload();
             return refusal;
         }
         let mut attempt = self.calls.worker.attempt.get();
@@ -108,15 +108,23 @@ impl RequestSink for Core {
         let out = upstream.out();
         let start = out.len();
         request.encode(out);
-        if request.op == Op::Set {
-            let len_bytes = out.len() - start;
-            upstream.window.learn(len_bytes, 1);
-        } else if request.op.is_get() {
+        let mut overwrite = None;
+        if request.op.is_get() {
             self.expected.len_bytes += upstream.window.value_bytes();
+        } else {
+            if request.op == Op::Set {
+                let len_bytes = out.len() - start;
+                upstream.window.learn(len_bytes, 1);
+            }
+            if upstream.has_pending_deletes() && replaces_item(request) {
+                let begun = Overwrite::begin(&self.shared.invalidations, &upstream.destination, request.key);
+                overwrite = begun.and_then(|begun| self.overwrites.begin(begun));
+            }
         }
         request.note(upstream.note());
         let asked = PendingRequest {
             quiet,
+            overwrite,
             watcher: self.calls.worker.watcher.get(),
             attempt,
             ..PendingRequest::new(to, request.op, request.expect)
@@ -155,6 +163,10 @@ impl RequestSink for Core {
 
     fn get_failed(&mut self, to: ReplyTo, key: &[u8], error: UpstreamError) {
         self.note_failed_get(to, key, error);
+    }
+
+    fn overwrite_failed(&mut self, to: ReplyTo, request: &RequestRef<'_>, reply: ReplyRef<'_>) {
+        self.note_failed_write(to, request, reply);
     }
 
     fn enqueue(&mut self, pending_writes: PendingWrite) {
@@ -267,6 +279,9 @@ impl RequestSink for Core {
     }
 
     fn task_ended(&mut self, id: TaskId) {
+        if self.cleaner.take_if(|cleaner| *cleaner == id).is_some() && self.clean_up.goes_on() {
+            self.begin_clean_up();
+        }
         let Some((client, key, len_bytes)) = self.writers.remove(&id.index()) else {
             return;
         };
@@ -274,6 +289,11 @@ impl RequestSink for Core {
             self.sessions.mark(client);
         }
     }
+}
+
+/// Whether nothing is left of the old item if the server stores this. The claim of a write to copies counts as a delete.
+fn replaces_item(request: &RequestRef<'_>) -> bool {
+    request.op == Op::Set || request.op == Op::Delete && request.expect == ReplyFormat::MetaSet
 }
 
 /// Checks whether a server accepts a request now.
@@ -552,8 +572,19 @@ impl Core {
 
     #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8])) {
+        if let Some(ticket) = entry.tag.overwrite {
+            self.overwritten(ticket, kind);
+        }
         let reply = ReplyRef::Encoded { kind, bytes: body };
         walk::deliver(self, &target(&entry.tag, &[]), reply);
+    }
+
+    /// Ends a write of a key with a pending delete.
+    #[cold]
+    fn overwritten(&mut self, ticket: NonZeroU16, kind: Kind) {
+        if let Some(overwrite) = self.overwrites.end(ticket).filter(|_| kind == Kind::Stored) {
+            overwrite.stored(&self.shared.invalidations);
+        }
     }
 
     /// Delivers the reply to a get whose misses a route handle watches. That handle is notified of the
@@ -727,6 +758,9 @@ impl Core {
             for (asked, error, note) in failures.by_ref() {
                 let to = asked.to;
                 at_hand.set(to);
+                if let Some(ticket) = asked.overwrite {
+                    core.overwrites.end(ticket);
+                }
                 if asked.op.needs_delete_at(&server, note, error) {
                     core.shared.invalidations.miss(&server, note);
                     core.write_failed(id, (asked.op, to), error);

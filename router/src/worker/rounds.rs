@@ -9,7 +9,6 @@ use std::task::Context;
 
 use arrayvec::ArrayVec;
 use socket_ring::TRANSFERS_MAX;
-use tracing::debug;
 
 use super::core::Core;
 use crate::net::ready::Token;
@@ -121,10 +120,7 @@ impl Core {
     fn take_received(&mut self, id: ClientId, received: io::Result<&[u8]>, scratch: &mut [u8]) {
         let bytes = match received {
             Ok(bytes @ [_, ..]) => bytes,
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
-                debug!(%error, "client gone");
-                return self.disconnect(id);
-            }
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return self.client_gone(id, &error),
             _nothing => return self.client_ready(id.index(), scratch),
         };
         let Some(client) = self.sessions.clients.get_mut(id) else {

@@ -14,6 +14,11 @@ const LASTS_US: u64 = 3_000_000;
 /// How many keys are remembered. The store of a key that was forgotten is treated like any other.
 const SLOTS: usize = 1 << 17;
 
+/// Gets of one key that are shed closer together than this many microseconds belong to clients that wait side by side,
+/// and each of these will store. Others do not add up.
+const SIDE_BY_SIDE_US: u64 = 600_000;
+const SIDE_BY_SIDE_MAX: u32 = 64;
+
 /// The shed gets of one key from one client address that have had no store yet.
 #[derive(Default)]
 struct Slot {
@@ -64,16 +69,14 @@ impl ShedGets {
                 .slots
                 .get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
             let (mut slot, hash) = locate(slots, from, key);
-            let earlier = if slot.hash == hash && now_us < slot.until_us {
-                slot.count
-            } else {
-                0
-            };
-            (slot.hash, slot.until_us, slot.count) = (hash, now_us + LASTS_US, earlier.saturating_add(1));
+            let until_us = now_us + LASTS_US;
+            let is_beside = slot.hash == hash && until_us < slot.until_us + SIDE_BY_SIDE_US;
+            let count = if is_beside { slot.count + 1 } else { 1 };
+            (slot.hash, slot.until_us, slot.count) = (hash, until_us, count.min(SIDE_BY_SIDE_MAX));
         }
     }
 
-    /// Whether a store follows a shed get. Each get counts for one store.
+    /// Whether a store follows a shed get. Each get counts for at most one store.
     pub(crate) fn take(&self, from: u64, key: &[u8], now_us: u64) -> bool {
         let is_overloaded = self.is_overloaded(now_us);
         let Some(slots) = self.slots.get().filter(|_| is_overloaded) else {
@@ -98,6 +101,14 @@ mod tests {
         (0..2).for_each(|_| shed.note(7, b"k", 3));
         assert!(!shed.take(7, b"early", 4) && !shed.take(8, b"k", 4) && !shed.take(7, b"other", 4));
         assert_eq!([(); 3].map(|()| shed.take(7, b"k", 4)), [true, true, false]);
+    }
+
+    #[test]
+    fn gets_that_are_shed_one_after_the_other_do_not_add_up() {
+        let (shed, end) = (ShedGets::default(), 4 * SIDE_BY_SIDE_US);
+        shed.note_overload(0);
+        (0..=4).for_each(|number| shed.note(7, b"k", number * SIDE_BY_SIDE_US));
+        assert_eq!([(); 2].map(|()| shed.take(7, b"k", end)), [true, false]);
     }
 
     #[test]

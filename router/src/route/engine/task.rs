@@ -101,6 +101,9 @@ pub(crate) struct WorkerContext {
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
+    /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
+    /// of a get.
+    pub sheds_set: Cell<bool>,
     /// What the configuration adds to the [deadline](super::deadline) of each task.
     pub allowed_wait: Cell<Duration>,
     /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.

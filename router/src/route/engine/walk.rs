@@ -97,6 +97,9 @@ pub(crate) trait RequestSink {
     /// Called before `to` gets the failure of a get that has passed through handles, or was not sent.
     fn get_failed(&mut self, _to: ReplyTo, _key: &[u8], _error: UpstreamError) {}
 
+    /// The same for the error of a `set` or a `delete`.
+    fn overwrite_failed(&mut self, _to: ReplyTo, _request: &RequestRef<'_>, _reply: ReplyRef<'_>) {}
+
     /// Records a pending delete. The result is reported through [`RequestTable::reply_to_task`].
     fn enqueue(&mut self, pending_writes: PendingWrite);
 
@@ -202,6 +205,15 @@ impl RequestTable {
         }
     }
 
+    /// The keys of the tasks that could bring back an old value, and whose reply `client` awaits.
+    pub(crate) fn awaited_writes(&self, client: ClientId) -> impl Iterator<Item = Bytes> {
+        let tasks = self.tasks.iter().map(|(_, task)| task).filter(move |task| {
+            let is_awaited = || matches!(self.end(task.to), ReplyTo::Client { .. } | ReplyTo::Frame(_));
+            task.client == Some(client) && task.request.op.may_land_late() && is_awaited()
+        });
+        tasks.map(|task| self.original_key(task.to).unwrap_or(&task.request.key).clone())
+    }
+
     /// Number of running tasks.
     pub(crate) fn tasks(&self) -> usize {
         self.tasks.len()
@@ -292,6 +304,7 @@ impl RequestTable {
     /// Clears the stack of waiting route handles after a panic during routing.
     pub(crate) fn forget_walk(&mut self) {
         self.frames.clear();
+        self.worker.sheds_set.set(false);
         self.worker.attempt.set(Attempt::NONE);
     }
 
@@ -820,6 +833,10 @@ fn conclude<C: RequestSink>(
         && request.op.is_get()
     {
         sink.get_failed(to, request.key, error);
+    } else if request.op.ignores_item()
+        && let Some(reply) = reply.filter(|reply| reply.failed())
+    {
+        sink.overwrite_failed(to, request, reply);
     }
     match reply {
         Some(reply) => deliver(sink, &target, reply),
@@ -827,14 +844,14 @@ fn conclude<C: RequestSink>(
     }
 }
 
-/// Starts the task of `handle` for a request.
+/// Starts the task of `handle` for a request. Returns `None` if the worker has too many.
 pub(crate) fn begin_task<C: RequestSink>(
     sink: &mut C,
     handle: &Handle,
     tried: Tried,
     request: Rc<OwnedRequest>,
     (to, quiet): (ReplyTo, bool),
-) {
+) -> Option<TaskId> {
     let calls = sink.calls();
     if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Discard | ReplyTo::Task { .. }) {
         calls.worker.counters.background_dropped.add(1);
@@ -842,7 +859,8 @@ pub(crate) fn begin_task<C: RequestSink>(
             error: UpstreamError::Busy,
             gets: FailureReply::Error,
         };
-        return conclude(sink, &RequestRef::from(&request), (to, quiet), Some(busy));
+        conclude(sink, &RequestRef::from(&request), (to, quiet), Some(busy));
+        return None;
     }
     let (worker, subrequests) = (Rc::clone(&calls.worker), Rc::default());
     let client = sink.client(to);
@@ -872,6 +890,7 @@ pub(crate) fn begin_task<C: RequestSink>(
     if !(handle.keeps_order_of_reads() && sink.holds_task(id, to, &request)) {
         poll(sink, id);
     }
+    Some(id)
 }
 
 /// Polls the woken tasks in the order in which they were woken, so that a client's writes reach each server

@@ -137,6 +137,7 @@ impl Op {
     }
 
     /// Whether this is a read. A failed read may be returned as a miss or retried on another server.
+    #[inline]
     pub(crate) const fn is_get(self) -> bool {
         matches!(self, Self::Get | Self::Gets | Self::Gat | Self::Gats)
     }
@@ -258,6 +259,7 @@ impl<'a> KeyRequest<'a> {
         })
     }
 
+    #[inline]
     pub(crate) fn op(&self) -> Op {
         match self {
             Self::Get { with_cas, touch, .. } => retrieval_op(*with_cas, touch.is_some()),
@@ -310,6 +312,7 @@ impl<'a> KeyRequest<'a> {
         }
     }
 
+    #[inline]
     pub(crate) const fn expect(&self) -> ReplyFormat {
         match self {
             Self::Get { .. } => ReplyFormat::Retrieval,
@@ -326,6 +329,7 @@ impl<'a> KeyRequest<'a> {
     }
 
     /// Whether the client sent `noreply`.
+    #[inline]
     pub(crate) const fn noreply(&self) -> bool {
         match self {
             Self::Store(store) => store.noreply,
@@ -337,6 +341,7 @@ impl<'a> KeyRequest<'a> {
     }
 
     /// Whether the client set the meta flag `q`, which suppresses the normal reply.
+    #[inline]
     pub(crate) const fn quiet(&self) -> bool {
         match self {
             Self::MetaGet(get) => get.flags.quiet(),
@@ -480,6 +485,7 @@ fn miss_flags(note: &mut Vec<u8>, get: &meta::Get<'_>) {
 }
 
 /// Builds the single-key get for one key of a multiget.
+#[inline]
 pub(crate) fn one_key<'a>(get: &Get<'a>, key: Key<'a>) -> KeyRequest<'a> {
     KeyRequest::Get {
         with_cas: get.with_cas,

@@ -71,9 +71,9 @@ impl Core {
         let held = may_wait.then(|| self.behind_gets(id, root, request)).flatten();
         let (route, shared) = held.unzip();
         let route = route.as_ref().unwrap_or(root);
-        if matches!(request.op, Op::Set | Op::Add)
-            && self.common.shed_gets.may_have_any()
-            && self.sheds_store(route, request, (to, quiet))
+        if !request.op.is_get()
+            && self.may_drop_writes()
+            && self.drops_write((id, route), request, (to, quiet))
         {
             return;
         }

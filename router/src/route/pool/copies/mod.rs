@@ -209,6 +209,9 @@ impl Route for CopiesRoute {
         match request.op {
             Op::Get | Op::Gets if request.makes_item() => Box::pin(self.read_or_create(request, cx)),
             Op::Get | Op::Gets => Box::pin(async move { read::with_flags(self, &request, &cx).await }),
+            Op::Set if cx.worker().sheds_set.get() => {
+                Box::pin(async move { self.writes.shed(&request, &cx).await })
+            }
             _ if at_once::is_marker_store(&request) => {
                 Box::pin(async move { self.markers.store(&self.writes, &request, &cx).await })
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
 
+use super::member::Missed;
 use super::owners::Owners;
 use super::pace::Pace;
 use super::restore::Repairs;
@@ -16,6 +17,7 @@ use super::write::{Order, Purpose, Written, write};
 use crate::route::engine::TaskContext;
 use crate::route::engine::queues::KeyQueues;
 use crate::route::pool::held::Held;
+use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
@@ -123,6 +125,23 @@ impl Writes {
             }
         }
         no_turn()
+    }
+
+    /// Lets all owners miss a `set`. It needs no turn, because it changes nothing at the servers.
+    pub(super) async fn shed(&self, request: &OwnedRequest, cx: &TaskContext) -> Reply {
+        let (everyone, mut missed) = (
+            self.owners.of(&request.key, &request.hashed).everyone(),
+            Missed::default(),
+        );
+        for member in everyone {
+            let failure = member.failure(UpstreamError::Late);
+            missed.add(member, failure.failing_as(member.server.set_failure()));
+        }
+        missed.announce(request, cx).await;
+        missed.answer_missing(
+            missed.failure.clone().unwrap_or_else(no_turn),
+            self.owners.ledger(),
+        )
     }
 
     /// Refuses an `add` whose item a get would find at once. Clients that wait for a lock then do not delay its holder.

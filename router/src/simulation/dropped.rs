@@ -1,0 +1,332 @@
+//! A write that the router drops or a client abandons leaves no old value, and costs no other item.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{Dice, Link};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use super::capacity::{Limit, PAGE};
+use super::faults::Faults;
+use super::plan::{Cluster, End, Extra, Folder, Process, ServerKind};
+use super::script::{SECOND, cluster, in_cluster};
+use super::talk::Talk;
+use super::world::World;
+
+const MS: Duration = Duration::from_millis(1);
+/// The pages that the crowd reads, and those that the tests write.
+const READ: Range<usize> = 0..60;
+const WRITTEN: Range<usize> = 60..120;
+/// Each server answers 100 gets a second.
+const FEW_REQUESTS: Limit = Limit::Processor(Duration::from_millis(10));
+
+fn store(verb: &str, page: usize, value: &str) -> String {
+    format!("{verb} {PAGE}{page} 0 0 {}~{value}~", value.len())
+}
+
+async fn fill(world: &World, value: &str) {
+    let stores = String::from_iter((0..WRITTEN.end).map(|page| store("set", page, value)));
+    let replies = Talk::with(world, 0).await.ask(&stores, WRITTEN.end).await.0;
+    assert_eq!(replies, ["STORED"; WRITTEN.end]);
+}
+
+/// How many of the written pages have a value that begins like this, at the last router.
+async fn count(world: &World, beginning: &str) -> usize {
+    let gets = String::from_iter(WRITTEN.map(|page| format!("get {PAGE}{page}~")));
+    let mut talk = Talk::with(world, world.routers.len() - 1).await;
+    let lines = talk.ask(&gets, WRITTEN.len()).await.0;
+    lines.iter().filter(|line| line.starts_with(beginning)).count()
+}
+
+/// Asks router 0 for three times what the servers can do, until it is dropped.
+struct Overload(Rc<World>, Rc<Cell<bool>>);
+
+impl Overload {
+    async fn begin(world: &Rc<World>, limit: Limit) -> Self {
+        let overload = Self(Rc::clone(world), Rc::new(Cell::new(true)));
+        overload.set_limit(limit);
+        let (world, lasts) = (Rc::clone(world), Rc::clone(&overload.1));
+        spawn_local(async move {
+            for page in READ.cycle().take_while(|_| lasts.get()) {
+                let mut talk = Talk::with(&world, 0).await;
+                spawn_local(async move { talk.ask(&format!("get {PAGE}{page}~"), 1).await });
+                sleep(MS).await;
+            }
+        });
+        sleep(3 * SECOND).await;
+        overload
+    }
+
+    fn set_limit(&self, limit: Limit) {
+        self.0
+            .servers
+            .iter()
+            .for_each(|server| server.capacity.limit.set(limit));
+    }
+
+    /// Reads each written page, and sends `then` on the same connection. Returns how many replies are errors.
+    async fn write(&self, then: impl Fn(usize) -> String) -> usize {
+        let mut clients = JoinSet::new();
+        for page in WRITTEN {
+            let (mut talk, then) = (Talk::with(&self.0, 0).await, then(page));
+            clients.spawn_local(async move {
+                talk.ask(&format!("get {PAGE}{page}~"), 1).await;
+                let replies = then.matches('~').count() / 2 - then.matches("noreply").count();
+                talk.ask(&then, replies).await.0
+            });
+            sleep(10 * MS).await;
+        }
+        let replies = clients.join_all().await.into_iter().flatten();
+        replies.filter(|reply| reply.contains("ERROR")).count()
+    }
+}
+
+impl Drop for Overload {
+    fn drop(&mut self) {
+        self.1.set(false);
+        self.set_limit(Limit::Nothing);
+    }
+}
+
+fn layouts() -> [Cluster; 4] {
+    let with = |extra, server_kind| Cluster {
+        extra,
+        server_kind,
+        workers: 2,
+        ..cluster(2, 1)
+    };
+    [
+        cluster(1, 1),
+        cluster(2, 2),
+        with(Extra::Failover, ServerKind::Node),
+        with(Extra::Rows, ServerKind::Memcached),
+    ]
+}
+
+#[test]
+fn a_refused_edit_leaves_no_old_value_and_a_refused_refill_or_add_leaves_its_item() {
+    for cluster in layouts() {
+        for (verb, value, left) in [("set", "new", 0), ("set", "old", 60), ("add", "new", 60)] {
+            in_cluster(cluster, async move |world| {
+                fill(&world, "old").await;
+                let overload = Overload::begin(&world, FEW_REQUESTS).await;
+                let refused = overload.write(|page| store(verb, page, value)).await;
+                drop(overload);
+                sleep(3 * SECOND).await;
+                let old = count(&world, "old").await;
+                assert!(
+                    refused > 0 && old == left,
+                    "{verb} {value}: {refused} refused, {old} old, {cluster:?}"
+                );
+            });
+        }
+    }
+}
+
+#[test]
+fn only_one_store_is_refused_and_the_next_one_is_not_cleaned_up() {
+    in_cluster(cluster(1, 1), async |world| {
+        fill(&world, "old").await;
+        let overload = Overload::begin(&world, FEW_REQUESTS).await;
+        overload.write(|_| String::new()).await;
+        let twice = |page| store("set", page, "first") + &store("set", page, "second");
+        assert!((1..=WRITTEN.len()).contains(&overload.write(twice).await));
+        drop(overload);
+        sleep(3 * SECOND).await;
+        assert_eq!(count(&world, "second").await, WRITTEN.len());
+    });
+}
+
+#[test]
+fn no_store_is_refused_where_that_gains_no_hit() {
+    in_cluster(cluster(1, 1), async |world| {
+        let page = "x".repeat(20_000);
+        fill(&world, &page).await;
+        let overload = Overload::begin(&world, Limit::Link(Duration::from_nanos(500))).await;
+        assert_eq!(
+            overload.write(|number| store("set", number, &page)).await,
+            0,
+            "a full link"
+        );
+    });
+    in_cluster(cluster(1, 1), async |world| {
+        fill(&world, "old").await;
+        Overload::begin(&world, FEW_REQUESTS)
+            .await
+            .write(|_| String::new())
+            .await;
+        sleep(SECOND).await;
+        fill(&world, "an idle server stores them all").await;
+    });
+}
+
+#[test]
+fn old_values_go_although_the_overload_lasts_or_the_router_stops() {
+    for stops in [false, true] {
+        in_cluster(cluster(2, 1), async move |world| {
+            fill(&world, "old").await;
+            let overload = Overload::begin(&world, FEW_REQUESTS).await;
+            assert!(overload.write(|page| store("set", page, "new")).await > 0);
+            if stops {
+                overload.1.set(false);
+                sleep(10 * MS).await;
+                world.running(0).unwrap().terminate.notify_one();
+                sleep(5 * SECOND).await;
+                assert!(!world.routers[0].machine.is_alive());
+            } else {
+                sleep(25 * SECOND).await;
+                world.routers[0].machine.pause();
+            }
+            drop(overload);
+            sleep(SECOND).await;
+            assert_eq!(count(&world, "old").await, 0, "stops: {stops}");
+        });
+    }
+}
+
+#[test]
+fn stores_whose_errors_no_client_sees_leave_no_old_value_and_close_no_server() {
+    for (copies, hides_errors, option) in [(1, true, ""), (2, true, ""), (2, false, " noreply")] {
+        let cluster = Cluster {
+            hides_errors,
+            ..cluster(2, copies)
+        };
+        in_cluster(cluster, async move |world| {
+            fill(&world, "old").await;
+            let overload = Overload::begin(&world, FEW_REQUESTS).await;
+            for _ in 0..3 {
+                assert_eq!(
+                    overload
+                        .write(|page| format!("set {PAGE}{page} 0 0 3{option}~new~"))
+                        .await,
+                    0
+                );
+                assert!(
+                    world
+                        .running(1)
+                        .unwrap()
+                        .shared
+                        .pending()
+                        .iter()
+                        .all(|server| !server.is_closed)
+                );
+            }
+            drop(overload);
+            sleep(SECOND).await;
+            assert_eq!(count(&world, "old").await, 0);
+        });
+    }
+}
+
+#[test]
+fn a_stored_set_ends_the_pending_delete_of_its_key() {
+    for copies in [1, 2] {
+        in_cluster(cluster(1, copies), async |world| {
+            fill(&world, "old").await;
+            let shared = &world.running(0).unwrap().shared;
+            // The router's own deletes hang, and the connections of its clients do not.
+            let router = world.routers[0].machine;
+            let _traps = Vec::from_iter((0..3).map(|server| {
+                router.set_trap(world.machine(Process::Server(server)), "delete ", 9 * SECOND)
+            }));
+            for server in shared.invalidations.servers() {
+                WRITTEN.for_each(|page| {
+                    shared
+                        .invalidations
+                        .miss(&server, format!("{PAGE}{page}").as_bytes())
+                });
+            }
+            sleep(10 * MS).await;
+            assert_eq!(count(&world, "old").await, 0);
+            fill(&world, "new").await;
+            assert_eq!(count(&world, "new").await, WRITTEN.len());
+        });
+    }
+}
+
+fn set_links_of_first_router(world: &World, link: Link) {
+    for server in 0..world.servers.len() {
+        (world.routers[0].machine).set_link(world.machine(Process::Server(server)), link);
+    }
+}
+
+#[test]
+fn a_write_whose_client_has_given_up_does_not_undo_a_later_delete() {
+    for (cluster, is_router_paused) in layouts()
+        .into_iter()
+        .skip(1)
+        .chain([cluster(2, 1)])
+        .flat_map(|it| [(it, false), (it, true)])
+    {
+        in_cluster(cluster, async move |world| {
+            let mut talks = Vec::new();
+            for _ in WRITTEN {
+                talks.push(Talk::with(&world, 0).await);
+            }
+            sleep(10 * MS).await;
+            match is_router_paused {
+                true => world.routers[0].machine.pause(),
+                false => set_links_of_first_router(&world, Link::Holds),
+            }
+            for (talk, page) in talks.iter_mut().zip(WRITTEN) {
+                talk.ask(&store(["set", "add"][page % 2], page, "old"), 0).await;
+            }
+            sleep(300 * MS).await;
+            drop(talks);
+            sleep(10 * MS).await;
+            let deletes = String::from_iter(WRITTEN.map(|page| format!("delete {PAGE}{page}~")));
+            let replies = Talk::with(&world, 1).await.ask(&deletes, WRITTEN.len()).await.0;
+            assert_eq!(replies, ["NOT_FOUND"; 60]);
+            match is_router_paused {
+                true => world.routers[0].machine.resume(),
+                false => set_links_of_first_router(&world, Link::Open),
+            }
+            for pause_ms in [0, 1, 1, 10, 3000] {
+                sleep(pause_ms * MS).await;
+                assert_eq!(
+                    count(&world, "old").await,
+                    0,
+                    "paused: {is_router_paused}, {cluster:?}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn a_client_that_closes_at_once_has_its_writes_carried_out_and_gets_its_replies() {
+    for copies in [1, 2] {
+        in_cluster(cluster(1, copies), async |world| {
+            set_links_of_first_router(&world, Link::Slow(100 * MS));
+            let mut talk = Talk::with(&world, 0).await;
+            talk.ask(&store("set", 60, "new"), 0).await;
+            talk.shut_down().await;
+            assert_eq!(talk.ask("", 1).await.0, ["STORED"]);
+
+            let mut late = Talk::with(&world, 0).await;
+            late.ask(&store("set", 0, "new"), 0).await;
+            sleep(80 * MS).await;
+            late.shut_down().await;
+            assert_eq!(late.ask("", 1).await.0, ["STORED"]);
+
+            // Neither a pause nor the stop of the router loses a write with `noreply`.
+            let mut silent = Talk::with(&world, 0).await;
+            world.routers[0].machine.pause();
+            silent.ask(&format!("set {PAGE}61 0 0 3 noreply~new~"), 0).await;
+            drop(silent);
+            sleep(400 * MS).await;
+            world.routers[0].machine.resume();
+            sleep(10 * MS).await;
+            let faults = Faults::new(&world);
+            faults
+                .restart(Process::Router(0), (End::Orderly, Folder::Same), MS, Dice(0))
+                .await;
+            set_links_of_first_router(&world, Link::Open);
+            sleep(3 * SECOND).await;
+            assert_eq!(count(&world, "new").await, 2);
+        });
+    }
+}

@@ -1,0 +1,268 @@
+//! Removes the old values that [refused writes](super::refused_writes) have left.
+//!
+//! The router reads each key through its routes. An item that equals the refused value stays, which spares the ordinary
+//! refills. Any other is deleted like the key of a changed row, so that copies, gutters and near caches lose it too.
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use invalidation::internal::client_queues;
+use servers::clock::{self, Micros};
+
+use super::common::Common;
+use super::refused_writes::Refused;
+use crate::route::engine::task::join_all;
+use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::route::state::gate::ClosedRoute;
+use crate::shared::Shared;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{FROM_ROUTER, OwnedRequest, RequestRef};
+
+/// How often a worker looks for keys that are due.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// After this many microseconds, a key is checked although its server is still busy.
+const OVERDUE_US: u64 = 10_000_000;
+const BATCH_MIN: usize = 3;
+const BATCH_MAX: usize = 256;
+/// The reads of a batch may wait behind each other for this part of the server's timeout.
+const QUEUEING_PART: u32 = 32;
+/// Deletes, and reads at a busy server, are followed by a rest that is this many times as long.
+const REST_FACTOR: u32 = 3;
+const REST_MAX: Duration = Duration::from_secs(1);
+/// How long a stopping router checks keys. The rest become pending deletes.
+const STOP_WITHIN: Duration = Duration::from_secs(2);
+
+/// The size of the batches. It grows while they cause no queue.
+#[derive(Debug, Clone, Copy)]
+struct Pace {
+    keys: usize,
+    quickest: Duration,
+}
+
+impl Pace {
+    const FIRST: Self = Self {
+        keys: BATCH_MIN,
+        quickest: Duration::MAX,
+    };
+
+    /// Learns from a batch whose first reply came after `first`, and whose last one after `last`.
+    fn after(self, (first, last): (Duration, Duration), timeout: Duration) -> Self {
+        let quickest = self.quickest.min(first);
+        let keys = match last - quickest <= timeout / QUEUEING_PART {
+            true => self.keys + self.keys.div_ceil(2),
+            false => self.keys / 2,
+        };
+        let keys = keys.clamp(BATCH_MIN, BATCH_MAX);
+        Self { keys, quickest }
+    }
+}
+
+/// One worker's share of the clean-up. As a route, it runs one batch for any request.
+pub(super) struct CleanUp {
+    closed: Rc<ClosedRoute>,
+    shared: Arc<Shared>,
+    common: Arc<Common>,
+    pace: Cell<Pace>,
+    rest: Cell<Duration>,
+    /// The keys that the running task checks.
+    batch: RefCell<Vec<Refused>>,
+    /// When a router that is stopping saves what is left.
+    ends_at: Cell<Option<Micros>>,
+}
+
+fn is_crowded(refused: &Refused) -> bool {
+    (refused.busy.as_ref()).is_some_and(|server| client_queues(server).portion().is_some())
+}
+
+impl CleanUp {
+    pub(super) fn new(closed: &Rc<ClosedRoute>, shared: &Arc<Shared>, common: &Arc<Common>) -> Rc<Self> {
+        Rc::new(Self {
+            closed: Rc::clone(closed),
+            shared: Arc::clone(shared),
+            common: Arc::clone(common),
+            pace: Cell::new(Pace::FIRST),
+            rest: Cell::default(),
+            batch: RefCell::default(),
+            ends_at: Cell::new(None),
+        })
+    }
+
+    /// Stops waiting for room at the servers, because the router stops.
+    pub(super) fn hurry(&self, now: Micros) {
+        self.ends_at.set(Some(now.after(STOP_WITHIN)));
+    }
+
+    /// The servers that a write would reach by the latest routes.
+    pub(super) fn way_of(&self, request: &RequestRef<'_>) -> Explanation {
+        Explanation::of(&self.closed.routes.borrow(), request)
+    }
+
+    /// Gives the key a pending delete at each of its servers.
+    pub(super) fn save(&self, refused: &Refused) {
+        for (server, key) in self.way_of(&(&Rc::new(refused.sample())).into()).places() {
+            self.shared.invalidations.miss(server, key);
+        }
+    }
+
+    pub(super) fn save_all(&self) {
+        let all = self.common.refused_writes.take_all();
+        all.iter().for_each(|refused| self.save(refused));
+    }
+
+    /// Ends a task. One that has met its deadline or a bug leaves keys behind. Returns whether another must follow.
+    pub(super) fn goes_on(&self) -> bool {
+        let table = &self.common.refused_writes;
+        let left = self.batch.take().into_iter().filter(|refused| table.end(refused));
+        left.for_each(|refused| self.save(&refused));
+        if !table.has_any() {
+            self.pace.set(Pace::FIRST);
+        }
+        table.has_any()
+    }
+
+    /// Checks the next keys. Returns how long to rest.
+    async fn run_batch(&self, cx: &TaskContext) -> Duration {
+        let (table, is_stopping) = (&self.common.refused_writes, self.ends_at.get().is_some());
+        let (is_open, now_us) = (self.shared.gate.is_open(), clock::micros());
+        if (self.ends_at.get()).is_some_and(|end| end <= cx.now() || !is_open) {
+            self.save_all();
+            return Duration::ZERO;
+        }
+        let mut batch = table.next(self.pace.get().keys, |refused| {
+            is_open && (is_stopping || !is_crowded(refused) || refused.since_us + OVERDUE_US <= now_us)
+        });
+        if batch.is_empty() {
+            return LOOK_EVERY;
+        }
+        self.batch.replace(batch.clone());
+        // A write that the routes send to no server, as in a router that only reads, must delete nothing.
+        let mut timeout = Duration::MAX;
+        batch.retain(|refused| {
+            let way = self.way_of(&(&Rc::new(refused.sample())).into());
+            let timeouts = way.servers().iter().map(|server| server.server_timeout);
+            timeout = timeouts.fold(timeout, Duration::min);
+            if way.servers().is_empty() {
+                table.end(refused);
+            }
+            !way.servers().is_empty()
+        });
+        let (began, first) = (cx.now(), Cell::new(None));
+        let passed = |since: Micros| Duration::from_micros(cx.now().0 - since.0);
+        let check = async |refused| {
+            let is_current = self.is_current(refused, cx).await;
+            first.set(first.get().or(refused.digest.map(|_| passed(began))));
+            is_current
+        };
+        let are_current = join_all(batch.iter().map(|refused| Box::pin(check(refused))).collect()).await;
+        let (last, read_at) = (passed(began), cx.now());
+        let (first, mut pace) = (first.get().unwrap_or(last), self.pace.get());
+        let has_competed = batch.iter().any(is_crowded);
+        if has_competed {
+            pace.quickest = first;
+        }
+        self.pace.set(pace.after((first, last), timeout));
+        let ends = batch.iter().zip(are_current);
+        let ends = ends.map(|(refused, is_current)| Box::pin(self.end(refused, is_current, cx)));
+        join_all(ends.collect()).await;
+        // At a busy server, most of the time is spent behind the clients.
+        let own_time = if has_competed {
+            last - first
+        } else {
+            passed(read_at)
+        };
+        match is_stopping {
+            true => Duration::ZERO,
+            false => (own_time * REST_FACTOR).min(REST_MAX),
+        }
+    }
+
+    async fn ask(&self, request: OwnedRequest, cx: &TaskContext) -> Reply {
+        let routes = match self.shared.gate.is_open() {
+            true => Rc::clone(&self.closed.routes.borrow()),
+            false => Rc::clone(&self.closed) as Handle,
+        };
+        cx.ask(&routes, &Rc::new(request)).await
+    }
+
+    /// Whether the key has the refused value. A miss does not count, because another copy or route may have an item.
+    async fn is_current(&self, refused: &Refused, cx: &TaskContext) -> bool {
+        let write = OwnedRequest {
+            needs_server: true,
+            ..refused.sample()
+        };
+        let Some((digest, read)) = refused.digest.zip(write.read_item()) else {
+            return false;
+        };
+        let reply = self.ask(read, cx).await;
+        let item = match write.get().filter(|_| reply.kind() == Kind::UnknownCommand) {
+            // A server without meta commands does not say how long the item lives.
+            Some(get) => self.ask(get, cx).await.item().map(|mut item| {
+                item.ttl = Some(0);
+                item
+            }),
+            None => reply.item(),
+        };
+        item.is_some_and(|item| digest.fits(&item))
+    }
+
+    async fn end(&self, refused: &Refused, is_current: bool, cx: &TaskContext) {
+        let (table, counters) = (&self.common.refused_writes, &cx.worker().counters);
+        counters.refused_checked.add(1);
+        let mut has_failed = false;
+        if let Some(mut delete) = refused
+            .sample()
+            .delete()
+            .filter(|_| !is_current && table.is_last(refused))
+        {
+            counters.refused_deleted.add(1);
+            delete.from = FROM_ROUTER;
+            has_failed = !self.ask(delete, cx).await.settles_delete();
+        }
+        // The routes may be others when the gate opens again.
+        if table.end(refused) && has_failed && (self.shared.gate.is_open() || !table.add(refused.clone())) {
+            self.save(refused);
+        }
+    }
+}
+
+impl Route for CleanUp {
+    fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
+        Step::Task
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            // Even without a rest, the worker serves its clients before each batch.
+            cx.sleep(self.rest.take().max(Duration::from_micros(1))).await;
+            self.rest.set(self.run_batch(&cx).await);
+            Reply::nothing(&request)
+        })
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_fill_the_way_to_a_far_server_and_cause_no_queue_at_a_slow_one() {
+        let ms = Duration::from_millis(1);
+        let settled = |distance: Duration, work: Duration| {
+            let next = |pace: Pace, _| {
+                let last = distance + work * u32::try_from(pace.keys).unwrap();
+                pace.after((distance + work, last), 320 * ms)
+            };
+            (0..50).fold(Pace::FIRST, next).keys
+        };
+        assert_eq!(settled(100 * ms, ms / 100), BATCH_MAX);
+        assert!((5..=17).contains(&settled(ms, ms)));
+        assert_eq!(settled(ms, 20 * ms), BATCH_MIN);
+    }
+}
