@@ -93,7 +93,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
     (Rule::Refill, (311, 0), |plan| {
         plan.cluster.weather == Weather::Rolling
     }),
-    (Rule::DeletesClaim, (518, 0), |plan| plan.cluster.has_copies()),
+    (Rule::DeletesClaim, (518, 1), |plan| plan.cluster.has_copies()),
     (Rule::ChangesClearOtherOwners, (100421, 13), |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
@@ -118,7 +118,7 @@ pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
                 matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))
             })
     }),
-    (Rule::WritesWaitForEarlierGets, (0, 9), |plan| {
+    (Rule::WritesWaitForEarlierGets, (0, 10), |plan| {
         plan.cluster.weather == Weather::Calm && has(plan, lists)
     }),
     (Rule::ItemsMoveBeforeWrites, (272, 20), |plan| {
