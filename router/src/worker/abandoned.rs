@@ -72,15 +72,24 @@ impl Core {
                 }
             }
         }
-        for key in keys {
-            let write = Rc::new(OwnedRequest::sample(Op::Set, &key));
+        for key in &keys {
+            let write = Rc::new(OwnedRequest::sample(Op::Set, key));
             places.extend_from_slice(self.clean_up.way_of(&(&write).into()).places());
         }
         let doubts = Doubt::of_all(&self.shared.invalidations, places);
-        let has_any = !doubts.is_empty();
+        let has_any = !doubts.is_empty() || !keys.is_empty();
         if let Some(client) = self.sessions.clients.get_mut(id) {
             client.abandoned.extend(doubts);
+            client.abandoned_keys.extend(keys);
         }
         has_any
+    }
+
+    /// Deletes the keys of abandoned writes that have ended. They may have taken other routes than their doubts cover.
+    pub(super) fn end_abandoned(&mut self, keys: &[Bytes]) {
+        for key in keys {
+            let write = Rc::new(OwnedRequest::sample(Op::Replace, key));
+            self.clean_up_later(&(&write).into());
+        }
     }
 }

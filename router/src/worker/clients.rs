@@ -323,6 +323,7 @@ impl Core {
     pub(super) fn disconnect(&mut self, id: ClientId) {
         if let Some(mut client) = self.sessions.clients.remove(id) {
             self.lose_client(id);
+            self.end_abandoned(&client.abandoned_keys);
             self.release_client_memory(&mut client);
             self.give_up_dropped(client.dropped.close_all(&mut client.flow));
             self.sessions.counters.connections_open.sub(1);

@@ -224,7 +224,7 @@ impl Core {
         }
     }
 
-    fn clean_up_later(&mut self, request: &RequestRef<'_>) {
+    pub(super) fn clean_up_later(&mut self, request: &RequestRef<'_>) {
         let refused = Refused::new(request, unix(), self.now_us());
         if !self.common.refused_writes.add(refused.clone()) {
             self.clean_up.save(&refused);

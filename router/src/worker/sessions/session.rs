@@ -122,6 +122,8 @@ pub(crate) struct Client {
     pub dropped_store: Cell<Option<u64>>,
     /// The keys of the writes that the client has given up on.
     pub abandoned: Vec<Doubt>,
+    /// Those whose routes may still change, as the client has sent them.
+    pub abandoned_keys: Vec<Bytes>,
 }
 
 impl Client {
@@ -160,6 +162,7 @@ impl Client {
             last_write: None,
             dropped_store: Cell::new(None),
             abandoned: Vec::new(),
+            abandoned_keys: Vec::new(),
         }
     }
 
