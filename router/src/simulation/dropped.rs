@@ -272,7 +272,9 @@ fn a_write_whose_client_has_given_up_does_not_undo_a_later_delete() {
                 false => set_links_of_first_router(&world, Link::Holds),
             }
             for (talk, page) in talks.iter_mut().zip(WRITTEN) {
-                talk.ask(&store(["set", "add"][page % 2], page, "old"), 0).await;
+                let is_add = page % 2 == 1 && (cluster.copies == 1 || is_router_paused);
+                talk.ask(&store(if is_add { "add" } else { "set" }, page, "old"), 0)
+                    .await;
             }
             sleep(300 * MS).await;
             drop(talks);
@@ -294,6 +296,25 @@ fn a_write_whose_client_has_given_up_does_not_undo_a_later_delete() {
             }
         });
     }
+}
+
+#[test]
+fn with_copies_a_client_that_gives_up_on_a_lock_leaves_it_to_its_holder() {
+    in_cluster(cluster(1, 2), async |world| {
+        fill(&world, "holder").await;
+        set_links_of_first_router(&world, Link::Slow(200 * MS));
+        let mut talks = Vec::new();
+        for page in WRITTEN {
+            let mut talk = Talk::with(&world, 0).await;
+            talk.ask(&store("add", page, "other"), 0).await;
+            talks.push(talk);
+        }
+        sleep(100 * MS).await;
+        drop(talks);
+        set_links_of_first_router(&world, Link::Open);
+        sleep(3 * SECOND).await;
+        assert_eq!(count(&world, "holder").await, WRITTEN.len());
+    });
 }
 
 #[test]

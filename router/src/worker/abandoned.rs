@@ -7,7 +7,8 @@
 //! | later | its key is in doubt until the write has ended, and is then deleted. The reply is still sent |
 //! | while the router stands still, before it has read the write | the write is [refused](super::shedding) |
 //!
-//! Writes with `noreply` are always carried out.
+//! Writes with `noreply` are always carried out. An `add` to a pool with copies is never in doubt: its key may be the lock
+//! of another client, and copies must keep a lock through a stall.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -49,7 +50,9 @@ impl Core {
         {
             return false;
         }
-        let mut keys = BTreeSet::from_iter(self.calls.awaited_writes(id));
+        let writes = self.calls.awaited_writes(id);
+        let writes = writes.filter(|(op, key)| *op != Op::Add || !self.has_copies(key));
+        let mut keys = BTreeSet::from_iter(writes.map(|(_, key)| key));
         let mut places = Vec::new();
         for server in Vec::from_iter(self.servers.iter().map(|(server, _)| server)) {
             let Some(upstream) = self.servers.get_mut(server) else {
@@ -83,6 +86,18 @@ impl Core {
             client.abandoned_keys.extend(keys);
         }
         has_any
+    }
+
+    /// Whether a write of this key reaches a pool with copies.
+    fn has_copies(&self, key: &Bytes) -> bool {
+        let write = Rc::new(OwnedRequest::sample(Op::Add, key));
+        let (way, config) = (self.clean_up.way_of(&(&write).into()), self.shared.config.load());
+        let mut pools = config.pools.iter().filter(|view| view.copies() > 1);
+        pools.any(|view| {
+            way.servers()
+                .iter()
+                .any(|server| view.pool.servers.contains(server))
+        })
     }
 
     /// Deletes the keys of abandoned writes that have ended. They may have taken other routes than their doubts cover.

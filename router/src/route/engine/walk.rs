@@ -205,13 +205,18 @@ impl RequestTable {
         }
     }
 
-    /// The keys of the tasks that could bring back an old value, and whose reply `client` awaits.
-    pub(crate) fn awaited_writes(&self, client: ClientId) -> impl Iterator<Item = Bytes> {
+    /// The operations and keys of the tasks that could bring back an old value, and whose reply `client` awaits.
+    pub(crate) fn awaited_writes(&self, client: ClientId) -> impl Iterator<Item = (Op, Bytes)> {
         let tasks = self.tasks.iter().map(|(_, task)| task).filter(move |task| {
             let is_awaited = || matches!(self.end(task.to), ReplyTo::Client { .. } | ReplyTo::Frame(_));
             task.client == Some(client) && task.request.op.may_land_late() && is_awaited()
         });
-        tasks.map(|task| self.original_key(task.to).unwrap_or(&task.request.key).clone())
+        tasks.map(|task| {
+            (
+                task.request.op,
+                self.original_key(task.to).unwrap_or(&task.request.key).clone(),
+            )
+        })
     }
 
     /// Number of running tasks.
