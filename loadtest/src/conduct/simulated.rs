@@ -885,8 +885,11 @@ mod tests {
         let scenario = from_text("full.toml", text, &Overrides::default()).unwrap();
         let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
         let event = &outcome.measured.events[0];
-        let (first, last) = (event.first_1k.unwrap(), event.after.level.unwrap());
-        assert!(first > last - 0.06, "{first} at first, and {last} in the end");
+        let (first, mean) = (
+            event.first_1k.unwrap(),
+            outcome.measured.measured_totals().hit_rate().unwrap(),
+        );
+        assert!(first > mean - 0.04, "{first} at first, and {mean} in all");
     }
 
     #[test]
