@@ -15,6 +15,7 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ahash::AHashMap;
@@ -38,6 +39,9 @@ pub(crate) use exptime::build as build_with_exptime;
 use gutters::{Gutters, tagged};
 use limit::{Bucket, FailoverLimit};
 use policy::{OrderSettings, Policy, PolicySettings};
+
+/// How many children the failover routes of this process have had.
+static CHILDREN_SO_FAR: AtomicUsize = AtomicUsize::new(0);
 
 /// Settings that all failover handles have.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -117,6 +121,7 @@ fn with_lifetime(
     };
     let settings = Settings {
         id: cluster::spooky64(checker.path().as_bytes()),
+        first_child: CHILDREN_SO_FAR.fetch_add(children.len(), Ordering::Relaxed),
         errors: given.failover_errors,
         policy: match given.failover_policy {
             Some(policy) => Policy::new(policy, given.order, children.len())?,
@@ -198,6 +203,9 @@ fn do_overlap(children: &[Blueprint], checker: &Checker<'_>) -> bool {
 struct Settings {
     /// An identifier that distinguishes this failover route from others that write the same key.
     id: u64,
+    /// The number under which the first child is recorded. After a reload or a change of servers, a place in the list can
+    /// lead to another server, so no two configurations share a number.
+    first_child: usize,
     errors: FailoverErrors,
     policy: Policy,
     limit: Option<FailoverLimit>,

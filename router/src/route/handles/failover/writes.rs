@@ -51,7 +51,7 @@ impl FailoverRoute {
     const fn gutter(&self, child: usize) -> Gutter {
         Gutter {
             route: self.settings.id,
-            child,
+            child: self.settings.first_child + child,
         }
     }
 
