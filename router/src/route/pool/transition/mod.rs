@@ -300,6 +300,13 @@ fn is_read(request: &RequestRef<'_>) -> bool {
     matches!(request.op, Op::Get | Op::Gets) && !request.asks_for_lease()
 }
 
+/// Whether the old owner may have an item that this reply lacks. Only the router's own reads see the claim of a copy.
+fn lacks_item(request: &RequestRef<'_>, reply: ReplyRef<'_>) -> bool {
+    reply.is_miss()
+        || reply.failed()
+        || request.expect == ReplyFormat::MetaPeek && reply.to_reply().is_claim()
+}
+
 impl Route for TransitionRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match self.old_owner(cx.request.hashed) {
@@ -322,7 +329,7 @@ impl Route for TransitionRoute {
             Some(_) if !is_read(cx.request) => Step::Task,
             Some(_) => match cx.last {
                 None => Step::Try(&self.new),
-                Some(reply) if self.phase == Phase::Pull && (reply.is_miss() || reply.failed()) => Step::Task,
+                Some(reply) if self.phase == Phase::Pull && lacks_item(cx.request, reply) => Step::Task,
                 Some(reply) => {
                     let counters = &self.moving.counters;
                     let counter = if reply.is_hit() {
