@@ -38,6 +38,7 @@ pub(super) struct Client {
     world: Rc<World>,
     pub router: usize,
     stream: Option<BufReader<Stream>>,
+    pub connected_at: Duration,
 }
 
 struct Exchange<'a> {
@@ -53,6 +54,7 @@ impl Client {
             world: Rc::clone(world),
             router,
             stream: None,
+            connected_at: Duration::ZERO,
         }
     }
 
@@ -151,6 +153,7 @@ impl Client {
             && router.frozen_until.get() <= elapsed()
             && self.world.running(self.router).is_some()
         {
+            self.connected_at = elapsed();
             let stream = timeout(ANSWER_MAX, connect((router.machine.address(), PORT).into())).await;
             self.stream = stream
                 .ok()

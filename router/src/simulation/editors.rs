@@ -39,6 +39,7 @@ struct Write {
     /// A `set` stores its place among all writes.
     is_set: bool,
     router: usize,
+    connected_at: Duration,
     began: Duration,
     outcome: Outcome,
 }
@@ -96,6 +97,7 @@ impl Editors {
             key: key.to_owned(),
             is_set,
             router: client.router,
+            connected_at: client.connected_at,
             began: elapsed(),
             outcome: Outcome::Unknown,
         });
@@ -129,7 +131,8 @@ impl Editors {
     fn replaces(&self, newer: &Write, old: &Write) -> bool {
         let (routers, situations) = (&self.world.routers, self.world.situations.borrow());
         let was_killed = |write: &Write| routers[write.router].killed_at.get() >= Some(write.began);
-        let is_unread = routers[newer.router].stopped_at.get() >= Some(newer.began);
+        // After a power failure, a connection leads nowhere, and its client does not notice.
+        let is_unread = routers[newer.router].stopped_at.get() >= Some(newer.connected_at);
         let has_arrived =
             newer.outcome == Outcome::Answered || newer.outcome == Outcome::Abandoned && !is_unread;
         // A router that stands still or stops sees a close too late.
