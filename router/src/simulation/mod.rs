@@ -57,3 +57,5 @@ mod regressions;
 mod replies;
 mod saved;
 mod tests;
+
+mod missing_rules;

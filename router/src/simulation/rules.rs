@@ -1,5 +1,6 @@
-//! The rules that `host::without` can take out. Each has the seed and the timing of a plan that then fails, and a
-//! filter for the plans in which it can matter. The search for a new seed skips the other plans, only to save time.
+//! The rules that `host::without` can take out. `rule_plans/` has a plan for each, which then fails.
+//!
+//! Each rule has a filter for the plans in which it can matter. The search for a plan skips the others, only to save time.
 
 use std::time::Duration;
 
@@ -10,139 +11,135 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(Rule, (u64, u64), CanMatter); 45] = [
-    (Rule::ContentsAreChecked, (169, 0), |plan| {
+pub(super) const RULES: [(Rule, CanMatter); 45] = [
+    (Rule::ContentsAreChecked, |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
-    (Rule::ServeOnlyByTheRecord, (50, 3), |plan| {
+    (Rule::ServeOnlyByTheRecord, |plan| {
         has(plan, lists) && overlap(plan, parts_from_coordinator, restarts_router)
     }),
-    (Rule::RoutesSwitchTogether, (30, 0), |plan| {
+    (Rule::RoutesSwitchTogether, |plan| {
         plan.cluster.routers > 1 && has(plan, moves_keys)
     }),
-    (Rule::DeletesWaitUntilKnown, (14, 1), |plan| {
+    (Rule::DeletesWaitUntilKnown, |plan| {
         plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
     }),
-    (Rule::NoticesOnTheServers, (2970, 2), |plan| {
+    (Rule::NoticesOnTheServers, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
-    (Rule::CutOffRouterDoesNotRead, (438, 0), |plan| {
+    (Rule::CutOffRouterDoesNotRead, |plan| {
         let holds = |what: &What| matches!(what, What::Isolate(Process::Router(_), Link::Holds));
         plan.cluster.routers > 1 && overlap(plan, holds, |what| matches!(what, What::DeletePrefix(_)))
     }),
-    (Rule::Epochs, (2289, 0), |plan| {
+    (Rule::Epochs, |plan| {
         plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))
     }),
-    (Rule::LateWrites, (1515, 0), |plan| has(plan, sticks)),
-    (Rule::LateWritesAreSaved, (1008, 0), |plan| {
+    (Rule::LateWrites, |plan| has(plan, sticks)),
+    (Rule::LateWritesAreSaved, |plan| {
         plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
     }),
-    (Rule::OnlyAffectedKeysAreBlocked, (181, 0), |plan| {
+    (Rule::OnlyAffectedKeysAreBlocked, |plan| {
         matches!(plan.cluster.weather, Weather::SickRouter(_))
     }),
-    (Rule::MovedKeysAreHeld, (108, 0), |plan| {
+    (Rule::MovedKeysAreHeld, |plan| {
         plan.cluster.extra == Extra::Ejection || has(plan, moves_keys)
     }),
-    (Rule::CopyAgain, (534, 0), |plan| {
+    (Rule::CopyAgain, |plan| {
         plan.cluster.weather == Weather::Bumpy && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
     }),
-    (Rule::RestartContinues, (15, 0), |plan| {
+    (Rule::RestartContinues, |plan| {
         has(plan, restarts_router) && has(plan, lists)
     }),
-    (Rule::LastListWins, (608, 0), |plan| {
+    (Rule::LastListWins, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, lists)
     }),
-    (Rule::GuardSparesDeadServers, (115, 0), |plan| {
+    (Rule::GuardSparesDeadServers, |plan| {
         plan.events.len() <= 3 && has(plan, |what| *what == What::NewAddresses)
     }),
-    (Rule::StaleItemsAreNotCopied, (4, 2), |plan| has(plan, lists)),
-    (Rule::ReloadRemembersWrites, (38, 0), |plan| {
+    (Rule::StaleItemsAreNotCopied, |plan| has(plan, lists)),
+    (Rule::ReloadRemembersWrites, |plan| {
         plan.cluster.extra == Extra::NearCache
             && has(plan, |what| matches!(what, What::Late(_, Request::Set)))
     }),
-    (Rule::FailoverDeletesAtFirstChild, (443, 0), |plan| {
+    (Rule::FailoverDeletesAtFirstChild, |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    (Rule::NoRouteDropsOwnDeletes, (0, 1), |plan| {
+    (Rule::NoRouteDropsOwnDeletes, |plan| {
         plan.cluster.extra == Extra::RowsAndRateLimit
     }),
-    (Rule::TruncateFollowsChangedKeys, (36, 0), |plan| {
+    (Rule::TruncateFollowsChangedKeys, |plan| {
         plan.cluster.extra == Extra::Rows
     }),
-    (Rule::KeysAreListedAgain, (25, 0), |plan| {
+    (Rule::KeysAreListedAgain, |plan| {
         plan.cluster.has_rows() && plan.cluster.server_kind == ServerKind::Memcached
     }),
-    (Rule::RepeatedListChangesNothing, (15, 0), |plan| {
+    (Rule::RepeatedListChangesNothing, |plan| {
         matches!(plan.cluster.weather, Weather::Calm | Weather::Bumpy)
     }),
-    (Rule::DrainLasts, (24, 0), |plan| {
+    (Rule::DrainLasts, |plan| {
         has(plan, |what| matches!(what, What::Drain { .. }))
     }),
-    (Rule::RestartRemembersEjections, (216, 0), |plan| {
+    (Rule::RestartRemembersEjections, |plan| {
         plan.cluster.extra == Extra::Ejection && has(plan, restarts_router)
     }),
-    (Rule::OneThreadWritesFiles, (2, 0), |plan| {
+    (Rule::OneThreadWritesFiles, |plan| {
         plan.cluster.extra == Extra::Failover
     }),
-    (Rule::WritesGoOnWithoutCoordinator, (45, 0), |plan| {
+    (Rule::WritesGoOnWithoutCoordinator, |plan| {
         plan.cluster.weather == Weather::ReplicaAway
     }),
-    (Rule::NoticeNamesKeys, (488, 0), |plan| {
+    (Rule::NoticeNamesKeys, |plan| {
         plan.cluster.weather == Weather::ServerAway
     }),
-    (Rule::Refill, (311, 0), |plan| {
-        plan.cluster.weather == Weather::Rolling
-    }),
-    (Rule::DeletesClaim, (518, 1), |plan| plan.cluster.has_copies()),
-    (Rule::ChangesClearOtherOwners, (100421, 13), |plan| {
+    (Rule::Refill, |plan| plan.cluster.weather == Weather::Rolling),
+    (Rule::DeletesClaim, |plan| plan.cluster.has_copies()),
+    (Rule::ChangesClearOtherOwners, |plan| {
         plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::SettingsTravel, (84, 1), |plan| {
+    (Rule::SettingsTravel, |plan| {
         plan.cluster.has_tags && plan.cluster.routers > 1 && has(plan, lists)
     }),
-    (Rule::NamesAreAskedAgain, (24, 0), |plan| {
+    (Rule::NamesAreAskedAgain, |plan| {
         plan.cluster.names_ttl > Some(Duration::from_secs(60)) && has(plan, moves_name)
     }),
-    (Rule::RoutersAgreeOnMachines, (241, 4), |plan| {
+    (Rule::RoutersAgreeOnMachines, |plan| {
         plan.cluster.routers > 1 && has(plan, moves_name)
     }),
-    (Rule::RoutersShareContents, (2742, 0), |plan| {
+    (Rule::RoutersShareContents, |plan| {
         plan.cluster.keeper().is_some() && has(plan, restores_snapshot) && has(plan, restarts_router)
     }),
-    (Rule::StrangersAreLeftAlone, (35, 0), |plan| {
+    (Rule::StrangersAreLeftAlone, |plan| {
         has(plan, |what| matches!(what, What::Stranger(_)))
     }),
-    (Rule::RecordsNeverGoBack, (69, 0), |plan| {
+    (Rule::RecordsNeverGoBack, |plan| {
         has(plan, lists)
             && has(plan, |what| {
                 matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))
             })
     }),
-    (Rule::WritesWaitForEarlierGets, (0, 10), |plan| {
+    (Rule::WritesWaitForEarlierGets, |plan| {
         plan.cluster.weather == Weather::Calm && has(plan, lists)
     }),
-    (Rule::ItemsMoveBeforeWrites, (272, 20), |plan| {
+    (Rule::ItemsMoveBeforeWrites, |plan| {
         plan.cluster.weather == Weather::Calm && !plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::WritesTakeTurns, (32, 0), |plan| {
+    (Rule::WritesTakeTurns, |plan| {
         plan.cluster.weather == Weather::Calm && plan.cluster.has_copies() && has(plan, lists)
     }),
-    (Rule::MissedServersAreAnnouncedFirst, (78, 5), |plan| {
+    (Rule::MissedServersAreAnnouncedFirst, |plan| {
         plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
     }),
-    (Rule::WindowsShrink, (29, 0), |plan| {
-        plan.cluster.weather == Weather::Spike
-    }),
-    (Rule::SecondTriesHaveABudget, (125, 0), |plan| {
+    (Rule::WindowsShrink, |plan| plan.cluster.weather == Weather::Spike),
+    (Rule::SecondTriesHaveABudget, |plan| {
         plan.cluster.weather == Weather::Spike && plan.cluster.has_copies()
     }),
-    (Rule::RolesAreCleaned, (50000938, 0), |plan| {
+    (Rule::RolesAreCleaned, |plan| {
         has(plan, lists) && routes_have(plan, "again")
     }),
-    (Rule::JoiningServersGetWrites, (50000202, 0), |plan| {
+    (Rule::JoiningServersGetWrites, |plan| {
         has(plan, lists) && routes_have(plan, "AllSyncRoute|Pool")
     }),
-    (Rule::ScatteredPoolsAreFenced, (50000065, 0), |plan| {
+    (Rule::ScatteredPoolsAreFenced, |plan| {
         plan.cluster.routers > 1 && has(plan, lists) && routes_have(plan, "row:1")
     }),
 ];

@@ -7,7 +7,7 @@ use super::layouts::FIRST_SEED;
 use super::plan::Plan;
 use super::runner::{Runner, TRIES, report, side_by_side};
 
-fn read(file: &Path) -> Plan {
+pub(super) fn read(file: &Path) -> Plan {
     let text = fs::read_to_string(file).map_err(|error| error.to_string());
     let plan = text.and_then(|text| text.parse());
     plan.unwrap_or_else(|error| panic!("{}: {error}", file.display()))

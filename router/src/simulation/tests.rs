@@ -7,21 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
 
-use host::Rule;
-
 use super::layouts::FIRST_SEED;
 use super::plan::{Plan, Weather};
-use super::rules::{RULES, needs_commands};
 use super::runner::{Runner, report, side_by_side};
 use super::story::Verdict;
-use super::world::Broken;
 
 /// The simulation seeds that every ordinary test run uses. About a quarter of them get a route tree.
 const USUAL_SEEDS: Range<u64> = FIRST_SEED - 50..FIRST_SEED + 50;
-/// How many timings of a rule's saved seed are tried before other seeds.
-const TIMINGS: u64 = 100;
 
-fn seeds() -> Range<u64> {
+pub(super) fn seeds() -> Range<u64> {
     let Some(seeds) = env::var("SEEDS").ok().filter(|seeds| !seeds.is_empty()) else {
         return USUAL_SEEDS;
     };
@@ -100,66 +94,4 @@ fn a_seed_repeats_exactly() {
         assert!(first.hits > 0, "seed {seed}");
         assert_eq!(first, second, "seed {seed}");
     }
-}
-
-/// A promise that a plan breaks without `rule`, and keeps with it.
-fn broken_only_without(rule: Rule, plan: &Plan) -> Option<Broken> {
-    let without = Some(format!("{rule:?}"));
-    let promise = *Runner { without }.run(plan).broken.keys().next()?;
-    (!Runner::default().run(plan).broken.contains_key(&promise)).then_some(promise)
-}
-
-/// The plan of a seed in one of its timings.
-fn timed(rule: Rule, (seed, timing): (u64, u64)) -> Plan {
-    Plan {
-        has_commands: needs_commands(rule),
-        has_editors: false,
-        ..Plan::of(seed).with_timing(timing)
-    }
-}
-
-#[test]
-fn the_saved_seed_of_each_rule_fails_without_it() {
-    let passing = side_by_side(RULES.into_iter(), |(rule, saved, _)| {
-        broken_only_without(rule, &timed(rule, saved))
-            .is_none()
-            .then_some(rule)
-    });
-    let passing = Vec::from_iter(passing.into_iter().flatten());
-    assert!(
-        passing.is_empty(),
-        "{passing:?} need new seeds in rules.rs: `WITHOUT=RULE just simulate-without 0..10000` finds one"
-    );
-}
-
-/// Takes each rule out in turn, and looks for a seed that notices it. Other timings of the saved seed come first,
-/// because a change of the code seldom does more than shift them.
-#[test]
-#[ignore = "it takes minutes in a release build"]
-fn the_simulation_notices_each_missing_rule() {
-    let only = env::var("WITHOUT").ok();
-    let is_meant = |rule: Rule| {
-        only.as_ref()
-            .is_none_or(|only| only.split(',').any(|name| name == format!("{rule:?}")))
-    };
-    let unnoticed = side_by_side(
-        RULES.into_iter().filter(|(rule, ..)| is_meant(*rule)),
-        |(rule, saved, can_matter)| {
-            let timings = (0..TIMINGS).map(|timing| (saved.0, timing));
-            let others = seeds().filter(|seed| can_matter(&Plan::of(*seed)));
-            let mut runs = [saved]
-                .into_iter()
-                .chain(timings)
-                .chain(others.map(|seed| (seed, 0)));
-            let first = runs.find_map(|run| Some((run, broken_only_without(rule, &timed(rule, run))?)));
-            println!("without {rule:?}: {first:?}");
-            first.is_none().then_some(rule)
-        },
-    );
-    let unnoticed = Vec::from_iter(unnoticed.into_iter().flatten());
-    assert!(
-        unnoticed.is_empty(),
-        "seeds {:?} pass without {unnoticed:?}",
-        seeds()
-    );
 }
