@@ -585,6 +585,7 @@ fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detach
 }
 
 /// Delivers a reply to the suspended request, task or client that waits for it.
+#[inline(always)]
 pub(crate) fn deliver<C: RequestSink>(sink: &mut C, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
     match target.to {
         ReplyTo::Call(id) => resume(sink, id, reply),
@@ -594,6 +595,7 @@ pub(crate) fn deliver<C: RequestSink>(sink: &mut C, target: &ReplyTarget<'_>, re
 }
 
 /// Resumes a suspended request with its reply.
+#[inline(never)]
 fn resume<C: RequestSink>(sink: &mut C, id: CallId, reply: ReplyRef<'_>) {
     if let Some(call) = sink.calls().calls.remove(id) {
         contain(sink, call.to, |sink| go_on(sink, call, reply));

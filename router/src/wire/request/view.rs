@@ -160,7 +160,7 @@ impl<'a> RequestRef<'a> {
     }
 
     /// Appends the request to `out` in the form that is sent to a server. See [`KeyRequest::encode`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self.body {
             Body::KeyRequest(KeyRequest::Get {
