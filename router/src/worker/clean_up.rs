@@ -1,7 +1,8 @@
 //! Removes the old values that [refused writes](super::refused_writes) have left.
 //!
 //! The router reads each key through its routes. An item that equals the refused value stays, which spares the ordinary
-//! refills. Any other is deleted like the key of a changed row, so that copies, gutters and near caches lose it too.
+//! refills. So does one that is known to be newer. Any other is deleted like the key of a changed row, so that copies,
+//! gutters and near caches lose it too.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -187,13 +188,13 @@ impl CleanUp {
         cx.ask(&routes, &Rc::new(request)).await
     }
 
-    /// Whether the key has the refused value. A miss does not count, because another copy or route may have an item.
+    /// Whether the key has the refused value or a newer one. A miss does not count, because another copy or route may have an item.
     async fn is_current(&self, refused: &Refused, cx: &TaskContext) -> bool {
         let write = OwnedRequest {
             needs_server: true,
             ..refused.sample()
         };
-        let Some((digest, read)) = refused.digest.zip(write.read_item()) else {
+        let Some(read) = refused.digest.and(write.read_item()) else {
             return false;
         };
         let reply = self.ask(read, cx).await;
@@ -205,7 +206,7 @@ impl CleanUp {
             }),
             None => reply.item(),
         };
-        item.is_some_and(|item| digest.fits(&item))
+        item.is_some_and(|item| refused.spares(&item))
     }
 
     async fn end(&self, refused: &Refused, is_current: bool, cx: &TaskContext) {

@@ -14,7 +14,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use invalidation::ServerBacklog;
 use parking_lot::Mutex;
-use protocol::{Exptime, UnixSeconds};
+use protocol::{Exptime, Response, UnixSeconds};
 
 use crate::wire::request::{CopiedItem, KeyRequest, Op, OwnedRequest, RequestRef};
 
@@ -53,13 +53,14 @@ impl Digest {
         request.read(of_set).flatten()
     }
 
+    fn has_value(self, flags: u32, data: &[u8]) -> bool {
+        flags == self.flags && cluster::spooky64(data) == self.checksum
+    }
+
     /// Whether `item` can stand for the `set`. It must not live much longer, but a server may add jitter.
-    pub(super) fn fits(self, item: &CopiedItem) -> bool {
+    fn fits(self, item: &CopiedItem) -> bool {
         let ends_in_time = |ttl: u64| item.ttl.is_some_and(|left| left <= ttl + ttl / 2);
-        item.flags == self.flags
-            && !item.is_stale
-            && self.ttl.is_none_or(ends_in_time)
-            && cluster::spooky64(&item.data) == self.checksum
+        !item.is_stale && self.ttl.is_none_or(ends_in_time) && self.has_value(item.flags, &item.data)
     }
 }
 
@@ -76,6 +77,9 @@ pub(super) struct Refused {
     pub busy: Option<Arc<ServerBacklog>>,
     /// When the first write was refused, in the microseconds of the process.
     pub since_us: u64,
+    /// A hit of a get that was sent after this time can show that the key had the refused value all along.
+    pub watched_from_us: Option<u64>,
+    was_seen: bool,
     /// Tells this write from a later one.
     number: u64,
     /// Its place in the line. `None` while a worker checks the key.
@@ -96,9 +100,17 @@ impl Refused {
             digest: Digest::of(request, now),
             busy: None,
             since_us: now_us,
+            watched_from_us: None,
+            was_seen: false,
             number: 0,
             place: None,
         }
+    }
+
+    /// Whether `item` may stay. Once the key has had the refused value, any other value is a newer one.
+    pub(super) fn spares(&self, item: &CopiedItem) -> bool {
+        let is_newer = |digest: Digest| self.was_seen && !digest.has_value(item.flags, &item.data);
+        (self.digest).is_some_and(|digest| digest.fits(item) || is_newer(digest))
     }
 
     /// A request that takes the way of the write.
@@ -168,6 +180,20 @@ impl RefusedWrites {
             let place = table.by_key.remove(key).and_then(|refused| refused.place);
             place.map(|place| table.line.remove(&place));
         });
+    }
+
+    /// Notes the values in a server's `reply` to a get that was sent at `sent_us`.
+    #[cold]
+    pub(super) fn note_hits(&self, reply: &[u8], sent_us: u64) {
+        for part in protocol::responses(reply) {
+            if let Response::Value { key, flags, data, .. } = part
+                && let Some(refused) = self.table.lock().by_key.get_mut(key)
+                && !refused.was_seen
+                && refused.watched_from_us.is_some_and(|from_us| from_us < sent_us)
+            {
+                refused.was_seen = refused.digest.is_some_and(|digest| digest.has_value(flags, data));
+            }
+        }
     }
 
     /// Takes up to `most` keys out of the line that are due. Call [`Self::end`] for each.
@@ -248,8 +274,32 @@ mod tests {
             ("append k 7 60 1~x~", false),
             ("delete k~", false),
         ] {
-            let fits = refused(write).digest.is_some_and(|digest| digest.fits(&item));
-            assert_eq!(fits, stays, "{write}");
+            assert_eq!(refused(write).spares(&item), stays, "{write}");
+        }
+    }
+
+    #[test]
+    fn another_value_stays_only_if_a_later_get_has_found_the_refused_one() {
+        let item = |data, ttl| CopiedItem {
+            flags: 7,
+            ttl,
+            data: Bytes::from_static(data),
+            is_stale: false,
+        };
+        for (reply, sent_us, stays) in [
+            ("VALUE a 7 1~y~VALUE k 7 1~x~END~", 11, true),
+            ("VALUE k 7 1~x~END~", 10, false),
+            ("VALUE k 7 1~y~END~", 11, false),
+            ("VALUE k 8 1~x~END~", 11, false),
+            ("VALUE a 7 1~x~END~", 11, false),
+        ] {
+            let (table, mut write) = (RefusedWrites::default(), refused("set k 7 60 1~x~"));
+            write.watched_from_us = Some(10);
+            table.add(write);
+            table.note_hits(reply.replace('~', "\r\n").as_bytes(), sent_us);
+            let write = &table.next(1, |_| true)[0];
+            assert_eq!(write.spares(&item(b"y", Some(60))), stays, "{reply} {sent_us}");
+            assert!(!write.spares(&item(b"x", None)), "it would live too long");
         }
     }
 

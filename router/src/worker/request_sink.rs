@@ -443,6 +443,7 @@ impl Core {
         input: &[u8],
         (used, to): (&mut usize, &mut ReplyTo),
     ) -> Option<(usize, usize)> {
+        let has_refused_writes = self.common.refused_writes.has_any();
         while *used < input.len() {
             let upstream = self.servers.get_mut(id)?;
             let why = match upstream.next_reply(&input[*used..], self.now) {
@@ -454,6 +455,9 @@ impl Core {
                 } => {
                     *used += body.len();
                     *to = entry.tag.to;
+                    if has_refused_writes && kind == Kind::Hit {
+                        (self.common.refused_writes).note_hits(body, self.began_micros + entry.sent_at.0);
+                    }
                     let mut is_missed = false;
                     if !given_up && let Some(key) = upstream.refused_write(&entry, kind) {
                         is_missed =

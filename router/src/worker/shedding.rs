@@ -177,6 +177,9 @@ impl Core {
             _ => {
                 let mut refused = Refused::new(request, unix(), self.now_us());
                 refused.busy = busy;
+                // Replies name a key as its server has it.
+                let keeps_key = way.places().iter().all(|(_, key)| key == request.key);
+                refused.watched_from_us = keeps_key.then(servers::clock::micros);
                 self.common.refused_writes.add(refused)
             }
         };
