@@ -42,17 +42,17 @@ impl Explanation {
     }
 
     fn from(&mut self, handle: &Handle, request: &RequestRef<'_>, worker: &WorkerContext) {
-        if let Some(about) = handle.about(request, self) {
-            self.line(about);
-            self.depth += 1;
-            match handle.possible_children(request) {
-                Some(children) => children
-                    .iter()
-                    .for_each(|child| self.from(child, request, worker)),
-                None => self.steps(handle, request, worker),
-            }
-            self.depth -= 1;
+        let about = handle.about(request, self);
+        let has_line = about.map(|about| self.line(about)).is_some();
+        self.depth += usize::from(has_line);
+        match handle.possible_children(request) {
+            Some(children) => children
+                .iter()
+                .for_each(|child| self.from(child, request, worker)),
+            None if has_line => self.steps(handle, request, worker),
+            None => {}
         }
+        self.depth -= usize::from(has_line);
     }
 
     /// Runs a handle's steps as if every child that it tries failed or missed.

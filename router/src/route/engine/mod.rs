@@ -72,7 +72,7 @@ pub(crate) trait Route {
     }
 
     /// Describes in one line of an explanation what this handle does with the request. With `None`, no line
-    /// is added and the children are not followed.
+    /// is added, and only the [possible children](Self::possible_children) are followed.
     fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>>;
 
     /// The children that may receive the request, first choice first. Explanations need this for handles that
