@@ -171,7 +171,7 @@ fn prepare(
     let probes = vetting::probe(round, &change)?;
     let is_vetted = match want.force {
         false => vetting::is_harmless(round, &change, &probes, &want.leaving),
-        true => round.is_alone() || vetting::joining_servers_answer(round, &change, &probes),
+        true => !round.deployment.has_peers || vetting::joining_servers_answer(round, &change, &probes),
     };
     if !is_vetted {
         return None;
@@ -242,7 +242,7 @@ enum Stranger {
 }
 
 fn stranger(round: &mut Round<'_>, server: &Server, want: &Want, probes: &Probes<'_>) -> Stranger {
-    if round.is_alone() && round.seen.met.contains(&server.address) {
+    if round.deployment.may_share_servers && round.seen.met.contains(&server.address) {
         return Stranger::Stays(None);
     }
     match probes.of(&server.address) {
@@ -250,7 +250,9 @@ fn stranger(round: &mut Round<'_>, server: &Server, want: &Want, probes: &Probes
         Some(Outcome::Items { count: 1.., .. }) if want.force => Stranger::IsEmptied,
         Some(Outcome::Items {
             count: count @ 1.., ..
-        }) if round.is_alone() => Stranger::Stays(Some(vetting::unknown_items(server, *count))),
+        }) if round.deployment.may_share_servers => {
+            Stranger::Stays(Some(vetting::unknown_items(server, *count)))
+        }
         Some(Outcome::Items {
             count: count @ 1.., ..
         }) => {
@@ -281,12 +283,12 @@ fn may_begin(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> bool {
         name_absent_routers(round);
         return false;
     }
-    let (rest, changes_max) = match round.is_alone() {
-        true => (REST_ALONE, usize::MAX),
-        false if round.view.routers().all(|router| router.knows >= KNOWS_SEVERAL) => {
+    let (rest, changes_max) = match round.deployment.has_peers {
+        false => (REST_ALONE, usize::MAX),
+        true if round.view.routers().all(|router| router.knows >= KNOWS_SEVERAL) => {
             (REST_IN_CLUSTER, CHANGES_MAX)
         }
-        false => (REST_IN_CLUSTER, 1),
+        true => (REST_IN_CLUSTER, 1),
     };
     (record.withdrawn == 0 || round.has_lasted(format!("rest/{pool}/{}", record.epoch), rest))
         && round.seen.rests_until.is_none_or(|until| round.has_come(until))

@@ -145,7 +145,7 @@ fn enter(
         if !next.has_copies() {
             next.contents.clear();
         }
-        if round.is_alone() {
+        if !round.deployment.records_list_clean_ups {
             // A single router tracks stale keys itself, also across changes of the hash and the routes. The
             // record need not list them.
             (next.ring.unclean, next.ring.former) = (BTreeSet::new(), None);

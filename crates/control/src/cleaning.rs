@@ -103,7 +103,7 @@ pub(crate) fn after_rollback(round: &mut Round<'_>, pool: &str, record: &PoolRec
     // Another write may come first. The refusal must outlast it.
     round.decision.consulted.insert(job.clone());
     // A lone router tracks stale keys itself.
-    let mut ring = match round.is_alone() && matches!(job, Job::Clean(_)) {
+    let mut ring = match !round.deployment.records_list_clean_ups && matches!(job, Job::Clean(_)) {
         true => ResizeRecord {
             epoch: record.epoch + 1,
             ..record.ring.clone()

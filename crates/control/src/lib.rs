@@ -2,7 +2,8 @@
 //!
 //! [`next`] gets the records, what the router has observed, and the time. It returns at most one action, and all
 //! jobs that should run now. The router calls it after every event and once a second, so it misses no wake-up. Every
-//! action can be repeated without harm. A router without a coordinator is a cluster of one.
+//! action can be repeated without harm. A router without a coordinator is a cluster of one, with the
+//! differences that `deployment.rs` lists.
 //!
 //! Example: an operator wants the server `c` beside `a` and `b`.
 //!
@@ -19,6 +20,7 @@
 //! ```
 
 mod decision;
+mod deployment;
 
 mod observed;
 
@@ -47,12 +49,14 @@ mod tests;
 pub use change::differs;
 pub use copies::Copies;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
+pub use deployment::Mode;
 pub use member::{LEAVE_MAX, next, next_with_machines};
-pub use observed::{Expected, Mode, Move, Observed, Offer, Pool, Terms};
+pub use observed::{Expected, Move, Observed, Offer, Pool, Terms};
 pub use round::Timers;
 
 /// Items that only cross the crates of Hearth. They promise nothing.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::deployment::Deployment;
     pub use crate::member::decide;
 }

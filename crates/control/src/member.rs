@@ -103,7 +103,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     }
     let before = round.decision.action.take();
     if !seen.is_astray {
-        if !round.is_alone() {
+        if !round.deployment.configuration_is_desired_state {
             wishes::discover(round);
         }
         routes::offer(round);
@@ -138,7 +138,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
 /// Returns the write that replaces a stored record by the newer one that this router knows. The store has then
 /// returned from a backup, and its record may name servers that have missed writes since.
 fn newer_record(round: &Round<'_>) -> Option<Swap> {
-    if round.is_alone() || host::without(host::Rule::RecordsNeverGoBack) {
+    if !round.deployment.has_coordinator || host::without(host::Rule::RecordsNeverGoBack) {
         return None;
     }
     round.seen.followed.iter().find_map(|(pool, known)| {
@@ -221,7 +221,7 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
         let followed = seen.followed.get(name);
         let is_sure = followed.is_some() && seen.knew_until.is_some_and(|until| round.now < until);
         let others_may_know = terms.on_partition == OnPartition::Miss || seen.used_by_others.contains(name);
-        let is_cautious = !round.is_alone() && !is_sure && seen.heard == 0 && others_may_know;
+        let is_cautious = round.deployment.has_coordinator && !is_sure && seen.heard == 0 && others_may_know;
         if is_cautious && !round.has_lasted(format!("missing/{name}"), SESSION_TTL) {
             round.delay(Cause::CoordinatorForgot, format!(
                 "the coordinator has no servers for the pool {name}: this router waits {} s for a router that knows \
@@ -231,7 +231,7 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
             continue;
         }
         let record = match followed {
-            Some(followed) if round.is_alone() => followed.clone(),
+            Some(followed) if !round.deployment.has_coordinator => followed.clone(),
             Some(followed) => followed.with(followed.distrusted()),
             None => pool.first_record(terms),
         };
@@ -255,7 +255,7 @@ fn remove_predecessor(round: &mut Round<'_>) {
 fn lead(round: &mut Round<'_>) {
     routes::end_switches(round);
     for (pool, seen) in &round.view.rings {
-        if round.is_alone() && !round.seen.pools.contains_key(pool) {
+        if !round.deployment.has_peers && !round.seen.pools.contains_key(pool) {
             round.delete(("ring", pool), seen.revision);
         } else if let Some(other) = routes::record_of_new_kind(round, pool, &seen.record) {
             round.write(("ring", pool), seen.revision, &other);
@@ -264,7 +264,7 @@ fn lead(round: &mut Round<'_>) {
         }
     }
     for (pool, want) in &round.view.wants {
-        if round.is_alone() && !round.view.rings.contains_key(pool) {
+        if !round.deployment.has_peers && !round.view.rings.contains_key(pool) {
             round.delete(("want", pool), want.revision);
         }
     }
@@ -277,7 +277,7 @@ fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     if seen.record.phase != Phase::Steady {
         return change::go_on(round, pool, seen, is_watched || !has_copies);
     }
-    if !round.is_alone() {
+    if !round.deployment.configuration_is_desired_state {
         wishes::follow_configured_copies(round, pool, seen);
     }
     if is_watched {

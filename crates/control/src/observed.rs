@@ -10,15 +10,7 @@ use coordination::records::{Addresses, OnPartition, PoolRecord, REPLICATED, Rout
 use coordination::store::{Revision, SessionId};
 
 use crate::decision::{Cleaning, Job, Outcome};
-
-/// Whether the router runs alone, or shares its pool records with other routers through a coordinator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    /// The router has no coordinator. Routers that it does not know may use the same servers, so it leaves
-    /// unknown items alone.
-    Alone,
-    Cluster,
-}
+use crate::deployment::{Deployment, Mode};
 
 /// The settings of a router, which never change.
 #[derive(Debug, Clone)]
@@ -62,7 +54,7 @@ impl Pool {
         let (hash, servers) = (self.hash.clone(), self.servers.clone());
         let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
         ring.found = self.found();
-        if terms.mode == Mode::Alone || self.hash == REPLICATED {
+        if !Deployment::of(terms.mode).records_list_clean_ups || self.hash == REPLICATED {
             ring.unclean.clear();
             ring.unproven.clear();
         }

@@ -14,7 +14,8 @@ use cluster::transition::Phase;
 use coordination::records::{PoolRecord, View, Want};
 
 use crate::change::differs;
-use crate::observed::{Mode, Observed};
+use crate::deployment::{Deployment, Mode};
+use crate::observed::Observed;
 
 /// The origin of a list that an abort has requested.
 pub const ABORT: &str = "POST /change/abort";
@@ -51,7 +52,7 @@ impl Refusal {
 /// The queue of requested lists in [`Observed::wants`], with the records that decide about it.
 #[derive(Debug)]
 pub struct Requests<'r> {
-    mode: Mode,
+    deployment: Deployment,
     view: &'r View,
     seen: &'r mut Observed,
 }
@@ -70,7 +71,11 @@ pub fn open_want<'w>(view: &'w View, seen: &'w Observed, pool: &str) -> Option<&
 
 impl<'r> Requests<'r> {
     pub const fn new(mode: Mode, view: &'r View, seen: &'r mut Observed) -> Self {
-        Self { mode, view, seen }
+        Self {
+            deployment: Deployment::of(mode),
+            view,
+            seen,
+        }
     }
 
     /// Queues the lists that follow from `request`, and returns them by pool.
@@ -100,7 +105,7 @@ impl<'r> Requests<'r> {
             .followed
             .get(pool)
             .is_some_and(|record| is_in_force(want, record));
-        self.mode == Mode::Cluster || !is_in_use || open_want(self.view, self.seen, pool).is_some()
+        self.deployment.has_peers || !is_in_use || open_want(self.view, self.seen, pool).is_some()
     }
 
     fn forced(&self) -> BTreeMap<String, Want> {
@@ -150,7 +155,7 @@ impl<'r> Requests<'r> {
         };
         Want {
             back: is_running,
-            hash: (self.mode == Mode::Alone).then(|| hash.clone()),
+            hash: (self.deployment.configuration_is_desired_state).then(|| hash.clone()),
             spread: Some(spread.clone()),
             unix_ms: self.seen.unix_ms,
             ..Want::nothing_but(servers.clone(), ABORT)

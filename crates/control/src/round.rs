@@ -10,7 +10,8 @@ use coordination::store::{Revision, Swap};
 use serde::Serialize;
 
 use crate::decision::{Action, Decision, Job, Outcome};
-use crate::observed::{Mode, Observed, Terms};
+use crate::deployment::Deployment;
+use crate::observed::{Observed, Terms};
 
 /// The time at which each named condition was first seen, for timeouts. If these times are lost, the router
 /// only waits longer.
@@ -33,6 +34,7 @@ impl Timers {
 
 pub(crate) struct Round<'r> {
     pub terms: &'r Terms,
+    pub deployment: Deployment,
     pub view: &'r View,
     pub seen: &'r Observed,
     pub machines: &'r BTreeMap<String, IpAddr>,
@@ -56,6 +58,7 @@ impl<'r> Round<'r> {
     ) -> Self {
         Self {
             terms,
+            deployment: Deployment::of(terms.mode),
             view,
             seen,
             machines,
@@ -66,10 +69,6 @@ impl<'r> Round<'r> {
             earlier: std::mem::take(timers),
             timers,
         }
-    }
-
-    pub(crate) fn is_alone(&self) -> bool {
-        self.terms.mode == Mode::Alone
     }
 
     /// Sets the action of this decision, unless it has one already. An ignored action is proposed again in the

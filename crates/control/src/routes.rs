@@ -65,7 +65,10 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         );
     }
     // A coordinator with older records may not list all routers yet.
-    let rests_until = round.seen.rests_until.filter(|_| !is_free && !round.is_alone());
+    let rests_until = round
+        .seen
+        .rests_until
+        .filter(|_| !is_free && round.deployment.has_coordinator);
     let is_ready = is_vetted && rests_until.is_none_or(|until| round.has_come(until));
     if is_ready && (is_free || is_simple) {
         return round.act(Action::SwitchRoutes);
@@ -177,7 +180,7 @@ pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRec
             .unclean
             .retain(|address| !addresses(&record.new).contains(address));
         other.ring.unproven.clear();
-    } else if !round.is_alone() {
+    } else if round.deployment.records_list_clean_ups {
         other.ring = other.ring.distrusted();
     }
     // A router that waits to serve must not keep the record at a kind that nobody uses.

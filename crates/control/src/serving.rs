@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 use coordination::records::{OnPartition, PoolRecord, View};
 use coordination::store::{MARGIN, Revision, SESSION_TTL};
 
-use crate::observed::{Mode, Observed, Terms};
+use crate::deployment::{Deployment, Mode};
+use crate::observed::{Observed, Terms};
 
 /// How long a router checks the cache servers for signs of a newer server list, before it serves without its
 /// coordinator. It does so after its start, after a suspension, and when its network returns.
@@ -113,7 +114,7 @@ impl Serving {
         Self {
             state: State::Starting,
             is_reachable: false,
-            has_records: mode == Mode::Alone,
+            has_records: !Deployment::of(mode).has_coordinator,
             was_unlisted: true,
             pausing: None,
             is_overtaken: false,
@@ -173,7 +174,9 @@ impl Serving {
         // `--router-dead-after` has passed. During a complete network outage, the deadline no longer moves.
         let horizon = self.cut_off_at.unwrap_or(now + SESSION_TTL) + terms.lost_router_after / 2;
         self.state = match in_touch_until {
-            _ if terms.mode == Mode::Alone => self.pausing.map_or(State::InTouch(None), |_| State::Paused),
+            _ if !Deployment::of(terms.mode).has_coordinator => {
+                self.pausing.map_or(State::InTouch(None), |_| State::Paused)
+            }
             Some(until) => {
                 self.looks_until = None;
                 match terms.on_partition {

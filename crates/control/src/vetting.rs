@@ -99,7 +99,7 @@ pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probe
     // If no old server answers either, waiting for some of the new ones would keep all keys down.
     let are_all_down = change.old.iter().all(|server| probes.is_silent(&server.address));
     let has_working = change.new.iter().any(|server| !probes.is_silent(&server.address));
-    if silent.is_empty() || round.is_alone() && are_all_down && has_working {
+    if silent.is_empty() || !round.deployment.has_peers && are_all_down && has_working {
         return true;
     }
     for Server { name, address, .. } in silent {

@@ -43,7 +43,7 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let stored = round.view.wants.get(pool);
     let merged = round.view.rings.get(pool).and_then(|ring| {
         let stored = stored.map(|stored| &stored.record);
-        let is_outdated = !round.is_alone() && is_outdated(round, pool, want, &ring.record);
+        let is_outdated = round.deployment.has_peers && is_outdated(round, pool, want, &ring.record);
         let want = Want {
             unix_ms: want.unix_ms.max(latest(round, pool)),
             ..want.clone()

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use cluster::transition::Phase;
-use control::Mode;
+use control::internal::Deployment;
 use coordination::records::PoolRecord;
 use servers::server::{Address, Server};
 
@@ -33,7 +33,7 @@ pub(super) struct Placed {
 
 pub(super) struct Builder {
     shared: Arc<Shared>,
-    mode: Mode,
+    deployment: Deployment,
     /// The configurations that were in use, oldest first. A pool's record may still refer to the server list of
     /// one of them.
     pub earlier: Vec<Definition>,
@@ -48,10 +48,10 @@ pub(super) struct Builder {
 }
 
 impl Builder {
-    pub(super) fn new(shared: Arc<Shared>, mode: Mode, earlier: Vec<Definition>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, deployment: Deployment, earlier: Vec<Definition>) -> Self {
         Self {
             shared,
-            mode,
+            deployment,
             earlier,
             machines: Arc::default(),
             settings: KnownSettings::new(),
@@ -98,7 +98,7 @@ impl Builder {
 
     fn remember_pool(&mut self, view: &PoolView, definition: &Definition) -> Placed {
         let placed = Placed {
-            placement: Placement::of(view, self.mode),
+            placement: Placement::of(view, self.deployment),
             view: view.clone(),
             definition: definition.clone(),
         };
@@ -146,7 +146,7 @@ impl Builder {
     }
 
     fn fits(&self, view: &PoolView, placement: &Placement) -> bool {
-        let found = Placement::of(view, self.mode);
+        let found = Placement::of(view, self.deployment);
         let addresses = |placement: &Placement| cluster::transition::addresses(&placement.servers);
         // In a cluster, compare only the addresses. Weights may be set in each router's own routes, and are
         // then the same on all routers.
@@ -154,7 +154,7 @@ impl Builder {
             special_kind(&found.hash) == special_kind(&placement.hash) || placement.hash == SCATTERED;
         let is_alike =
             addresses(&found) == addresses(placement) && found.spread == placement.spread && is_same_kind;
-        found == *placement || self.mode == Mode::Cluster && is_alike
+        found == *placement || self.deployment.has_peers && is_alike
     }
 
     /// Builds the configuration for the workers: the routes of `base`, with the server lists from `layout` and
@@ -188,7 +188,7 @@ impl Builder {
         let mut patched = base.clone();
         let mut differing = Vec::new();
         for view in &config.pools {
-            let (name, found) = (&view.pool.name, Placement::of(view, self.mode));
+            let (name, found) = (&view.pool.name, Placement::of(view, self.deployment));
             let listed = layout.shape.0.get(name).map(|shape| &shape.servers);
             if let Some(placement) = recorded(name).filter(|placement| *placement != found) {
                 patched = placement.put_into(patched, name, &self.settings);
@@ -204,9 +204,9 @@ impl Builder {
             return Ok(config);
         }
         let checked = self.check_with(&patched, live.clone());
-        if self.mode == Mode::Cluster {
+        if self.deployment.has_peers {
             config = checked?;
-            expect_same_hashes(&Layout::of(&config, self.mode), records)?;
+            expect_same_hashes(&Layout::of(&config, self.deployment), records)?;
             return Ok(config);
         }
         let has_it = |config: &Config, name: &str, placement: &Option<Placement>| {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::transition::Server;
 use cluster::{Spread, Weight};
-use control::{Mode, Pool};
+use control::Pool;
+use control::internal::Deployment;
 pub(super) use coordination::records::REPLICATED;
 pub(super) use coordination::records::internal::{ALL_SERVERS, SCATTERED, special_kind};
 use coordination::records::{PoolRecord, PoolShape, Routes, Shape, fingerprint};
@@ -33,11 +34,11 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    pub(super) fn of(view: &PoolView, mode: Mode) -> Self {
+    pub(super) fn of(view: &PoolView, deployment: Deployment) -> Self {
         let kind = view.hash_name();
         // In a cluster, leave out the hash's settings, because routers of older releases compare only the
         // hash's name.
-        let settings = view.hashed.as_ref().filter(|_| mode == Mode::Alone);
+        let settings = view.hashed.as_ref().filter(|_| !deployment.has_peers);
         let detail = settings.map(|settings| (settings.checksum(), &settings.tags));
         let detail = detail.filter(|(checksum, tags)| *checksum != 0 || tags.is_some());
         let detail = detail.map(|detail| format!(" with settings {}", fingerprint(&detail)));
@@ -156,14 +157,14 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn of(config: &Config, mode: Mode) -> Self {
+    pub(super) fn of(config: &Config, deployment: Deployment) -> Self {
         let mut layout = Self::default();
         let mut recorded: Vec<&PoolView> = Vec::new();
         let mut views: Vec<&PoolView> = config.pools.iter().collect();
         // In a cluster, a pool needs its own plain server list to get a record, because other routers must be able to
         // adopt the list.
         let has_list =
-            |view: &PoolView| mode == Mode::Alone || config.definition.servers(&view.pool.name).is_some();
+            |view: &PoolView| !deployment.has_peers || config.definition.servers(&view.pool.name).is_some();
         views.sort_by_cached_key(|view| (!has_list(view), view.pool.name.clone()));
         for view in views {
             let name = &view.pool.name;
@@ -171,7 +172,7 @@ impl Layout {
                 hash,
                 servers,
                 spread,
-            } = Placement::of(view, mode);
+            } = Placement::of(view, deployment);
             let is_empty = |pool: &ReplicatedPool| pool.name == *name && pool.servers.is_empty();
             let hash = if config.replicated.iter().any(is_empty) {
                 REPLICATED.to_owned()
@@ -184,7 +185,7 @@ impl Layout {
             let twin = recorded
                 .iter()
                 .find(is_twin)
-                .filter(|_| mode == Mode::Alone || !has_list(view));
+                .filter(|_| !deployment.has_peers || !has_list(view));
             let is_alone = config.is_alone(view);
             let kind = match twin {
                 _ if view.pool.eject.is_some() => None,
@@ -194,7 +195,7 @@ impl Layout {
                 }
                 _ if !has_list(view) => None,
                 _ if servers.is_empty() => Some(kind(&hash)),
-                _ if is_alone || mode == Mode::Cluster && view.usage != Usage::Unused => {
+                _ if is_alone || deployment.has_peers && view.usage != Usage::Unused => {
                     let hash = if is_alone { hash.as_str() } else { SCATTERED };
                     let pool = Pool {
                         hash: hash.to_owned(),
@@ -227,7 +228,7 @@ impl Layout {
             layout.shape.0.insert(name.clone(), shape);
         }
         let may_move_keys =
-            mode == Mode::Cluster && (config.pools.len() > 1 || config.key_changes.has_rewrite());
+            deployment.has_peers && (config.pools.len() > 1 || config.key_changes.has_rewrite());
         layout.handles = may_move_keys.then(|| fingerprint(&without_pools(config.definition.written())));
         layout
     }

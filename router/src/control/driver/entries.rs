@@ -44,7 +44,7 @@ impl Driver {
             .chain(&own)
             .any(|(_, settings)| *settings != Settings::default());
         let is_known = self.builder.settings.keys().any(|(of, _)| of == pool);
-        if !self.is_alone() && (has_some || is_known) {
+        if self.deployment.has_peers && (has_some || is_known) {
             for (address, settings) in written {
                 self.sources
                     .entries

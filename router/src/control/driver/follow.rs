@@ -88,7 +88,7 @@ impl Driver {
 
     async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
         let machines = Arc::clone(&self.builder.machines);
-        if !self.is_alone() {
+        if self.deployment.has_peers {
             expect_same_hashes(&self.layout, &records)?;
             self.join()?;
         }
@@ -101,9 +101,7 @@ impl Driver {
             |record: &PoolRecord| (record.phase, Placement::before(record), Placement::after(record));
         let config = self.shared.config.load_full();
         let is_in_use = |pool: &str, record: &PoolRecord| {
-            let placement = config
-                .pool(pool)
-                .map(|view| Placement::of(view, self.place.terms.mode));
+            let placement = config.pool(pool).map(|view| Placement::of(view, self.deployment));
             record.phase == Phase::Steady
                 && placement.is_none_or(|placement| placement == Placement::after(record))
         };
@@ -136,7 +134,7 @@ impl Driver {
         }
         if let Some(served) = self.serving.followed() {
             self.doubt_what_became_old(&served);
-        } else if self.seen.heard > 0 && !self.is_alone() {
+        } else if self.seen.heard > 0 && self.deployment.has_coordinator {
             self.doubt_outdated_lists(&before);
         }
         Ok(())
@@ -199,7 +197,7 @@ impl Driver {
         }
         // A router in a cluster may have missed a whole change, so another address is no proof of a rename.
         let is_unpinned = |old: &str, new: &str| unpinned(old).is_some_and(|(plain, _)| plain == new);
-        renames.retain(|old, new| self.is_alone() || is_unpinned(old, new));
+        renames.retain(|old, new| !self.deployment.has_peers || is_unpinned(old, new));
         self.moved.rename(&renames);
         // The ledger knows that these are one machine.
         renames.retain(|old, new| !is_unpinned(old, new));
@@ -249,7 +247,7 @@ impl Driver {
     pub(super) async fn switch_routes(&mut self) {
         let (layout, records) = (self.own.layout.clone(), self.seen.followed.clone());
         // After a forced switch, other routers keep the former routes on purpose.
-        let left = (!self.requests.offer.force && !self.is_alone()).then(|| self.layout.identity());
+        let left = (!self.requests.offer.force && self.deployment.has_peers).then(|| self.layout.identity());
         self.seen.routes.abandon(left, &layout.identity());
         match self.adopt(layout, records, SwitchMode::Barrier).await {
             Ok(()) => self.requests.offer = Offer::default(),
@@ -339,13 +337,13 @@ impl Driver {
         let before = std::mem::replace(&mut self.layout, layout);
         self.seen.followed = records;
         self.set_has_records(serves);
-        if self.is_alone() {
+        if !self.deployment.has_coordinator {
             self.found_own_records();
         }
         if serves {
-            let (is_cluster, layout) = (!self.is_alone(), &self.layout);
+            let (is_listed, layout) = (self.deployment.records_list_clean_ups, &self.layout);
             let is_recorded = |pool: &str| {
-                is_cluster && layout.record_of(pool).is_some() && layout.kind_of(pool) != Some(SCATTERED)
+                is_listed && layout.record_of(pool).is_some() && layout.kind_of(pool) != Some(SCATTERED)
             };
             let shares = Shares::of(&config.pools, |pool| self.builder.moving(layout.record_of(pool)?));
             self.moved.placed(shares, |pool| {
@@ -510,7 +508,9 @@ impl Driver {
     /// cluster has agreed on.
     pub(super) fn warn_of_other_copies(&self, pool: &str, record: &PoolRecord) {
         let own = self.own.layout.pools.get(pool);
-        if let Some(own) = own.filter(|own| !self.is_alone() && own.spread.copies != record.spread.copies) {
+        if let Some(own) = own.filter(|own| {
+            !self.deployment.configuration_is_desired_state && own.spread.copies != record.spread.copies
+        }) {
             warn!(
                 pool,
                 cluster = record.spread.copies,
@@ -523,7 +523,11 @@ impl Driver {
     /// Resets service discovery's current server list to the one that the cluster uses, whatever this router
     /// has discovered itself.
     fn hold_discovered(&self) {
-        let records = self.seen.followed.iter().filter(|_| !self.is_alone());
+        let records = self
+            .seen
+            .followed
+            .iter()
+            .filter(|_| !self.deployment.configuration_is_desired_state);
         for (pool, record) in records.filter(|(_, record)| record.phase == Phase::Steady) {
             if let Some(source) = self
                 .source_of(pool)
@@ -558,7 +562,7 @@ impl Driver {
     /// Compares the key placement of the router's own configuration with that of `used`, and records the
     /// difference as a proposed change for the crate `control`.
     pub(super) fn update_offer(&mut self, used: &Config) {
-        let (own, mode) = (&self.own.layout, self.place.terms.mode);
+        let (own, deployment) = (&self.own.layout, self.deployment);
         let pools = self
             .layout
             .shape
@@ -584,8 +588,8 @@ impl Driver {
         self.seen.routes.offers = differs.then(|| own.shape.fingerprint());
         let moves = self.own.config.pools.iter().filter_map(|view| {
             let pool = view.pool.name.clone();
-            let old = Placement::of(used.pool(&pool)?, mode).servers;
-            let new = Placement::of(view, mode).servers;
+            let old = Placement::of(used.pool(&pool)?, deployment).servers;
+            let new = Placement::of(view, deployment).servers;
             let has_record = own.record_of(&pool).is_some() && self.layout.record_of(&pool).is_some();
             (!has_record && addresses(&old) != addresses(&new)).then_some(Move { pool, old, new })
         });
@@ -694,7 +698,8 @@ impl Driver {
             return;
         };
         // A coordinator keeps the requests that it has got. A router without one keeps all.
-        let is_kept_here = |pool: &&String| self.is_alone() || self.seen.wants.contains_key(*pool);
+        let is_kept_here =
+            |pool: &&String| !self.deployment.has_coordinator || self.seen.wants.contains_key(*pool);
         let pools = self.seen.followed.keys().filter(is_kept_here);
         let record = SavedRecord {
             cluster: self.shared.cluster.as_ref().map(|cluster| cluster.name.clone()),

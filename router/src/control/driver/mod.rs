@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use control::serving::Event;
-use control::{Action, Decision, Mode};
+use control::{Action, Decision};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
 use servers::clock;
@@ -264,12 +264,12 @@ impl Driver {
         // A backup can be new enough for this router, and lack one that has joined since.
         let lacks_router = || self.view.routers.keys().any(|id| !view.routers.contains_key(id));
         let may_be_older = !was_reachable && (view.revision < self.view.revision || lacks_router());
-        if (is_forgotten || may_be_older) && was_listed && self.place.terms.mode == Mode::Cluster {
+        if (is_forgotten || may_be_older) && was_listed && self.deployment.has_coordinator {
             // The coordinator may have lost its data. Start no change until the sessions of other routers
             // expire, because they may still use the lost records.
             self.seen.rests_until = Some(clock::now() + SESSION_TTL);
         }
-        self.file.is_unsaved |= self.is_alone() && view.wants != self.view.wants;
+        self.file.is_unsaved |= !self.deployment.has_coordinator && view.wants != self.view.wants;
         if let Some(cluster) = &self.shared.cluster {
             *cluster.view.lock() = Arc::clone(&view);
         }

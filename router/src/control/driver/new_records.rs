@@ -11,7 +11,7 @@ use crate::control::layout::is_recorded;
 impl Driver {
     /// Whether a pool is in use, and gets its record only when the routers have switched their routes.
     pub(super) fn awaits_record(&self, pool: &str) -> bool {
-        !self.is_alone()
+        self.deployment.has_peers
             && self.own.layout.record_of(pool) == Some(pool)
             && self.layout.kind_of(pool).is_some()
             && self.layout.record_of(pool).is_none()
@@ -50,7 +50,7 @@ impl Driver {
     /// switch would otherwise bring back servers that have missed writes since.
     pub(super) fn renew_earlier_record(&self) -> Option<Action> {
         let (view, terms) = (&self.view, &self.place.terms);
-        if self.is_alone() || self.seen.offer.is_none() || view.leader() != Some(&terms.id) {
+        if !self.deployment.has_peers || self.seen.offer.is_none() || view.leader() != Some(&terms.id) {
             return None;
         }
         let is_unused = |pool: &str| {

@@ -61,8 +61,8 @@ impl Driver {
             None => error,
         });
         let config = checked?;
-        let layout = Layout::of(&config, self.place.terms.mode);
-        if !self.is_alone() {
+        let layout = Layout::of(&config, self.deployment);
+        if self.deployment.has_peers {
             expect_same_hashes(&layout, &self.seen.followed)?;
         }
         Ok((config, layout))
@@ -94,17 +94,20 @@ impl Driver {
             // not undo what the cluster has decided since.
             let is_edited =
                 earlier.is_some_and(|earlier| edition(earlier) != edition(&pool)) && !pool.is_discovered;
-            if is_edited || self.is_alone() {
+            if is_edited || self.deployment.configuration_is_desired_state {
                 let edit = earlier.map(|earlier| (edition(earlier), edition(&pool)));
                 let mut pool = self.as_cluster_spells(pool, &self.own.config);
-                if let Some((_, spread)) = self.latest(&name).filter(|_| !self.is_alone()) {
+                if let Some((_, spread)) = self
+                    .latest(&name)
+                    .filter(|_| !self.deployment.configuration_is_desired_state)
+                {
                     // In a cluster, keep the pool's current number of copies per key. That number changes
                     // only once all routers are configured with the new one.
                     pool.spread.copies = spread.copies;
                 }
                 self.note_settings(&name, &self.own.config.definition.clone());
                 let want = Want {
-                    edit: edit.filter(|_| !self.is_alone()),
+                    edit: edit.filter(|_| !self.deployment.configuration_is_desired_state),
                     ..self.want_of(&name, &pool, "file")
                 };
                 self.request(&name, want);
@@ -132,7 +135,9 @@ impl Driver {
         for pool in self.own.config.pools.iter().map(|view| &view.pool.name) {
             let list = definition.servers(pool).filter(|list| list.is_discovered());
             // A router without a coordinator has the newest list in its own configuration.
-            if let Some((servers, spread)) = self.latest(pool).filter(|_| !self.is_alone() || list.is_some())
+            if let Some((servers, spread)) = self
+                .latest(pool)
+                .filter(|_| !self.deployment.configuration_is_desired_state || list.is_some())
             {
                 definition = definition.with_agreed(pool, &servers, &spread, &self.builder.settings);
             }
@@ -171,7 +176,7 @@ impl Driver {
     ///
     /// Routers know a server's pending deletes by its address, so a cluster cannot take another spelling.
     fn as_cluster_spells(&self, mut pool: Pool, wanted: &Config) -> Pool {
-        if self.is_alone() || pool.is_discovered {
+        if !self.deployment.has_peers || pool.is_discovered {
             return pool;
         }
         let (used, names) = (self.shared.config.load(), self.shared.names.table());
@@ -192,12 +197,20 @@ impl Driver {
     pub(super) fn want_of(&mut self, name: &str, pool: &Pool, cause: &str) -> Want {
         let mut want = Want {
             cold: self.shared.settings.warm_for.is_zero() || self.shares_servers(name),
-            hash: self.is_alone().then(|| pool.hash.clone()),
+            hash: self
+                .deployment
+                .configuration_is_desired_state
+                .then(|| pool.hash.clone()),
             spread: Some(pool.spread.clone()),
             unix_ms: u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX),
             ..Want::nothing_but(pool.servers.clone(), cause)
         };
-        if let Some(record) = self.seen.followed.get(name).filter(|_| self.is_alone()) {
+        if let Some(record) = self
+            .seen
+            .followed
+            .get(name)
+            .filter(|_| !self.deployment.has_peers)
+        {
             want.renames = renames::between(&self.shared.config.load(), &self.own.config);
             let mut renamed = Placement::after(record);
             for server in &mut renamed.servers {
@@ -264,7 +277,9 @@ impl Driver {
     ) -> Result<(String, Option<Placement>), ChangeError> {
         let name = &change.pool;
         let mut definition = self.own.config.with_servers(name, change.list.clone())?;
-        let latest = self.latest(name).filter(|_| !self.is_alone());
+        let latest = self
+            .latest(name)
+            .filter(|_| !self.deployment.configuration_is_desired_state);
         let keeps_servers = change.list.servers.is_empty();
         if keeps_servers {
             definition = self.own.config.definition.clone();
@@ -290,7 +305,7 @@ impl Driver {
             .cloned();
         if let Some(pool) = pool
             .as_ref()
-            .filter(|pool| !self.is_alone() && !pool.is_discovered)
+            .filter(|pool| !self.deployment.configuration_is_desired_state && !pool.is_discovered)
         {
             self.expect_followable(name, pool, &config)?;
             self.note_settings(name, &config.definition);
@@ -298,7 +313,9 @@ impl Driver {
         let pool = pool.map(|pool| self.as_cluster_spells(pool, &config));
         // In a cluster, a fixed server list goes into the pool's record, not into this router's configuration.
         // A discovered list is adopted only when most routers find it.
-        if self.is_alone() || pool.as_ref().is_none_or(|pool| pool.is_discovered) {
+        if self.deployment.configuration_is_desired_state
+            || pool.as_ref().is_none_or(|pool| pool.is_discovered)
+        {
             self.set_own(config, layout);
             self.requests.offer.force |= change.force && self.seen.offer.is_some();
             self.update_offer(&self.shared.config.load_full());
@@ -306,7 +323,7 @@ impl Driver {
         self.requests.notes.clear();
         if let Some(pool) = pool
             .as_ref()
-            .filter(|pool| self.is_alone() || !pool.is_discovered)
+            .filter(|pool| self.deployment.configuration_is_desired_state || !pool.is_discovered)
         {
             let mut want = self.want_of(name, pool, "POST /topology");
             want.force = change.force;
@@ -437,7 +454,7 @@ impl Driver {
             .filter(|(_, server)| self.sources.leaving.contains_key(&server.name));
         let leaving: BTreeSet<String> = leaving.map(|(_, server)| server.address.to_string()).collect();
         let (config, layout) = self.check(&self.own.config.definition.clone().without_server(name), None)?;
-        if self.is_alone() || layout.shape != self.own.layout.shape {
+        if self.deployment.configuration_is_desired_state || layout.shape != self.own.layout.shape {
             self.set_own(config, layout);
             self.requests.offer.leaving.clone_from(&leaving);
             self.update_offer(&used);
@@ -459,7 +476,7 @@ impl Driver {
                 .layout
                 .pools
                 .get(&pool)
-                .filter(|_| self.is_alone())
+                .filter(|_| self.deployment.configuration_is_desired_state)
                 .cloned();
             let without = own.unwrap_or(Pool {
                 hash: record.hash.clone(),

@@ -143,7 +143,7 @@ impl Driver {
         }
         // Only a router without a coordinator reports a change of servers as delayed. With a coordinator, the
         // delays may belong to an earlier admin request.
-        let is_delayed = self.is_alone() && !progress.delays.is_empty();
+        let is_delayed = !self.deployment.has_peers && !progress.delays.is_empty();
         self.shared.change.progress.send_replace(progress);
         for waiter in std::mem::take(&mut self.requests.waiters) {
             let is_used = self.uses(&waiter);
@@ -198,7 +198,7 @@ impl Driver {
             };
             let lists = unwritten(&as_written(&record.new), &as_written(&written.servers));
             if before.get(pool) != Some(&lists) {
-                let what = match self.is_alone() {
+                let what = match self.deployment.configuration_is_desired_state {
                     true => {
                         "the list in force: it returns to them when the configuration is edited or reloaded"
                     }
@@ -245,7 +245,7 @@ impl Driver {
         let is_waiting =
             !self.seen.wants.is_empty() || !self.view.wants.is_empty() || self.seen.offer.is_some();
         let obstacle = match is_waiting {
-            true if !self.serving.is_reachable() && !self.is_alone() => Some((
+            true if !self.serving.is_reachable() && self.deployment.has_coordinator => Some((
                 Cause::CoordinatorUnreachable,
                 "this router does not reach its coordinator",
             )),
@@ -253,7 +253,7 @@ impl Driver {
                 Cause::StateUnwritable,
                 "this router cannot write to its --state folder",
             )),
-            true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => Some((
+            true if self.deployment.has_coordinator && self.seen.rests_until > Some(clock::now()) => Some((
                 Cause::CoordinatorForgot,
                 "the coordinator may have forgotten routers: they get a few seconds to notice",
             )),

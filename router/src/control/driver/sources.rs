@@ -39,10 +39,12 @@ impl Driver {
             Ok(config) => config,
             Err(error) => return self.cannot_apply(&error.into()),
         };
-        let layout = Layout::of(&config, self.place.terms.mode);
+        let layout = Layout::of(&config, self.deployment);
         let before = self.set_own(config, layout);
         for (name, pool) in self.own.layout.pools.clone() {
-            if self.is_alone() && before.pools.get(&name).is_some_and(|known| *known != pool) {
+            if self.deployment.configuration_is_desired_state
+                && before.pools.get(&name).is_some_and(|known| *known != pool)
+            {
                 let leaving = used
                     .servers()
                     .filter(|(_, server)| self.sources.leaving.contains_key(&server.name));

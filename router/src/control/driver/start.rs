@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::transition::{Phase, addresses};
+use control::internal::Deployment;
 use control::serving::{Gate, Serving};
 use control::{Observed, Timers};
 use coordination::records::fingerprint;
@@ -42,7 +43,7 @@ impl Driver {
                 .builder
                 .earlier
                 .last()
-                .filter(|_| is_edited || !driver.is_alone());
+                .filter(|_| is_edited || driver.deployment.has_peers);
             let last = last.and_then(|last| driver.checked(last));
             let last = last.as_ref().or((!is_edited).then_some(&driver.own.config));
             driver.history = RouteHistory::restored(record.bypassed.clone(), last);
@@ -58,7 +59,7 @@ impl Driver {
         match saved.record {
             Some(record) if record.cluster == cluster => driver.restore(record),
             Some(record) => driver.moved = MovedKeys::new(record.doubts),
-            None if driver.is_alone() => driver.doubt_earlier_configurations(),
+            None if !driver.deployment.records_list_clean_ups => driver.doubt_earlier_configurations(),
             None => {}
         }
         let config = match driver.first_configuration() {
@@ -68,7 +69,7 @@ impl Driver {
             Err(error) => {
                 warn!(%error, "cannot continue with the saved list of servers");
                 driver.layout = driver.own.layout.clone();
-                driver.set_has_records(driver.is_alone());
+                driver.set_has_records(!driver.deployment.has_coordinator);
                 (driver.seen.followed, driver.seen.wants) = Default::default();
                 driver.first_configuration()?
             }
@@ -84,35 +85,37 @@ impl Driver {
             records,
         );
         driver.announce(Arc::new(config));
-        if is_edited && driver.is_alone() {
+        if is_edited && driver.deployment.configuration_is_desired_state {
             driver.request_own_lists();
         }
         // Send no client requests to servers until the control loop has run once and saved the pool records.
-        driver.shared.gate.set(if driver.is_alone() {
-            Gate::Paused
-        } else {
+        driver.shared.gate.set(if driver.deployment.has_coordinator {
             Gate::Closed
+        } else {
+            Gate::Paused
         });
         driver.shared.gate.begin_start();
         Ok(driver)
     }
 
     fn fresh(shared: Arc<Shared>, place: Place, saved: &Saved) -> Self {
-        let mode = place.terms.mode;
+        let deployment = Deployment::of(place.terms.mode);
         let config = Config::clone(&shared.config.load());
-        let layout = Layout::of(&config, mode);
+        let layout = Layout::of(&config, deployment);
         let earlier = saved.configurations.iter().cloned().map(Definition::from);
         let copy_limit = CopyLimit::new(shared.settings.warm_for);
         Self {
-            builder: Builder::new(Arc::clone(&shared), mode, earlier.collect()),
+            builder: Builder::new(Arc::clone(&shared), deployment, earlier.collect()),
             own: Own {
                 source: fingerprint(config.definition.written()),
                 written: layout.pools.clone(),
                 config,
                 layout: layout.clone(),
             },
+            serving: Serving::new(place.terms.mode, clock::now()),
             shared,
             place,
+            deployment,
             layout,
             workers: Workers::default(),
             view: Arc::default(),
@@ -123,7 +126,6 @@ impl Driver {
             rests_until: None,
             is_stale: false,
             is_confirming: false,
-            serving: Serving::new(mode, clock::now()),
             moved: MovedKeys::new(Doubts::default()),
             history: RouteHistory::default(),
             told_by_others: Vec::new(),
@@ -175,7 +177,7 @@ impl Driver {
     }
 
     fn restore(&mut self, record: SavedRecord) {
-        let mode = self.place.terms.mode;
+        let deployment = self.deployment;
         self.sources.entries = Entries::restored(record.entries, &record.machines);
         self.builder.settings = self.sources.entries.settings();
         self.sources.hosts.in_use = InUse::restored(record.machines, record.left_machines);
@@ -188,7 +190,7 @@ impl Driver {
             warn!(
                 "this router uses the servers that it had before its restart, not those of its configuration"
             );
-            self.own.layout = Layout::of(&config, mode);
+            self.own.layout = Layout::of(&config, deployment);
             self.own.config = config;
             self.layout = self.own.layout.clone();
         }
@@ -197,7 +199,7 @@ impl Driver {
         if host::without(host::Rule::RestartRemembersEjections) {
             self.moved = MovedKeys::new(Doubts::default());
         }
-        if !self.is_alone() {
+        if self.deployment.has_coordinator {
             if let Some(before) = self.builder.earlier.last().cloned() {
                 let own = self.own.config.definition.clone();
                 for pool in Vec::from_iter(self.seen.followed.keys().cloned()) {
@@ -209,7 +211,7 @@ impl Driver {
                 .earlier
                 .last()
                 .and_then(|earlier| self.checked(earlier));
-            if let Some(mut layout) = earlier.map(|config| Layout::of(&config, mode)) {
+            if let Some(mut layout) = earlier.map(|config| Layout::of(&config, deployment)) {
                 layout.shape = record.shape;
                 if !layout.places_like(&self.layout) {
                     self.layout = layout;
@@ -261,7 +263,7 @@ impl Driver {
         }
         let definition = &self.own.config.definition;
         if let Some(config) = has_held.then(|| self.builder.check(definition).ok()).flatten() {
-            self.own.layout = Layout::of(&config, self.place.terms.mode);
+            self.own.layout = Layout::of(&config, self.deployment);
             self.own.config = config;
             self.layout = self.own.layout.clone();
         }

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use control::internal::Deployment;
 use control::serving::{self, Event, Serving};
-use control::{Job, Mode, Observed, Offer, Outcome, Terms, Timers};
+use control::{Job, Observed, Offer, Outcome, Terms, Timers};
 use coordination::records::{KNOWS_MACHINES, View, Want};
 use coordination::store::Store;
 use discovery::table::Query;
@@ -150,6 +151,7 @@ pub(super) struct StateFile {
 pub(crate) struct Driver {
     pub(super) shared: Arc<Shared>,
     pub(super) place: Place,
+    pub(super) deployment: Deployment,
     pub(super) workers: Workers,
     pub(super) builder: Builder,
     pub(super) own: Own,
@@ -184,10 +186,6 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn is_alone(&self) -> bool {
-        self.place.terms.mode == Mode::Alone
-    }
-
     /// When this router's coordinator session expires. Until then, other routers wait for it before they change
     /// servers. `None` without a valid session.
     pub(super) fn in_touch_until(&self) -> Option<Instant> {
@@ -225,7 +223,7 @@ impl Driver {
     pub(super) fn keeps_names(&self) -> bool {
         let are_all_current = self.view.routers().all(|router| router.knows >= KNOWS_MACHINES);
         are_all_current
-            && !(self.is_alone() && self.shared.settings.warm_for.is_zero())
+            && (self.deployment.has_peers || !self.shared.settings.warm_for.is_zero())
             && !host::without(host::Rule::RoutersAgreeOnMachines)
     }
 

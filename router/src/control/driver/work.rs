@@ -157,7 +157,7 @@ impl Driver {
             .seen
             .followed
             .iter()
-            .filter(|_| self.is_alone())
+            .filter(|_| !self.deployment.has_peers)
             .find(is_stuck);
         if let Some((pool, record)) = stuck {
             let want = Want {
@@ -328,7 +328,8 @@ impl Driver {
             Job::Probe { pool, address } => {
                 let server = self.server(pool, address)?;
                 self.expect_own_machine(pool, &server)?;
-                let is_new = !self.is_alone() && self.moved.doubts().shares.at(address).is_empty();
+                let is_new =
+                    self.deployment.has_coordinator && self.moved.doubts().shares.at(address).is_empty();
                 let free = Vec::from_iter(is_new.then(|| address.clone()));
                 Ok(Box::pin(async move {
                     match expect_free(&*store, &prefix, &free).await {
@@ -346,7 +347,9 @@ impl Driver {
                 }
                 let is_ordered = of != Items::Doubted && cleaning.epoch > 0;
                 let epoch = self.epoch_of(cleaning);
-                let free = Vec::from_iter((is_ordered && !self.is_alone()).then(|| cleaning.address.clone()));
+                let free = Vec::from_iter(
+                    (is_ordered && self.deployment.has_coordinator).then(|| cleaning.address.clone()),
+                );
                 let misplaced = (of == Items::Unproven)
                     .then(|| self.misplaced(cleaning).unwrap_or_else(|| doubt.clone()));
                 let quiet_since = self.moved.quiet_since(&cleaning.address);
@@ -396,10 +399,10 @@ impl Driver {
     /// compare only epochs of the same pool.
     fn epoch_scope(&self, pool: &str) -> String {
         let terms = &self.place.terms;
-        let cluster = if self.is_alone() {
-            &terms.router
-        } else {
+        let cluster = if self.deployment.has_coordinator {
             &terms.prefix
+        } else {
+            &terms.router
         };
         format!(
             "{:016x}",
