@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
-use coordination::records::internal::Cause;
 use coordination::records::internal::SCATTERED;
+use coordination::records::internal::{Cause, FeatureLevel};
 use coordination::records::{PoolRecord, Seen, Want};
 
 use crate::change::{FENCES_MAX, differs, has_copies};
@@ -24,8 +24,6 @@ const REST_IN_CLUSTER: Duration = Duration::from_secs(5);
 const CLEANING_FAILS_MAX: Duration = Duration::from_secs(3);
 /// How many pools of a cluster change at the same time.
 const CHANGES_MAX: usize = 8;
-/// The lowest feature level at which a router supports server list changes in several pools at once.
-const KNOWS_SEVERAL: u32 = 2;
 
 pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     let (record, view) = (&seen.record, round.view);
@@ -285,7 +283,11 @@ fn may_begin(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> bool {
     }
     let (rest, changes_max) = match round.deployment.has_peers {
         false => (REST_ALONE, usize::MAX),
-        true if round.view.routers().all(|router| router.knows >= KNOWS_SEVERAL) => {
+        true if round
+            .view
+            .routers()
+            .all(|router| FeatureLevel::of(router) >= FeatureLevel::SEVERAL_POOLS) =>
+        {
             (REST_IN_CLUSTER, CHANGES_MAX)
         }
         true => (REST_IN_CLUSTER, 1),

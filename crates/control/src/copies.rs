@@ -12,8 +12,8 @@ use std::time::Duration;
 use cluster::Owners;
 use cluster::transition::{Phase, Server, addresses};
 use coordination::contents::Contents;
-use coordination::records::internal::Cause;
-use coordination::records::{KNOWS_COPIES, PoolRecord, Seen};
+use coordination::records::internal::{Cause, FeatureLevel};
+use coordination::records::{PoolRecord, Seen};
 
 use crate::decision::{Action, Job, Outcome, Targets};
 use crate::round::Round;
@@ -67,7 +67,10 @@ pub(crate) fn is_full(record: &PoolRecord, address: &str) -> bool {
 /// Whether all routers are new enough to change the servers of a pool with several copies per key. If not,
 /// reports the older routers as the reason for the delay.
 pub(crate) fn are_understood(round: &mut Round<'_>) -> bool {
-    let older = round.view.routers().filter(|router| router.knows < KNOWS_COPIES);
+    let older = round
+        .view
+        .routers()
+        .filter(|router| FeatureLevel::of(router) < FeatureLevel::COPIES);
     let older = Vec::from_iter(older.map(|router| router.name.as_str()));
     if !older.is_empty() {
         round.delay(
@@ -83,7 +86,10 @@ pub(crate) fn are_understood(round: &mut Round<'_>) -> bool {
 
 /// Whether no router of an earlier release runs.
 pub(crate) fn are_all_current(round: &Round<'_>) -> bool {
-    round.view.routers().all(|router| router.knows >= KNOWS_COPIES)
+    round
+        .view
+        .routers()
+        .all(|router| FeatureLevel::of(router) >= FeatureLevel::COPIES)
 }
 
 /// Polls a pool's servers for restarts, flushes and outages, and writes any change to the pool's record.

@@ -59,4 +59,5 @@ pub use round::Timers;
 pub mod internal {
     pub use crate::deployment::Deployment;
     pub use crate::member::decide;
+    pub use crate::observed::Announced;
 }

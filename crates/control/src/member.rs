@@ -9,12 +9,12 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cluster::transition::Phase;
-use coordination::records::internal::{Cause, Causes, add_delay};
-use coordination::records::{KNOWS, OnPartition, PoolRecord, Router, Seen, View};
+use coordination::records::internal::{Cause, Causes, FeatureLevel, RouterState, Standing, Wait};
+use coordination::records::{OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
-use crate::observed::{Expected, Observed, Terms};
+use crate::observed::{Announced, Expected, Observed, Terms};
 use crate::round::{Round, Timers};
 pub use crate::wishes::LEAVE_MAX;
 use crate::{begin, change, cleaning, copies, routes, wishes};
@@ -34,19 +34,23 @@ pub fn next_with_machines(
     timers: &mut Timers,
     now: Instant,
 ) -> Decision {
-    decide(terms, view, seen, (machines, &BTreeMap::new()), timers, now).0
+    let announced = Announced {
+        machines: machines.clone(),
+        ..Announced::default()
+    };
+    decide(terms, view, seen, &announced, timers, now).0
 }
 
-/// Like [`next_with_machines`], with the cause of each delay. The router's record also gets the entries `finds`.
+/// Like [`next_with_machines`], with the cause of each delay. The router's record gets all that is `announced`.
 pub fn decide(
     terms: &Terms,
     view: &View,
     seen: &Observed,
-    (machines, finds): (&BTreeMap<String, IpAddr>, &BTreeMap<String, String>),
+    announced: &Announced,
     timers: &mut Timers,
     now: Instant,
 ) -> (Decision, Causes) {
-    let mut round = Round::new(terms, view, seen, (machines, finds), timers, now);
+    let mut round = Round::new(terms, view, seen, announced, timers, now);
     for doubt in &seen.doubts {
         cleaning::need(&mut round, doubt.clone());
     }
@@ -67,15 +71,16 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     let Some(own) = own.filter(|own| own.record.session == session) else {
         // The router registers before it routes by the pool records, so that the other routers wait for it in
         // every change.
-        let says = statement(round, session);
+        let says = Router::from(statement(round, session));
         return round.write(("router", &terms.id), own.map_or(0, |own| own.revision), &says);
     };
     if let Some(swap) = newer_record(round) {
         return round.act(Action::Write(swap));
     }
-    if seen.heard == 0 {
+    let standing = seen.standing();
+    if standing == Standing::Joining {
         // Publish the routes even before this router serves. Otherwise it and the others could wait for each other.
-        let says = statement(round, session);
+        let says = Router::from(statement(round, session));
         if says.routes != own.record.routes {
             return round.write(("router", &terms.id), own.revision, &says);
         }
@@ -83,26 +88,27 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
             return;
         }
     }
-    let has_news = |round: &mut Round<'_>| match seen.heard {
-        0 => routes::has_precedence(round),
-        heard => view.published() > heard,
+    let has_news = |round: &mut Round<'_>| match standing {
+        Standing::Joining => routes::has_precedence(round),
+        _ => view.published() > seen.heard,
     };
     if found_missing_records(round) && has_news(round) {
         round.act(Action::Follow);
     }
-    if seen.heard == 0 {
+    if standing == Standing::Joining {
         return;
     }
     remove_predecessor(round);
-    if !seen.is_astray {
-        if seen.is_suspicious {
+    let may_change_servers = standing != Standing::CleaningUp;
+    if may_change_servers {
+        if standing == Standing::Reporting {
             round.act(Action::Distrust(distrust(round)));
         }
         wishes::submit(round);
         copies::mend(round);
     }
     let before = round.decision.action.take();
-    if !seen.is_astray {
+    if may_change_servers {
         if !round.deployment.configuration_is_desired_state {
             wishes::discover(round);
         }
@@ -115,7 +121,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         );
     }
     let own_delays = round.decision.delays.clone();
-    if !seen.is_astray {
+    if may_change_servers {
         let is_leader = view.leader() == Some(&terms.id);
         expel(round, is_leader);
         if is_leader {
@@ -126,9 +132,11 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     // confirmation of a change.
     let after = std::mem::replace(&mut round.decision.action, before);
     let mut says = statement(round, session);
-    for delay in round.decision.delays.difference(&own_delays) {
-        add_delay(&mut says, delay, round.causes[&delay.why]);
+    for delay in round.decision.delays.difference(&own_delays).cloned() {
+        let cause = Some(round.causes[&delay.why]);
+        says.waits.push(Wait { delay, cause });
     }
+    let says = Router::from(says);
     if says != own.record {
         round.write(("router", &terms.id), own.revision, &says);
     }
@@ -174,34 +182,29 @@ fn have_expected_routers_joined(round: &mut Round<'_>) -> bool {
     hosts.is_empty() || !view.rings.is_empty() || round.has_lasted("expected".to_owned(), SESSION_TTL * 2)
 }
 
-fn statement(round: &Round<'_>, session: SessionId) -> Router {
-    let seen = round.seen;
-    let finds = seen
-        .pools
-        .iter()
-        .filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
-    let pools = seen.pools.iter();
-    let copies = pools.filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
-    let mut router = Router {
+/// What this router says of itself, apart from its reasons to wait.
+fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
+    let (seen, announced) = (round.seen, round.announced);
+    let pools = || seen.pools.iter();
+    let discovered = pools().filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
+    let copies = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
+    RouterState {
         name: round.terms.name.clone(),
-        knows: KNOWS,
+        level: FeatureLevel::CURRENT,
         session,
-        heard: seen.heard,
-        // Confirm no revision while this router is still deleting stale values that it caused. This keeps
-        // server list changes from starting.
-        confirmed: if seen.is_astray { 0 } else { seen.confirmed },
+        applied_revision: seen.heard,
+        confirmed_revision: seen.confirmed_revision(),
         on_partition: round.terms.on_partition,
-        finds: finds.chain(round.finds.clone()).collect(),
-        copies: copies.collect(),
-        addresses: round.terms.addresses,
-        waits: Vec::new(),
-        waits_for_force: Vec::new(),
         routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),
-    };
-    for (address, ip) in round.machines {
-        router.add_machine(address, *ip);
+        addresses: round.terms.addresses,
+        copies: copies.collect(),
+        discovered: discovered.collect(),
+        machines: announced.machines.clone(),
+        waits: Vec::new(),
+        bypassed_keys: announced.bypassed_keys.clone(),
+        flush_due_unix: announced.flush_due_unix,
+        unknown: BTreeMap::new(),
     }
-    router
 }
 
 /// Creates the record of a pool that is new, or whose record the coordination store has lost. Returns whether
@@ -221,7 +224,8 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
         let followed = seen.followed.get(name);
         let is_sure = followed.is_some() && seen.knew_until.is_some_and(|until| round.now < until);
         let others_may_know = terms.on_partition == OnPartition::Miss || seen.used_by_others.contains(name);
-        let is_cautious = round.deployment.has_coordinator && !is_sure && seen.heard == 0 && others_may_know;
+        let is_cautious =
+            round.deployment.has_coordinator && !is_sure && seen.is_joining() && others_may_know;
         if is_cautious && !round.has_lasted(format!("missing/{name}"), SESSION_TTL) {
             round.delay(Cause::CoordinatorForgot, format!(
                 "the coordinator has no servers for the pool {name}: this router waits {} s for a router that knows \

@@ -2,10 +2,12 @@
 //! records are a separate input.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cluster::Spread;
 use cluster::transition::{ResizeRecord, Server};
+use coordination::records::internal::Standing;
 use coordination::records::{Addresses, OnPartition, PoolRecord, REPLICATED, Routes, Want, fingerprint};
 use coordination::store::{Revision, SessionId};
 
@@ -122,7 +124,7 @@ pub struct Observed {
     /// When the store last did not answer, by the same clock.
     pub unreached_unix_ms: u64,
     pub pools: BTreeMap<String, Pool>,
-    /// The coordination store revision whose pool records the router uses for new requests. 0 until it has
+    /// Applied revision: the revision of the store whose pool records route new requests. 0 until the router has
     /// applied them in this session.
     pub heard: Revision,
     /// All client requests that were routed by records older than this revision have finished.
@@ -136,11 +138,11 @@ pub struct Observed {
     /// The server lists, by pool, that were requested at this router and are not yet written to the
     /// coordination store.
     pub wants: BTreeMap<String, Want>,
-    /// Whether the router routed requests by outdated pool records, and is still deleting the stale values that
-    /// this caused.
+    /// Cleaning up: whether the router routed requests by outdated pool records, and is still deleting the stale
+    /// values that this caused.
     pub is_astray: bool,
-    /// Whether this router may have stored keys on the wrong servers, and the pool records do not yet mark
-    /// those servers as possibly stale.
+    /// Reporting: whether this router may have stored keys on the wrong servers, and the pool records do not yet
+    /// mark those servers as possibly stale.
     pub is_suspicious: bool,
     pub routes: Routes,
     pub offer: Option<Offer>,
@@ -165,4 +167,35 @@ pub struct Observed {
     pub gaps: BTreeMap<(String, String), bool>,
     /// The last outcome of each job, and when it ended.
     pub outcomes: BTreeMap<Job, (Outcome, Instant)>,
+}
+
+impl Observed {
+    #[doc(hidden)]
+    pub const fn standing(&self) -> Standing {
+        match (self.heard, self.is_astray, self.is_suspicious) {
+            (0, ..) => Standing::Joining,
+            (_, true, _) => Standing::CleaningUp,
+            (_, false, true) => Standing::Reporting,
+            (_, false, false) => Standing::InSync,
+        }
+    }
+
+    #[doc(hidden)]
+    pub const fn is_joining(&self) -> bool {
+        matches!(self.standing(), Standing::Joining)
+    }
+
+    /// The revision that the router confirms to the others. None counts while it deletes old values that it has caused,
+    /// even if it has lost its session meanwhile.
+    pub(crate) const fn confirmed_revision(&self) -> Revision {
+        if self.is_astray { 0 } else { self.confirmed }
+    }
+}
+
+/// The facts that the router only passes on to its record. No decision of this crate depends on them.
+#[derive(Debug, Clone, Default)]
+pub struct Announced {
+    pub machines: BTreeMap<String, IpAddr>,
+    pub bypassed_keys: Option<String>,
+    pub flush_due_unix: Option<u64>,
 }

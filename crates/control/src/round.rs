@@ -1,7 +1,6 @@
 //! The inputs and the growing result of one call of [`next`](crate::next).
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use coordination::records::internal::{Cause, Causes};
@@ -11,7 +10,7 @@ use serde::Serialize;
 
 use crate::decision::{Action, Decision, Job, Outcome};
 use crate::deployment::Deployment;
-use crate::observed::{Observed, Terms};
+use crate::observed::{Announced, Observed, Terms};
 
 /// The time at which each named condition was first seen, for timeouts. If these times are lost, the router
 /// only waits longer.
@@ -37,9 +36,7 @@ pub(crate) struct Round<'r> {
     pub deployment: Deployment,
     pub view: &'r View,
     pub seen: &'r Observed,
-    pub machines: &'r BTreeMap<String, IpAddr>,
-    /// Further entries for the router's own record.
-    pub finds: &'r BTreeMap<String, String>,
+    pub announced: &'r Announced,
     pub now: Instant,
     pub decision: Decision,
     pub causes: Causes,
@@ -52,7 +49,7 @@ impl<'r> Round<'r> {
         terms: &'r Terms,
         view: &'r View,
         seen: &'r Observed,
-        (machines, finds): (&'r BTreeMap<String, IpAddr>, &'r BTreeMap<String, String>),
+        announced: &'r Announced,
         timers: &'r mut Timers,
         now: Instant,
     ) -> Self {
@@ -61,8 +58,7 @@ impl<'r> Round<'r> {
             deployment: Deployment::of(terms.mode),
             view,
             seen,
-            machines,
-            finds,
+            announced,
             now,
             decision: Decision::default(),
             causes: Causes::new(),

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use cluster::transition::{FENCE_MAX, addresses};
-use coordination::records::internal::Cause;
+use coordination::records::internal::{Cause, Standing};
 use coordination::records::{PoolRecord, REPLICATED, Router, Routes, Switch};
 use coordination::store::SESSION_TTL;
 
@@ -145,7 +145,7 @@ fn is_vetted(round: &mut Round<'_>, offer: &Offer) -> bool {
 pub(crate) fn has_precedence(round: &mut Round<'_>) -> bool {
     let view = round.view;
     let alive = || view.routers().filter(|router| view.is_alive(router));
-    if alive().any(|router| router.heard > 0) {
+    if alive().any(|router| Standing::of(router) != Standing::Joining) {
         return true;
     }
     for (pool, ring) in &view.rings {
@@ -184,7 +184,10 @@ pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRec
         other.ring = other.ring.distrusted();
     }
     // A router that waits to serve must not keep the record at a kind that nobody uses.
-    let mut serving = round.view.routers().filter(|router| router.heard > 0);
+    let mut serving = round
+        .view
+        .routers()
+        .filter(|router| Standing::of(router) != Standing::Joining);
     serving
         .all(|router| round.has_same_routes(router))
         .then_some(other)

@@ -106,7 +106,7 @@ pub struct Serving {
 /// When the router's session expires. Until then, the others wait for it before they change servers.
 pub fn in_touch_until(seen: &Observed, now: Instant) -> Option<Instant> {
     let (_, ends) = seen.session?;
-    (seen.heard > 0 && now < ends).then_some(ends)
+    (!seen.is_joining() && now < ends).then_some(ends)
 }
 
 impl Serving {

@@ -150,7 +150,7 @@ pub(super) struct Layout {
     /// Maps each pool that has the same hash ring as another pool to that pool, whose record it shares.
     pub twins: BTreeMap<String, String>,
     pub shape: Shape,
-    /// The pools that have a record now, and had none in releases below the feature level `KNOWS_EVERY_POOL`.
+    /// The pools that have a record now, and had none in releases below `FeatureLevel::EVERY_POOL`.
     newly_recorded: BTreeSet<String>,
     /// In a cluster: a fingerprint of the route handles, if they choose between pools or change keys.
     pub handles: Option<String>,

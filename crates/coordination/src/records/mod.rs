@@ -12,7 +12,7 @@
 //! The crate `invalidation` keeps its own records under the same prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Deref;
 
 use cluster::Spread;
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::contents::Contents;
 use super::store::{Revision, SessionId, Snapshot};
+use router_state::{FeatureLevel, Standing};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Want {
@@ -70,6 +71,7 @@ pub const REPLICATED: &str = "replicated";
 
 #[doc(hidden)]
 pub mod internal;
+mod router_state;
 
 /// The record of one pool: its servers, the phase of a change, and what a restart must know to continue it.
 /// Routers of feature level 2 read `ring` alone, and drop the other fields when they write.
@@ -316,46 +318,39 @@ impl Want {
 }
 
 /// The feature level of this release, see [`Router::knows`].
-pub const KNOWS: u32 = 8;
+pub const KNOWS: u32 = FeatureLevel::CURRENT.0;
 
 /// The feature level from which a router waits before it copies an item from another owner than the key's leader.
-pub const KNOWS_FOLLOWERS: u32 = 7;
+pub const KNOWS_FOLLOWERS: u32 = FeatureLevel::FOLLOWERS.0;
 
 /// The feature level from which a router keeps a host name at its machine, and publishes that machine.
-pub const KNOWS_MACHINES: u32 = 6;
-
-/// Begins a key of [`Router::finds`] that names an address instead of a pool. Earlier releases ignore such keys.
-const MACHINE: &str = "machine of ";
+pub const KNOWS_MACHINES: u32 = FeatureLevel::MACHINES.0;
 
 /// The feature level from which the command `leave` of the same release outlasts the router that it asks.
-pub const KNOWS_PATIENT_HOOK: u32 = 5;
+pub const KNOWS_PATIENT_HOOK: u32 = FeatureLevel::PATIENT_LEAVE.0;
 
 /// The feature level from which a router follows the records of pools with copies.
-pub const KNOWS_COPIES: u32 = 4;
-
-/// The feature level from which a leader reports the changes that need `force`.
-const KNOWS_FORCE: u32 = 3;
+pub const KNOWS_COPIES: u32 = FeatureLevel::COPIES.0;
 
 const fn known_at_first() -> u32 {
-    1
+    FeatureLevel::ONE_POOL.0
 }
 
+/// What a router says of itself, as it is stored. `router_state.rs` has its typed form.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Router {
     pub name: String,
-    /// The router's feature level. 1: one pool changes at a time. 2: several pools can. 3: routes switch together,
-    /// and the leader reports which changes need `force`. 4: pools have copies, and replicated pools have records.
-    /// 5: the command `leave` asks again when its router stops. 6: host names stay at their machines.
+    /// Feature level: what the router's release can do. This release has the level [`KNOWS`].
     #[serde(default = "known_at_first")]
     pub knows: u32,
     pub session: SessionId,
-    /// The coordination store revision whose records the router uses to route new requests.
+    /// Applied revision: the revision of the store whose records route new requests. 0 while the router joins.
     pub heard: Revision,
     /// All of the router's requests from before this revision have finished.
     pub confirmed: Revision,
     pub on_partition: OnPartition,
-    /// For each pool that uses discovery, a fingerprint of the servers that this router has discovered. Also
-    /// its [machines](Self::machines).
+    /// Annotations: for each pool that uses discovery, a fingerprint of the servers that this router has discovered.
+    /// Further keys hold its [machines](Self::machines), and other facts that have no field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub finds: BTreeMap<String, String>,
     /// The number of copies in the router's own configuration, for each pool that has several.
@@ -387,16 +382,6 @@ impl Router {
     /// The name of the router's machine or pod.
     pub fn host(&self) -> &str {
         host_of(&self.name)
-    }
-
-    /// The IP address that the router uses for each `HOST:PORT` with a host name.
-    pub fn machines(&self) -> impl Iterator<Item = (&str, IpAddr)> {
-        let finds = self.finds.iter();
-        finds.filter_map(|(key, ip)| Some((key.strip_prefix(MACHINE)?, ip.parse().ok()?)))
-    }
-
-    pub fn add_machine(&mut self, address: &str, ip: IpAddr) {
-        self.finds.insert(format!("{MACHINE}{address}"), ip.to_string());
     }
 }
 
@@ -508,7 +493,7 @@ impl View {
     /// discovery for the pool.
     pub fn found(&self, pool: &str) -> Option<&String> {
         let alive = self.routers().filter(|router| self.is_alive(router));
-        let found: Vec<&String> = alive.filter_map(|router| router.finds.get(pool)).collect();
+        let found: Vec<&String> = alive.filter_map(|router| router.discovered(pool)).collect();
         let is_most = |one: &&&String| found.iter().filter(|other| *other == *one).count() * 2 > found.len();
         found.iter().find(is_most).copied()
     }
@@ -522,7 +507,10 @@ impl View {
         let waits = leader.waits.iter().cloned().map(delay(false));
         // A leader of an older release does not report that a change removes too many servers. Compute that
         // here as it does, counting all servers.
-        let guarded = self.wants.keys().filter(|_| leader.knows < KNOWS_FORCE);
+        let guarded = self
+            .wants
+            .keys()
+            .filter(|_| FeatureLevel::of(leader) < FeatureLevel::REPORTS_FORCE);
         let guarded = guarded.filter_map(|pool| Some(format!("pool {pool}: {}", self.loss(pool)?)));
         let for_force = leader.waits_for_force.iter().cloned().chain(guarded);
         waits.chain(for_force.map(delay(true))).collect()
@@ -541,7 +529,7 @@ impl View {
             .routers
             .iter()
             .filter(|(_, router)| self.is_alive(&router.record));
-        let first = alive.min_by_key(|(_, router)| router.record.heard == 0);
+        let first = alive.min_by_key(|(_, router)| Standing::of(&router.record) == Standing::Joining);
         first.map(|(id, _)| id.as_str())
     }
 }

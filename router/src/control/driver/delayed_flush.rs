@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordination::records::internal::RouterState;
 use futures_util::FutureExt as _;
 use servers::clock;
 use tracing::info;
@@ -15,15 +16,7 @@ use tracing::info;
 use super::state::Driver;
 use crate::shared::FlushOrder;
 
-/// A router publishes the due time of a delayed `flush_all` to the other routers under this name.
-const TOLD_AS: &str = "end of the delay of flush_all";
-
 impl Driver {
-    /// What this router adds to its record at the coordinator.
-    pub(super) fn tell_of_delayed_flush(&self) -> Option<(String, String)> {
-        Some((TOLD_AS.to_owned(), self.file.flush_unix?.to_string()))
-    }
-
     /// The order of a router that has left the cluster since the last call.
     fn orphaned_flush(&mut self) -> Option<FlushOrder> {
         let view = &self.view;
@@ -33,8 +26,8 @@ impl Driver {
                 .filter(|(_, seen)| view.is_alive(&seen.record))
         };
         let others = alive().filter(|(id, _)| **id != self.place.terms.id);
-        let told =
-            others.filter_map(|(id, seen)| Some((seen.record.finds.get(TOLD_AS)?.parse().ok()?, id.clone())));
+        let told = others
+            .filter_map(|(id, seen)| Some((RouterState::from(&seen.record).flush_due_unix?, id.clone())));
         let told = BTreeMap::from_iter(told);
         let mut before = std::mem::replace(&mut self.flushes_of_others, told).into_iter();
         let (due_unix, _) = before.rfind(|(_, owner)| alive().all(|(id, _)| id != owner))?;

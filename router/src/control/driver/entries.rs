@@ -86,7 +86,7 @@ impl Driver {
         if !self.view.routers.contains_key(&terms.id) || is_behind && action.is_some() {
             return action;
         }
-        let serves = self.seen.heard > 0;
+        let serves = !self.seen.is_joining();
         let news = News {
             listed: self.facts().listed_addresses(),
             machines: self.sources.hosts.inquiry.proposals(&self.facts()),

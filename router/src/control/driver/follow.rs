@@ -129,12 +129,12 @@ impl Driver {
             self.log_phases(&before);
             self.hold_discovered();
         }
-        if self.seen.heard == 0 {
+        if self.seen.is_joining() {
             self.doubt_scattered();
         }
         if let Some(served) = self.serving.followed() {
             self.doubt_what_became_old(&served);
-        } else if self.seen.heard > 0 && self.deployment.has_coordinator {
+        } else if !self.seen.is_joining() && self.deployment.has_coordinator {
             self.doubt_outdated_lists(&before);
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::transition::addresses;
 use coordination::records::Routes;
-use coordination::records::internal::KNOWS_EVERY_POOL;
+use coordination::records::internal::FeatureLevel;
 use servers::clock;
 
 use super::state::Driver;
@@ -14,7 +14,7 @@ use crate::control::layout::{REPLICATED, SHARDED};
 impl Driver {
     /// Fails while this router may not serve beside the others. It may change `layout` to fit theirs.
     pub(super) fn join(&mut self) -> Result<(), ChangeError> {
-        if self.serving.was_unlisted() || self.seen.heard == 0 {
+        if self.serving.was_unlisted() || self.seen.is_joining() {
             if self.may_see_restored_routes() {
                 return Err(ChangeError::RoutesMayBeRestored);
             }
@@ -45,7 +45,7 @@ impl Driver {
 
     /// The routes of the routers that serve and have a session.
     pub(super) fn routes_in_use(&self) -> impl Iterator<Item = &Routes> {
-        let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
+        let serving = coordination::records::internal::serving(&self.view);
         serving.filter_map(|router| router.routes.as_ref())
     }
 
@@ -102,9 +102,7 @@ impl Driver {
     /// serving.
     fn join_routes(&mut self) -> Result<(), ChangeError> {
         let (view, own) = (Arc::clone(&self.view), self.own.layout.shape.clone());
-        let serving = view
-            .routers()
-            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let serving = coordination::records::internal::serving(&view);
         let serving: Vec<_> = serving
             .filter_map(|router| Some((router, router.routes.as_ref()?)))
             .collect();
@@ -126,7 +124,8 @@ impl Driver {
                     continue;
                 };
                 // Earlier releases have records for fewer pools. All routers switch when the last of those has gone.
-                let is_earlier = router.knows < KNOWS_EVERY_POOL || routes.offers == Some(own.fingerprint());
+                let is_earlier = FeatureLevel::of(router) < FeatureLevel::EVERY_POOL
+                    || routes.offers == Some(own.fingerprint());
                 if is_earlier && routes.handles == *handles && self.own.layout.had_no_record(name, theirs) {
                     ours.clone_from(theirs);
                 }

@@ -29,6 +29,7 @@ mod start;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use control::internal::Announced;
 use control::serving::Event;
 use control::{Action, Decision};
 use coordination::link::{self, Link, Report, Request};
@@ -134,13 +135,16 @@ impl Driver {
         for id in self.shared.invalidations.given_up(has_returned) {
             self.timers.give_up(&id, now);
         }
-        let mut told = self.bypassed_keys();
-        told.extend(self.tell_of_delayed_flush());
+        let announced = Announced {
+            machines: self.sources.hosts.in_use.published().clone(),
+            bypassed_keys: self.bypassed_keys(),
+            flush_due_unix: self.file.flush_unix,
+        };
         let (mut decision, causes) = control::internal::decide(
             &self.place.terms,
             &view,
             &self.seen,
-            (self.sources.hosts.in_use.published(), &told),
+            &announced,
             &mut self.timers,
             now,
         );
@@ -151,7 +155,7 @@ impl Driver {
         let action = self.renew_earlier_record().or(decision.action.take());
         match may_act.then(|| self.with_entries(action)).flatten() {
             Some(action) => is_done_at_once = self.act(action, &mut decision, requests).await,
-            None if may_act && self.seen.heard > 0 => self.set_trouble(None),
+            None if may_act && !self.seen.is_joining() => self.set_trouble(None),
             None => {}
         }
         // After a switch of routes, a copy by the former ones could bring an old value back.

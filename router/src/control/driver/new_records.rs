@@ -2,7 +2,7 @@
 
 use cluster::transition::{Phase, addresses};
 use control::{Action, Pool};
-use coordination::records::internal::KNOWS_EVERY_POOL;
+use coordination::records::internal::FeatureLevel;
 use coordination::store::Swap;
 
 use super::state::Driver;
@@ -34,7 +34,7 @@ impl Driver {
         let older = self
             .view
             .routers()
-            .filter(|router| router.knows < KNOWS_EVERY_POOL);
+            .filter(|router| FeatureLevel::of(router) < FeatureLevel::EVERY_POOL);
         let older = Vec::from_iter(older.map(|router| router.name.as_str()));
         let pools = Vec::from_iter(differing.map(|(pool, _)| pool.as_str()));
         (is_same_file && !older.is_empty()).then(|| {

@@ -2,7 +2,7 @@
 //! copies are deleted, and then made again.
 
 use cluster::transition::{Phase, addresses};
-use coordination::records::KNOWS_COPIES;
+use coordination::records::internal::FeatureLevel;
 use invalidation::Gaps;
 use tracing::warn;
 
@@ -18,14 +18,17 @@ impl Driver {
         let early = self
             .view
             .routers()
-            .filter(|router| has_copies && router.knows < KNOWS_COPIES);
+            .filter(|router| has_copies && FeatureLevel::of(router) < FeatureLevel::COPIES);
         early.map(|router| router.name.clone()).collect()
     }
 
     pub(super) fn observe_early_routers(&mut self) {
         if !self.routers_without_copies().is_empty() {
             self.file.is_unsaved |= !std::mem::replace(&mut self.sources.has_old_copies, true);
-        } else if self.sources.has_old_copies && self.seen.heard > 0 && self.doubt_old_copies(&self.base()) {
+        } else if self.sources.has_old_copies
+            && !self.seen.is_joining()
+            && self.doubt_old_copies(&self.base())
+        {
             self.watch_doubts();
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use control::Expected;
-use coordination::records::KNOWS_PATIENT_HOOK;
+use coordination::records::internal::FeatureLevel;
 use discovery::table::Query;
 
 use super::state::Driver;
@@ -28,7 +28,7 @@ impl Driver {
         // Kubernetes stops an old router as soon as this one is ready. The preStop hook of an earlier release
         // would end with it, and its server would stop before the items are copied.
         let mut serving = self.view.routers().filter(|router| ready.contains(router.host()));
-        let has_old_routers = serving.any(|router| router.knows < KNOWS_PATIENT_HOOK);
+        let has_old_routers = serving.any(|router| FeatureLevel::of(router) < FeatureLevel::PATIENT_LEAVE);
         let must_wait = !was_ready && has_old_routers && !self.seen.leaving.is_empty();
         cluster.awaits_hand_over.store(must_wait, Relaxed);
         self.seen.expected = Expected::Hosts(ready);

@@ -1,7 +1,6 @@
 //! Puts the keys in doubt that pools [regain by a switch of routes](crate::control::regained).
 
-use std::collections::BTreeMap;
-
+use coordination::records::internal::RouterState;
 use tracing::info;
 
 use super::state::Driver;
@@ -9,9 +8,8 @@ use crate::control::doubts::{Shares, StaleKeys};
 use crate::control::regained::{Bypassed, KeysOfPools};
 use crate::route::tree::Config;
 
-/// A router publishes its bypassed keys to the other routers under this name, in at most this many bytes.
-const TOLD_AS: &str = "keys that routes have bypassed";
-const TOLD_MAX_BYTES: usize = 4096;
+/// A router publishes its bypassed keys only if they take at most this many bytes.
+const ANNOUNCED_MAX_BYTES: usize = 4096;
 
 impl Driver {
     /// Call this before the workers get `config`.
@@ -51,23 +49,22 @@ impl Driver {
     /// Keeps what the routers with the same routes know, for a router that joins them.
     pub(super) fn hear_of_bypassed_keys(&mut self) {
         let identity = self.layout.identity();
-        let serving = (self.view.routers()).filter(|router| router.heard > 0 && self.view.is_alive(router));
+        let serving = coordination::records::internal::serving(&self.view);
         let alike =
             serving.filter(|router| router.routes.as_ref().is_some_and(|routes| routes.is(&identity)));
-        let told =
-            alike.filter_map(|router| serde_json::from_str::<Bypassed>(router.finds.get(TOLD_AS)?).ok());
+        let texts = alike.filter_map(|router| RouterState::from(router).bypassed_keys);
+        let told = texts.filter_map(|text| serde_json::from_str::<Bypassed>(&text).ok());
         self.told_by_others = told.filter(|told| *told != self.history.bypassed).collect();
     }
 
     /// What this router adds to its record at the coordinator.
-    pub(super) fn bypassed_keys(&mut self) -> BTreeMap<String, String> {
+    pub(super) fn bypassed_keys(&mut self) -> Option<String> {
         let bypassed = &mut self.history.bypassed;
         if !bypassed.regained.is_empty() && !self.moved.doubts().has_regained_keys() {
             bypassed.regained.clear();
             self.file.is_unsaved = true;
         }
         let text = (!bypassed.is_empty()).then(|| serde_json::to_string(bypassed).ok());
-        let text = text.flatten().filter(|text| text.len() <= TOLD_MAX_BYTES);
-        text.map(|text| (TOLD_AS.to_owned(), text)).into_iter().collect()
+        text.flatten().filter(|text| text.len() <= ANNOUNCED_MAX_BYTES)
     }
 }

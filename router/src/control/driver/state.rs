@@ -8,7 +8,8 @@ use std::time::Instant;
 use control::internal::Deployment;
 use control::serving::{self, Event, Serving};
 use control::{Job, Observed, Offer, Outcome, Terms, Timers};
-use coordination::records::{KNOWS_MACHINES, View, Want};
+use coordination::records::internal::FeatureLevel;
+use coordination::records::{View, Want};
 use coordination::store::Store;
 use discovery::table::Query;
 use host::disk::Disk;
@@ -221,7 +222,10 @@ impl Driver {
     /// Whether names stay at their machines. Routers of earlier releases follow DNS at once, and so does a single
     /// router that copies no items.
     pub(super) fn keeps_names(&self) -> bool {
-        let are_all_current = self.view.routers().all(|router| router.knows >= KNOWS_MACHINES);
+        let are_all_current = self
+            .view
+            .routers()
+            .all(|router| FeatureLevel::of(router) >= FeatureLevel::MACHINES);
         are_all_current
             && (self.deployment.has_peers || !self.shared.settings.warm_for.is_zero())
             && !host::without(host::Rule::RoutersAgreeOnMachines)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use cluster::transition::{Phase, Server, addresses};
 use control::{Observed, Terms};
+use coordination::records::internal::Standing;
 use coordination::records::{PoolRecord, View, Want};
 use discovery::table::{Table, literal};
 use servers::server::{Address, unpinned};
@@ -139,7 +140,10 @@ impl Facts<'_> {
         let mut machines = BTreeMap::<_, BTreeSet<_>>::new();
         for (id, router) in &self.view.routers {
             let serves = self.view.is_alive(&router.record) || self.seen.out_of_touch.contains(id);
-            if serves && router.record.heard > 0 && !id.starts_with(&self.terms.router) {
+            if serves
+                && Standing::of(&router.record) != Standing::Joining
+                && !id.starts_with(&self.terms.router)
+            {
                 for (address, ip) in router.record.machines() {
                     machines.entry(address).or_default().insert(ip);
                 }
