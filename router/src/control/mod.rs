@@ -11,13 +11,16 @@
 //! ```
 
 mod copy_limit;
+mod delayed_flush;
 mod entries;
 mod error;
 mod layout;
 mod order;
+mod refills;
 mod regained;
 mod renames;
 mod same_server;
+mod sources;
 mod watched_file;
 mod workers;
 
@@ -26,9 +29,12 @@ mod doubts;
 mod machines;
 
 mod builder;
+mod job_table;
 mod jobs;
 mod moved_keys;
 mod saved;
+
+mod admin_requests;
 
 mod driver;
 

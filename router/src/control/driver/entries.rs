@@ -16,7 +16,7 @@ use crate::route::config::definition::{Definition, Settings};
 impl Driver {
     pub(super) fn learn_entries(&mut self, record: Option<Arc<Record>>) {
         let keeps_names = self.keeps_names();
-        let entries = &mut self.sources.entries;
+        let entries = &mut self.entries;
         let before = entries.known().clone();
         let is_new = entries.learn(record);
         // A router that has just started, or is behind, may still be connecting to what its own DNS has said.
@@ -46,11 +46,9 @@ impl Driver {
         let is_known = self.builder.settings.keys().any(|(of, _)| of == pool);
         if self.deployment.has_peers && (has_some || is_known) {
             for (address, settings) in written {
-                self.sources
-                    .entries
-                    .write_as(pool, &address, settings, self.seen.unix_ms);
+                self.entries.write_as(pool, &address, settings, self.seen.unix_ms);
             }
-            self.builder.settings = self.sources.entries.settings();
+            self.builder.settings = self.entries.settings();
             self.note_leaving(pool, &self.shared.config.load_full().definition, definition);
         }
     }
@@ -66,10 +64,10 @@ impl Driver {
                 .contains_key(&(pool.to_owned(), address.clone()));
             if !is_known && !staying.contains(&address) && settings != Settings::default() {
                 // The lowest version, so that anything in the record counts more.
-                self.sources.entries.write_as(pool, &address, settings, 0);
+                self.entries.write_as(pool, &address, settings, 0);
             }
         }
-        self.builder.settings = self.sources.entries.settings();
+        self.builder.settings = self.entries.settings();
     }
 
     /// Chooses between the `action` of the crate `control` and a write of the entries. Settings and machines come
@@ -89,7 +87,7 @@ impl Driver {
         let serves = !self.seen.is_joining();
         let news = News {
             listed: self.facts().listed_addresses(),
-            machines: self.sources.hosts.inquiry.proposals(&self.facts()),
+            machines: self.hosts.inquiry.proposals(&self.facts()),
             contents: if serves {
                 self.shared.invalidations.unrecorded(unix_ms)
             } else {
@@ -99,9 +97,9 @@ impl Driver {
             unix_ms,
         };
         if serves && !is_behind {
-            self.sources.entries.keep(&news.listed);
+            self.entries.keep(&news.listed);
         }
-        match self.sources.entries.next_write(news) {
+        match self.entries.next_write(news) {
             Some(write) if write.is_urgent || action.is_none() => Some(Action::Write(Swap {
                 key: format!("{}{ENTRIES}", terms.prefix),
                 expected: write.expected,

@@ -21,7 +21,7 @@ use servers::clock;
 use servers::server::{Address, Listed, Source, unpinned};
 use tracing::{info, warn};
 
-use super::state::{Driver, Running};
+use super::state::Driver;
 use crate::args::OwnZone;
 use crate::control::builder::expect_same_hashes;
 use crate::control::doubts::{Share, Shares, StaleKeys};
@@ -247,10 +247,11 @@ impl Driver {
     pub(super) async fn switch_routes(&mut self) {
         let (layout, records) = (self.own.layout.clone(), self.seen.followed.clone());
         // After a forced switch, other routers keep the former routes on purpose.
-        let left = (!self.requests.offer.force && self.deployment.has_peers).then(|| self.layout.identity());
+        let left =
+            (!self.requests.switch().force && self.deployment.has_peers).then(|| self.layout.identity());
         self.seen.routes.abandon(left, &layout.identity());
         match self.adopt(layout, records, SwitchMode::Barrier).await {
-            Ok(()) => self.requests.offer = Offer::default(),
+            Ok(()) => self.requests.forget_switch(),
             Err(error) => {
                 self.rests_until = Some(clock::now() + FAILURE_REST);
                 self.cannot_apply(&error);
@@ -448,7 +449,7 @@ impl Driver {
 
     pub(super) fn want_names(&self) {
         let used = &self.shared.config.load().queries | &self.own.config.queries;
-        let mut wanted = &used | &self.jobs.wanted_names;
+        let mut wanted = &used | &self.names_of_next_change;
         let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
         let named =
             old_owners.filter(|server| self.builder.machines.contains_key(&server.address.to_string()));
@@ -600,7 +601,7 @@ impl Driver {
         self.seen.offer = differs.then(|| Offer {
             moves: moves.collect(),
             changes_copies,
-            ..self.requests.offer.clone()
+            ..self.requests.switch().clone()
         });
     }
 
@@ -642,18 +643,11 @@ impl Driver {
                 .get(pool)
                 .is_some_and(|record| record.phase == Phase::Pull);
             let is_copying = |job: &Job| job.copies_in() == Some(pool);
-            !is_pull && (!moving.claims_are_over() || self.jobs.running.keys().any(is_copying))
+            !is_pull && (!moving.claims_are_over() || self.jobs.running().any(is_copying))
         };
         let holds_up_switch =
-            self.serving.pausing().is_some() && self.jobs.running.keys().any(|job| job.copies_in().is_some());
-        let is_stopping = |running: &Running| {
-            running
-                .copying
-                .as_ref()
-                .is_some_and(|copying| copying.is_stopped())
-        };
-        let uses_left_machine =
-            self.sources.hosts.in_use.is_waiting() && self.jobs.running.values().any(is_stopping);
+            self.serving.pausing().is_some() && self.jobs.running().any(|job| job.copies_in().is_some());
+        let uses_left_machine = self.hosts.in_use.is_waiting() && self.jobs.is_one_stopping();
         if !self.is_confirming
             || self.is_stale
             || uses_left_machine
@@ -669,7 +663,7 @@ impl Driver {
         }
         self.is_confirming = false;
         self.seen.confirmed = self.seen.heard;
-        self.sources.hosts.in_use.publish(&self.sources.entries);
+        self.hosts.in_use.publish(&self.entries);
         self.seen.routes.paused = self.serving.pausing().unwrap_or(0);
         for address in self.moved.requests_ended(clock::now()) {
             let server = Address::written(&address);
@@ -713,11 +707,11 @@ impl Driver {
                 .collect(),
             doubts: self.moved.doubts().clone(),
             machines: BTreeMap::clone(&self.builder.machines),
-            left_machines: self.sources.hosts.in_use.left().clone(),
-            entries: self.sources.entries.known().clone(),
-            has_old_copies: self.sources.has_old_copies,
+            left_machines: self.hosts.in_use.left().clone(),
+            entries: self.entries.known().clone(),
+            has_old_copies: self.refills.has_old_copies(),
             bypassed: self.history.bypassed.clone(),
-            flush_unix: self.file.flush_unix,
+            flush_unix: self.flush.due_unix(),
         };
         let configurations = self
             .builder

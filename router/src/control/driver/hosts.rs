@@ -27,7 +27,7 @@ impl Driver {
             view: &self.view,
             seen: &self.seen,
             layout: &self.layout,
-            entries: &self.sources.entries,
+            entries: &self.entries,
             dns: self.shared.names.table(),
             keeps_names: self.keeps_names(),
             is_reachable: self.serving.is_reachable(),
@@ -36,9 +36,9 @@ impl Driver {
     }
 
     fn decide<T>(&mut self, decide: impl FnOnce(&mut Hosts, &Facts<'_>) -> T) -> T {
-        let mut hosts = std::mem::take(&mut self.sources.hosts);
+        let mut hosts = std::mem::take(&mut self.hosts);
         let decision = decide(&mut hosts, &self.facts());
-        self.sources.hosts = hosts;
+        self.hosts = hosts;
         decision
     }
 
@@ -71,7 +71,7 @@ impl Driver {
                 }
                 Effect::EndJobs => self.run_jobs(&Decision::default()),
                 Effect::Rebuild => {
-                    self.builder.machines = Arc::clone(self.sources.hosts.in_use.machines());
+                    self.builder.machines = Arc::clone(self.hosts.in_use.machines());
                     (self.file.is_unsaved, self.is_confirming) = (true, true);
                     self.names_changed();
                     // The machine of a leaving server is not part of the configuration.
@@ -133,7 +133,7 @@ impl Driver {
             let replies = || self.shared.registry.seen(&server.name).replies;
             used.contains_key(&address).then(|| (address, replies()))
         });
-        if let Some(idle) = self.sources.hosts.inquiry.idle(replies, now) {
+        if let Some(idle) = self.hosts.inquiry.idle(replies, now) {
             self.ask_dns_again(idle);
         }
     }
@@ -151,7 +151,6 @@ impl Driver {
         let servers = config.servers().map(|(_, server)| server).chain(old_owners);
         let failing = Vec::from_iter(servers.filter(|server| fails(&server.name)));
         let addresses = self
-            .sources
             .hosts
             .inquiry
             .addresses()
@@ -176,7 +175,7 @@ impl Driver {
 
     fn answer_questions(&mut self, now: Instant) {
         self.decide(|hosts, facts| hosts.inquiry.raise(facts, &hosts.in_use, now));
-        let in_question = self.sources.hosts.inquiry.addresses();
+        let in_question = self.hosts.inquiry.addresses();
         let servers = in_question
             .filter_map(|it| Some((it.clone(), self.server_in_use(it)?)))
             .collect();
@@ -184,7 +183,7 @@ impl Driver {
             self.decide(|hosts, facts| hosts.inquiry.answer(facts, &hosts.in_use, &servers, now));
         for order in comparisons {
             let shared = Arc::clone(&self.shared);
-            self.sources.comparisons.spawn_local(host::ordered(async move {
+            self.tasks.comparisons.spawn_local(host::ordered(async move {
                 let found = jobs::compare_machines(&shared, &order.server, &order.answer, order.past).await;
                 (order.server.address.to_string(), order.answer, found)
             }));
@@ -204,16 +203,16 @@ impl Driver {
     /// Probes the IP addresses of each name that has several.
     fn narrow_names(&mut self, now: Instant) {
         let used = Arc::clone(&self.builder.machines);
-        (self.sources.hosts.inquiry.several).keep(|address| used.contains_key(address));
+        (self.hosts.inquiry.several).keep(|address| used.contains_key(address));
         for (address, ips) in used.iter().filter(|(_, ips)| ips.len() > 1) {
             let has_them =
                 |server: &Arc<Server>| server.at.iter().map(SocketAddr::ip).eq(ips.iter().copied());
             if let Some(server) = self.server_in_use(address).filter(has_them)
-                && self.sources.hosts.inquiry.several.begins_probe(address, ips, now)
+                && self.hosts.inquiry.several.begins_probe(address, ips, now)
             {
                 let (shared, address, ips) = (Arc::clone(&self.shared), address.clone(), ips.clone());
                 let probe = async move { (address, ips, one_machine(&shared, &server).await) };
-                self.sources.narrowings.spawn_local(host::ordered(probe));
+                self.tasks.narrowings.spawn_local(host::ordered(probe));
             }
         }
     }

@@ -80,7 +80,7 @@ impl Driver {
             self.hear_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
             let needs_all =
-                self.seen.offer.is_some() || self.sources.hosts.is_moving() || !ledger.strangers().is_empty();
+                self.seen.offer.is_some() || self.hosts.is_moving() || !ledger.strangers().is_empty();
             reads_all.send_replace(needs_all);
             let is_free = !self.is_bound_to_offer();
             tokio::select! {
@@ -94,15 +94,15 @@ impl Driver {
                 }
                 () = ledger.contents_changed() => {}
                 () = shared.delayed_flush.changed.notified() => {}
-                Some(done) = self.jobs.tasks.join_next() => {
+                Some(done) = self.tasks.jobs.join_next() => {
                     self.job_ended(done);
                     // A change has a job for each server, and a round takes time for each job.
-                    while let Some(done) = self.jobs.tasks.try_join_next() {
+                    while let Some(done) = self.tasks.jobs.try_join_next() {
                         self.job_ended(done);
                     }
                 }
-                Some(Ok(found)) = self.sources.comparisons.join_next() => self.sources.hosts.inquiry.learn(found, clock::now()),
-                Some(Ok(found)) = self.sources.narrowings.join_next() => self.sources.hosts.inquiry.several.learn(found, clock::now()),
+                Some(Ok(found)) = self.tasks.comparisons.join_next() => self.hosts.inquiry.learn(found, clock::now()),
+                Some(Ok(found)) = self.tasks.narrowings.join_next() => self.hosts.inquiry.several.learn(found, clock::now()),
                 Some(order) = orders.recv(), if is_free => self.obey(order).await,
                 Ok(()) = names.changed(), if is_free => self.names_changed(),
                 Ok(()) = peers.changed() => {}
@@ -111,7 +111,7 @@ impl Driver {
             }
         }
         link.abort();
-        self.jobs.tasks.abort_all();
+        self.tasks.jobs.abort_all();
         // If deregistering fails, the other routers wait for `--router-dead-after` before they continue without
         // this one.
         let _ = timeout(LEAVE_MAX, link::leave(&*store, &terms.prefix, &terms.id)).await;
@@ -136,9 +136,9 @@ impl Driver {
             self.timers.give_up(&id, now);
         }
         let announced = Announced {
-            machines: self.sources.hosts.in_use.published().clone(),
+            machines: self.hosts.in_use.published().clone(),
             bypassed_keys: self.bypassed_keys(),
-            flush_due_unix: self.file.flush_unix,
+            flush_due_unix: self.flush.due_unix(),
         };
         let (mut decision, causes) = control::internal::decide(
             &self.place.terms,
@@ -172,7 +172,7 @@ impl Driver {
             Duration::ZERO
         } else if self.is_confirming {
             CONFIRM_TICK
-        } else if self.ejects() || !self.jobs.copies.is_empty() {
+        } else if self.ejects() || self.jobs.copies().next().is_some() {
             BUSY_TICK
         } else {
             TICK
@@ -233,7 +233,7 @@ impl Driver {
                 self.seen.wants.remove(&pool);
                 self.file.is_unsaved = true;
             }
-            Some(Written::Refill(pool, address)) => drop(self.jobs.gaps.remove(&(pool, address))),
+            Some(Written::Refill(pool, address)) => self.refills.on_filled(&pool, &address),
             _ => {}
         }
         let id = |session: Option<_>| session.map(|(id, _)| id);
@@ -278,6 +278,7 @@ impl Driver {
             *cluster.view.lock() = Arc::clone(&view);
         }
         self.view = view;
+        self.learn_flushes_of_others();
     }
 
     /// Refreshes the inputs of the next control decision that no event updates, such as the time and the state

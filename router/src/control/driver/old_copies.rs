@@ -3,7 +3,6 @@
 
 use cluster::transition::{Phase, addresses};
 use coordination::records::internal::FeatureLevel;
-use invalidation::Gaps;
 use tracing::warn;
 
 use super::state::Driver;
@@ -24,8 +23,8 @@ impl Driver {
 
     pub(super) fn observe_early_routers(&mut self) {
         if !self.routers_without_copies().is_empty() {
-            self.file.is_unsaved |= !std::mem::replace(&mut self.sources.has_old_copies, true);
-        } else if self.sources.has_old_copies
+            self.file.is_unsaved |= self.refills.on_early_router();
+        } else if self.refills.has_old_copies()
             && !self.seen.is_joining()
             && self.doubt_old_copies(&self.base())
         {
@@ -35,7 +34,7 @@ impl Driver {
 
     /// Puts all copies but the first in doubt, if they may be old and a pool uses them. Returns whether it did.
     pub(super) fn doubt_old_copies(&mut self, base: &Definition) -> bool {
-        if !self.sources.has_old_copies || !self.routers_without_copies().is_empty() {
+        if !self.refills.has_old_copies() || !self.routers_without_copies().is_empty() {
             return false;
         }
         let mut records = self.seen.followed.clone();
@@ -59,22 +58,10 @@ impl Driver {
             for address in addresses(&record.new) {
                 self.moved
                     .doubt(StaleKeys::new(&address, vec![all.clone()], keeps.clone()));
-                self.jobs.to_refill.insert(address);
             }
+            self.refills.on_cleaning(addresses(&record.new));
         }
-        self.sources.has_old_copies = records.is_empty();
-        !records.is_empty()
-    }
 
-    /// Orders the refill of a server whose old copies are deleted.
-    pub(super) fn refill_after_cleaning(&mut self, address: &str) {
-        if self.moved.doubts().get(address).is_none() && self.jobs.to_refill.remove(address) {
-            let places = self
-                .seen
-                .followed
-                .keys()
-                .map(|pool| (pool.clone(), address.to_owned()));
-            self.jobs.gaps.extend(places.map(|place| (place, Gaps::Unknown)));
-        }
+        !records.is_empty()
     }
 }

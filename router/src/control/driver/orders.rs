@@ -6,13 +6,13 @@ use std::path::Path;
 
 use cluster::Spread;
 use cluster::transition::{Server, addresses};
+use control::Pool;
 use control::requests::{self, Refusal, Request, Requests};
-use control::{LEAVE_MAX, Offer, Pool};
 use coordination::records::{Want, fingerprint};
 use servers::clock;
 use tracing::warn;
 
-use super::state::{Driver, Waiter, report_failure, report_success};
+use super::state::{Driver, report_failure, report_success};
 use crate::control::builder::expect_same_hashes;
 use crate::control::doubts::{Share, StaleKeys};
 use crate::control::error::ChangeError;
@@ -72,7 +72,7 @@ impl Driver {
     pub(super) fn set_own(&mut self, config: Config, layout: Layout) -> Layout {
         self.builder.remember(&config);
         if !layout.places_like(&self.own.layout) {
-            self.requests.offer = Offer::default();
+            self.requests.forget_switch();
         }
         self.own.config = config;
         let before = std::mem::replace(&mut self.own.layout, layout);
@@ -246,7 +246,7 @@ impl Driver {
             self.watch_doubts();
         }
         if !is_in_force {
-            self.requests.notes.clear();
+            self.requests.forget_notes();
         }
         // Only an abort can be refused.
         let _ = self.submit(Request::List(pool.to_owned(), Box::new(want)));
@@ -260,11 +260,7 @@ impl Driver {
 
     async fn change(&mut self, change: ListChange, answer: Answer<bool>) {
         match self.begin_change(&change).await {
-            Ok((pool, placement)) => self.requests.waiters.push(Waiter {
-                pool,
-                placement,
-                answer,
-            }),
+            Ok((pool, placement)) => self.requests.wait(pool, placement, answer),
             Err(error) => drop(answer.send(Err(error))),
         }
     }
@@ -317,10 +313,12 @@ impl Driver {
             || pool.as_ref().is_none_or(|pool| pool.is_discovered)
         {
             self.set_own(config, layout);
-            self.requests.offer.force |= change.force && self.seen.offer.is_some();
+            if change.force && self.seen.offer.is_some() {
+                self.requests.set_switch_forced(true);
+            }
             self.update_offer(&self.shared.config.load_full());
         }
-        self.requests.notes.clear();
+        self.requests.forget_notes();
         if let Some(pool) = pool
             .as_ref()
             .filter(|pool| self.deployment.configuration_is_desired_state || !pool.is_discovered)
@@ -387,7 +385,7 @@ impl Driver {
         self.adopt_strangers();
         // Only an abort can be refused.
         let _ = self.submit(Request::Force);
-        self.requests.offer.force = self.seen.offer.is_some();
+        self.requests.set_switch_forced(self.seen.offer.is_some());
         self.update_offer(&self.shared.config.load_full());
     }
 
@@ -444,19 +442,17 @@ impl Driver {
             return Err(ChangeError::AwaitsRecord(pool.to_owned()));
         }
         drop(pools);
-        self.sources
-            .leaving
-            .insert(name.to_owned(), clock::now() + LEAVE_MAX);
+        self.sources.on_leave(name, clock::now());
         self.adopt_discovered();
         let used = self.shared.config.load_full();
         let leaving = used
             .servers()
-            .filter(|(_, server)| self.sources.leaving.contains_key(&server.name));
+            .filter(|(_, server)| self.sources.is_leaving(&server.name));
         let leaving: BTreeSet<String> = leaving.map(|(_, server)| server.address.to_string()).collect();
         let (config, layout) = self.check(&self.own.config.definition.clone().without_server(name), None)?;
         if self.deployment.configuration_is_desired_state || layout.shape != self.own.layout.shape {
             self.set_own(config, layout);
-            self.requests.offer.leaving.clone_from(&leaving);
+            self.requests.set_leaving_with_switch(&leaving);
             self.update_offer(&used);
         }
         for (pool, record) in self.seen.followed.clone() {

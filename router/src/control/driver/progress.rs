@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::change::Unwritten;
 use cluster::transition::{Phase, Server};
-use control::{Decision, Job, Outcome};
+use control::{Decision, Job};
 use coordination::records::Delay;
 use coordination::records::internal::{self, Cause, Causes};
 use servers::clock;
 use servers::server::unpinned;
 use tracing::{info, warn};
 
-use super::state::{Driver, Waiter};
-use crate::control::layout::Placement;
+use super::state::Driver;
+use crate::control::admin_requests::Situation;
 use crate::shared::Progress;
 
 /// How many names of servers that have left are remembered.
@@ -87,7 +87,7 @@ impl Driver {
             .map(|(_, record)| record.phase)
             .min()
             .unwrap_or(Phase::Steady);
-        let cleaning = self.jobs.running.keys().filter_map(|job| match job {
+        let cleaning = self.jobs.running().filter_map(|job| match job {
             Job::Clean(cleaning) if cleaning.is_awaited && !self.has_failed(job) => {
                 Some(self.name_of(&cleaning.address))
             }
@@ -113,7 +113,10 @@ impl Driver {
             pools: changing
                 .map(|(pool, record)| (pool.clone(), record.ring.clone()))
                 .collect(),
-            copied: self.copied().max(if goes_on { before.copied } else { 0.0 }),
+            copied: self
+                .jobs
+                .copied_share()
+                .max(if goes_on { before.copied } else { 0.0 }),
             unlisted,
             cut_short,
             is_waiting,
@@ -127,9 +130,9 @@ impl Driver {
                 .collect::<BTreeSet<_>>()
                 .len(),
             routers_without_copies: self.routers_without_copies(),
-            moved_names: self.sources.hosts.inquiry.undecided().to_vec(),
+            moved_names: self.hosts.inquiry.undecided().to_vec(),
             save_error: self.file.error.clone(),
-            notes: self.requests.notes.clone(),
+            notes: self.requests.notes().clone(),
             copies: self.count_copies(&before.copies),
             unwritten: match is_waiting || phase != Phase::Steady {
                 true => before.unwritten.clone(),
@@ -137,39 +140,22 @@ impl Driver {
             },
         };
         log_new_delays(&before, &progress);
-        if !is_waiting && !self.jobs.wanted_names.is_empty() {
-            self.jobs.wanted_names.clear();
+        if !is_waiting && !self.names_of_next_change.is_empty() {
+            self.names_of_next_change.clear();
             self.want_names();
         }
         // Only a router without a coordinator reports a change of servers as delayed. With a coordinator, the
         // delays may belong to an earlier admin request.
         let is_delayed = !self.deployment.has_peers && !progress.delays.is_empty();
         self.shared.change.progress.send_replace(progress);
-        for waiter in std::mem::take(&mut self.requests.waiters) {
-            let is_used = self.uses(&waiter);
-            if is_used || is_delayed && !self.seen.wants.contains_key(&waiter.pool) {
-                // Ignore a failure to send the result, because the admin request may have stopped waiting for
-                // it.
-                let _ = waiter.answer.send(Ok(is_used));
-            } else if !waiter.answer.is_closed() {
-                self.requests.waiters.push(waiter);
-            }
+        let situation = Situation {
+            is_confirming: self.is_confirming,
+            is_delayed,
+        };
+        for (answer, is_in_use) in self.requests.take_answered(&self.seen, situation) {
+            // The admin request may have stopped waiting.
+            let _ = answer.send(Ok(is_in_use));
         }
-    }
-
-    /// The share of their items that the old servers have gone through. It falls when an attempt is repeated.
-    fn copied(&self) -> f64 {
-        let copies = self
-            .jobs
-            .copies
-            .iter()
-            .filter(|(job, _)| matches!(job, Job::Copy { .. }));
-        #[expect(clippy::cast_precision_loss, reason = "a share to be shown")]
-        let (done, all) = copies.fold((0.0, 0.0), |(done, all), (_, copying)| {
-            let items = copying.items() as f64;
-            (done + copying.done() * items, all + items)
-        });
-        done / f64::max(all, 1.0)
     }
 
     /// Remembers the servers that leave, so that a repeated request to leave is no mistyped name.
@@ -214,10 +200,6 @@ impl Driver {
             found.insert(pool.clone(), lists);
         }
         found
-    }
-
-    pub(super) fn has_failed(&self, job: &Job) -> bool {
-        matches!(self.seen.outcomes.get(job), Some((Outcome::Failed(_), _)))
     }
 
     fn is_unapplied(&self) -> bool {
@@ -265,21 +247,5 @@ impl Driver {
             needs_force: false,
         }));
         delays
-    }
-
-    /// Whether the server list that a waiting admin request asked for is now used for routing.
-    fn uses(&self, waiter: &Waiter) -> bool {
-        let is_cleaning = self
-            .seen
-            .doubts
-            .iter()
-            .any(|cleaning| cleaning.is_awaited && !self.has_failed(&Job::Clean(cleaning.clone())));
-        let Some(placement) = &waiter.placement else {
-            return self.seen.offer.is_none() && !self.is_confirming && !is_cleaning;
-        };
-        let record = self.seen.followed.get(&waiter.pool);
-        !self.seen.wants.contains_key(&waiter.pool)
-            && record
-                .is_some_and(|record| record.phase != Phase::Fence && Placement::after(record) == *placement)
     }
 }

@@ -19,27 +19,25 @@ impl Driver {
         let config = self.shared.config.load();
         let mut taken: BTreeMap<String, Gaps> = BTreeMap::new();
         let has_copies = |pool: &str| self.seen.followed.get(pool).is_some_and(PoolRecord::has_copies);
-        let mut gaps = BTreeMap::new();
-        for (pool, server) in config.servers().filter(|(pool, _)| has_copies(pool)) {
-            let place = (pool.to_owned(), server.address.to_string());
-            let mut known = self.jobs.gaps.remove(&place).unwrap_or_default();
-            // Take no newly missed keys while a job is copying missed keys to this server. The job works on
-            // its own copy of the list, and clears the server's list when it ends.
-            let is_mended = |job: &Job| matches!(job, Job::Mend { address, .. } if *address == place.1);
-            if !self.jobs.running.keys().any(is_mended) {
-                let new = taken.entry(place.1.clone());
-                known.extend(
-                    new.or_insert_with(|| self.shared.invalidations.take_gaps(server))
+        let replicas = config
+            .servers()
+            .filter(|(pool, _)| has_copies(pool))
+            .map(|(pool, server)| {
+                let address = server.address.to_string();
+                // Take no newly missed keys while a job is copying missed keys to this server. The job works on
+                // its own copy of the list, and clears the server's list when it ends.
+                let is_mended =
+                    |job: &Job| matches!(job, Job::Mend { address: mended, .. } if *mended == address);
+                let new = match self.jobs.running().any(is_mended) {
+                    true => Gaps::default(),
+                    false => (taken.entry(address.clone()))
+                        .or_insert_with(|| self.shared.invalidations.take_gaps(server))
                         .clone(),
-                );
-            }
-            gaps.extend((!known.is_empty()).then_some((place, known)));
-        }
-        let are_listed = gaps
-            .iter()
-            .map(|(place, gaps)| (place.clone(), *gaps != Gaps::Unknown));
-        self.seen.gaps = are_listed.collect();
-        self.jobs.gaps = gaps;
+                };
+                ((pool.to_owned(), address), new)
+            });
+        let replicas = replicas.collect();
+        self.seen.gaps = self.refills.update(replicas);
     }
 
     /// Lets the workers know which servers are being refilled.
@@ -90,9 +88,7 @@ impl Driver {
             let mut pending = pending
                 .iter()
                 .filter(|status| status.depth > 0 || status.is_stale);
-            self.jobs
-                .gaps
-                .contains_key(&(pool.to_owned(), server.address.clone()))
+            self.refills.gaps(pool, &server.address).is_some()
                 || pending.any(|status| status.server == server.name)
         };
         let is_filling = |server: &&Server| match record.contents.get(&server.address) {

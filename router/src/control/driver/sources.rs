@@ -3,26 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use coordination::records::Want;
-use discovery::membership_damping::Standing;
 use discovery::table::DiscoveredServer;
 use futures_util::future::join_all;
 use servers::clock;
-use servers::health::ServerState;
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::state::Driver;
 use crate::control::layout::Layout;
 
-/// How often to check whether discovered server lists have settled.
-const SETTLE_TICK: Duration = Duration::from_secs(1);
-
 impl Driver {
     pub(super) fn poll_sources(&mut self) {
-        if clock::now() >= self.sources.discovered_at + SETTLE_TICK {
+        if self.sources.is_check_due(clock::now()) {
             self.adopt_discovered();
         }
         self.update_ejections();
@@ -47,7 +41,7 @@ impl Driver {
             {
                 let leaving = used
                     .servers()
-                    .filter(|(_, server)| self.sources.leaving.contains_key(&server.name));
+                    .filter(|(_, server)| self.sources.is_leaving(&server.name));
                 let want = Want {
                     leaving: leaving.map(|(_, server)| server.address.to_string()).collect(),
                     ..self.want_of(&name, &pool, "discovery")
@@ -66,34 +60,26 @@ impl Driver {
 
     /// Adopts the server lists from DNS and other discovery sources once they have stopped changing.
     pub(super) fn adopt_discovered(&mut self) {
-        let now = clock::now();
-        self.sources.discovered_at = now;
-        self.sources.leaving.retain(|_, until| now < *until);
-        self.check_unlisted();
+        let (unlisted, refusing) = (
+            self.shared.names.unlisted(),
+            self.tasks.refusal_check.try_join_next(),
+        );
+        self.sources
+            .on_check(&unlisted, refusing.and_then(Result::ok), clock::now());
+        self.check_unlisted(&unlisted);
         let shared = &self.shared;
-        let standing = |member: &DiscoveredServer| match shared.registry.state(&member.name) {
-            _ if self.sources.leaving.contains_key(&member.name)
-                || shared.drained.lock().contains(&member.name) =>
-            {
-                Standing::Leaves
-            }
-            _ if self.sources.refusing.contains(&member.name) => Standing::Silent,
-            ServerState::New | ServerState::Up => Standing::Answers,
-            ServerState::Closed | ServerState::SoftTko | ServerState::HardTko => Standing::Silent,
+        let standing = |DiscoveredServer { name, .. }: &DiscoveredServer| {
+            self.sources
+                .standing(name, shared.registry.state(name), &shared.drained.lock())
         };
         shared
             .names
             .adopt_stable_lists(standing, shared.settings.replace_after);
     }
 
-    /// Takes the result of the last check of the servers that discovery no longer lists, and starts the next.
-    fn check_unlisted(&mut self) {
-        if let Some(Ok(refusing)) = self.sources.refusal_check.try_join_next() {
-            self.sources.refusing = refusing;
-        }
-        let unlisted = self.shared.names.unlisted();
-        self.sources.refusing.retain(|name| unlisted.contains(name));
-        if unlisted.is_empty() || !self.sources.refusal_check.is_empty() {
+    /// Tries to connect to the servers that discovery no longer lists, unless the last attempts are still under way.
+    fn check_unlisted(&mut self, unlisted: &BTreeSet<String>) {
+        if unlisted.is_empty() || !self.tasks.refusal_check.is_empty() {
             return;
         }
         let config = self.shared.config.load();
@@ -109,7 +95,7 @@ impl Driver {
         });
         let checks = join_all(Vec::from_iter(checks));
         let check = async { checks.await.into_iter().flatten().collect() };
-        self.sources.refusal_check.spawn_local(host::ordered(check));
+        self.tasks.refusal_check.spawn_local(host::ordered(check));
     }
 
     /// Whether a pool ejects servers that keep failing.
@@ -142,12 +128,10 @@ impl Driver {
                 )
             });
             let seen: Vec<_> = seen.collect();
-            self.sources
-                .ejector
-                .update(&pool.name, terms, &seen, clock::now());
+            self.ejector.update(&pool.name, terms, &seen, clock::now());
         }
-        self.sources.ejector.keep(&pools);
-        let out = self.sources.ejector.ejected();
+        self.ejector.keep(&pools);
+        let out = self.ejector.ejected();
         if *before == out {
             return;
         }

@@ -1,7 +1,7 @@
 //! Starts the control loop from the saved state, so that a restarted router resumes its server lists and any
 //! unfinished change of servers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::transition::{Phase, addresses};
@@ -11,21 +11,26 @@ use control::{Observed, Timers};
 use coordination::records::fingerprint;
 use discovery::table::Query;
 use servers::clock;
+use servers::health::eject::Ejector;
 use servers::server::Source;
-use tokio::task::JoinSet;
 use tracing::warn;
 
-use super::state::{Answers, Driver, Hosts, Jobs, Own, Place, Sources, StateFile};
+use super::state::{Driver, Hosts, Own, Place, StateFile, Tasks};
+use crate::control::admin_requests::AdminRequests;
 use crate::control::builder::Builder;
 use crate::control::copy_limit::CopyLimit;
+use crate::control::delayed_flush::FlushTimer;
 use crate::control::doubts::{Doubts, Shares};
 use crate::control::entries::Entries;
 use crate::control::error::ChangeError;
+use crate::control::job_table::JobTable;
 use crate::control::layout::{Layout, Placement};
 use crate::control::machines::InUse;
 use crate::control::moved_keys::MovedKeys;
+use crate::control::refills::Refills;
 use crate::control::regained::RouteHistory;
 use crate::control::saved::{Saved, SavedRecord};
+use crate::control::sources::Sources;
 use crate::control::workers::Workers;
 use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
@@ -104,6 +109,9 @@ impl Driver {
         let layout = Layout::of(&config, deployment);
         let earlier = saved.configurations.iter().cloned().map(Definition::from);
         let copy_limit = CopyLimit::new(shared.settings.warm_for);
+        // Releases without copies keep the configurations in the state file, and drop its record.
+        let has_old_copies =
+            (saved.record.as_ref()).map_or(!saved.configurations.is_empty(), |record| record.has_old_copies);
         Self {
             builder: Builder::new(Arc::clone(&shared), deployment, earlier.collect()),
             own: Own {
@@ -129,37 +137,21 @@ impl Driver {
             moved: MovedKeys::new(Doubts::default()),
             history: RouteHistory::default(),
             told_by_others: Vec::new(),
-            flushes_of_others: BTreeMap::new(),
-            requests: Answers::default(),
-            sources: Sources {
-                leaving: BTreeMap::new(),
-                hosts: Hosts::default(),
-                comparisons: JoinSet::new(),
-                narrowings: JoinSet::new(),
-                entries: Entries::default(),
-                refusing: BTreeSet::new(),
-                refusal_check: JoinSet::new(),
-                ejector: servers::health::eject::Ejector::default(),
-                discovered_at: clock::now(),
-                // Those releases keep the configurations in the state file, and drop its record.
-                has_old_copies: (saved.record.as_ref())
-                    .map_or(!saved.configurations.is_empty(), |record| record.has_old_copies),
-            },
-            jobs: Jobs {
-                tasks: JoinSet::new(),
-                running: BTreeMap::new(),
-                copies: BTreeMap::new(),
-                copy_limit,
-                allowance: Arc::default(),
-                gaps: BTreeMap::new(),
-                to_refill: BTreeSet::new(),
-                wanted_names: BTreeSet::new(),
-            },
+            flush: FlushTimer::default(),
+            requests: AdminRequests::default(),
+            sources: Sources::new(clock::now()),
+            ejector: Ejector::default(),
+            hosts: Hosts::default(),
+            entries: Entries::default(),
+            jobs: JobTable::new(copy_limit),
+            refills: Refills::new(has_old_copies),
+            tasks: Tasks::default(),
+            allowance: Arc::default(),
+            names_of_next_change: BTreeSet::new(),
             file: StateFile {
                 is_unsaved: true,
                 error: None,
                 list: saved.published.clone().unwrap_or_default(),
-                flush_unix: None,
             },
         }
     }
@@ -178,10 +170,10 @@ impl Driver {
 
     fn restore(&mut self, record: SavedRecord) {
         let deployment = self.deployment;
-        self.sources.entries = Entries::restored(record.entries, &record.machines);
-        self.builder.settings = self.sources.entries.settings();
-        self.sources.hosts.in_use = InUse::restored(record.machines, record.left_machines);
-        self.builder.machines = Arc::clone(self.sources.hosts.in_use.machines());
+        self.entries = Entries::restored(record.entries, &record.machines);
+        self.builder.settings = self.entries.settings();
+        self.hosts.in_use = InUse::restored(record.machines, record.left_machines);
+        self.builder.machines = Arc::clone(self.hosts.in_use.machines());
         // Server lists set through the admin API stay in force until the configuration file or the command line
         // changes.
         let is_same_source = record.source == self.own.source;

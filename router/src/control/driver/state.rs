@@ -7,28 +7,31 @@ use std::time::Instant;
 
 use control::internal::Deployment;
 use control::serving::{self, Event, Serving};
-use control::{Job, Observed, Offer, Outcome, Terms, Timers};
+use control::{Job, Observed, Outcome, Terms, Timers};
 use coordination::records::internal::FeatureLevel;
 use coordination::records::{View, Want};
 use coordination::store::Store;
 use discovery::table::Query;
 use host::disk::Disk;
-use invalidation::{Gaps, Hold, Peers};
+use invalidation::{Hold, Peers};
 use servers::clock;
 use servers::health::eject::Ejector;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::{error, info, warn};
 
+use crate::control::admin_requests::AdminRequests;
 use crate::control::builder::Builder;
-use crate::control::copy_keys::{Allowance, Copying};
-use crate::control::copy_limit::CopyLimit;
+use crate::control::copy_keys::Allowance;
+use crate::control::delayed_flush::FlushTimer;
 use crate::control::entries::Entries;
 use crate::control::error::ChangeError;
-use crate::control::layout::{Layout, Placement};
+use crate::control::job_table::{self, JobTable};
+use crate::control::layout::Layout;
 use crate::control::machines::{Compared, InUse, Inquiry, Narrowed};
 use crate::control::moved_keys::MovedKeys;
-use crate::control::order::Answer;
+use crate::control::refills::Refills;
 use crate::control::regained::{Bypassed, RouteHistory};
+use crate::control::sources::Sources;
 use crate::control::workers::Workers;
 use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
@@ -65,48 +68,6 @@ pub(super) struct Own {
     pub layout: Layout,
 }
 
-/// An admin request that waits until a pool's new server list is in use.
-pub(super) struct Waiter {
-    pub pool: String,
-    /// The requested hash and servers. `None` if the pool has no record.
-    pub placement: Option<Placement>,
-    pub answer: Answer<bool>,
-}
-
-pub(super) struct Running {
-    pub task: AbortHandle,
-    /// Set if the job copies keys. Such a job is asked to stop instead of being aborted, because it must
-    /// release its claims on the servers.
-    pub copying: Option<Arc<Copying>>,
-    /// For a cleanup job, the version of the server's set of possibly stale keys when the job began.
-    pub version: Option<u64>,
-}
-
-/// The background jobs, and what they work on.
-pub(super) struct Jobs {
-    pub tasks: JoinSet<(Job, Outcome)>,
-    pub running: BTreeMap<Job, Running>,
-    /// The progress of each job that copies items in the current phase of a change of servers.
-    pub copies: BTreeMap<Job, Arc<Copying>>,
-    pub copy_limit: CopyLimit,
-    pub allowance: Arc<Allowance>,
-    /// The keys that servers have missed and that are still to be copied to them, by pool and address.
-    pub gaps: BTreeMap<(String, String), Gaps>,
-    /// The addresses of servers whose old copies are being deleted. They are refilled afterwards.
-    pub to_refill: BTreeSet<String>,
-    /// The DNS names to resolve for servers that appear only in a change that has not started yet.
-    pub wanted_names: BTreeSet<Query>,
-}
-
-/// The admin requests that wait for a change, their options, and the warnings about the last change.
-#[derive(Default)]
-pub(super) struct Answers {
-    /// The options of the waiting switch of routes: whether it is forced, and which servers asked to leave.
-    pub offer: Offer,
-    pub waiters: Vec<Waiter>,
-    pub notes: BTreeSet<String>,
-}
-
 /// What the router knows of the machines behind host names.
 #[derive(Default)]
 pub(super) struct Hosts {
@@ -120,23 +81,14 @@ impl Hosts {
     }
 }
 
-/// The state of changes that no operator asks for.
-pub(super) struct Sources {
-    /// The names of servers that were removed on request, each with the time until which discovery must not add it
-    /// again.
-    pub leaving: BTreeMap<String, Instant>,
-    pub hosts: Hosts,
+/// The tasks that the driver has started, by the kind of their results.
+#[derive(Default)]
+pub(super) struct Tasks {
+    pub jobs: JoinSet<(Job, Outcome)>,
     pub comparisons: JoinSet<Compared>,
     pub narrowings: JoinSet<Narrowed>,
-    pub entries: Entries,
-    /// The names of the servers that discovery no longer lists and that refuse connections, and the next such check.
-    /// A router without traffic would not notice them.
-    pub refusing: BTreeSet<String>,
+    /// Finds the names of the servers that refuse connections.
     pub refusal_check: JoinSet<BTreeSet<String>>,
-    pub ejector: Ejector,
-    pub discovered_at: Instant,
-    /// Whether a release that writes only the first copy of a key has served, so that the other copies may be old.
-    pub has_old_copies: bool,
 }
 
 /// Whether the state file is current.
@@ -145,8 +97,6 @@ pub(super) struct StateFile {
     /// Why the last write has failed.
     pub error: Option<String>,
     pub list: PublishedList,
-    /// When the delay of a client's `flush_all` ends.
-    pub flush_unix: Option<u64>,
 }
 
 pub(crate) struct Driver {
@@ -178,11 +128,20 @@ pub(crate) struct Driver {
     pub(super) history: RouteHistory,
     /// What the other routers knew of earlier routes when this one joined them.
     pub(super) told_by_others: Vec<Bypassed>,
-    /// When the delays of `flush_all` at other routers end, each with the id of its router.
-    pub(super) flushes_of_others: BTreeMap<u64, String>,
-    pub(super) requests: Answers,
+    pub(super) flush: FlushTimer,
+    pub(super) requests: AdminRequests,
     pub(super) sources: Sources,
-    pub(super) jobs: Jobs,
+    pub(super) ejector: Ejector,
+    pub(super) hosts: Hosts,
+    pub(super) entries: Entries,
+    pub(super) jobs: JobTable<AbortHandle>,
+    pub(super) refills: Refills,
+
+    pub(super) tasks: Tasks,
+    /// The connections and the rate that all jobs share when they copy.
+    pub(super) allowance: Arc<Allowance>,
+    /// The DNS names of servers that appear only in a change that has not begun.
+    pub(super) names_of_next_change: BTreeSet<Query>,
     pub(super) file: StateFile,
 }
 
@@ -212,6 +171,10 @@ impl Driver {
             .last()
             .filter(|_| has_offer && self.serving.has_records());
         earlier.unwrap_or(&self.own.config.definition).clone()
+    }
+
+    pub(super) fn has_failed(&self, job: &Job) -> bool {
+        job_table::has_failed(&self.seen, job)
     }
 
     /// The latest requested server list for `pool`, if that request is still outstanding.
@@ -247,7 +210,7 @@ impl Driver {
 
     pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
         for note in notes {
-            if self.requests.notes.insert(note.clone()) {
+            if self.requests.add_note(&note) {
                 warn!(note, "change of servers");
             }
         }

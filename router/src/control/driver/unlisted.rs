@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use control::Job;
 use servers::clock;
 
 use super::state::Driver;
@@ -12,8 +11,8 @@ impl Driver {
     /// Finds the copy jobs whose old server has no key list, so that only the gets of clients can move its items. The
     /// crate `control` and the workers both need to know them.
     pub(super) fn observe_unlisted(&mut self) {
-        for (job, copying) in &self.jobs.copies {
-            if let (Job::Copy { pool, source, .. }, Some(_)) = (job, copying.on_demand()) {
+        for (pool, source, copying) in self.jobs.copies() {
+            if copying.on_demand().is_some() {
                 self.timers.copy_on_demand(pool, source, clock::now());
             }
         }
@@ -26,8 +25,8 @@ impl Driver {
 
     pub(super) fn unlisted(&self) -> Option<Unlisted> {
         let mut found = None;
-        for (job, copying) in &self.jobs.copies {
-            if let (Job::Copy { pool, source, .. }, Some(verdict)) = (job, copying.on_demand()) {
+        for (pool, source, copying) in self.jobs.copies() {
+            if let Some(verdict) = copying.on_demand() {
                 // The jobs share their figures.
                 let unlisted = found.get_or_insert_with(|| Unlisted {
                     servers: Vec::new(),

@@ -13,13 +13,14 @@ use coordination::records::{PoolRecord, Want};
 use invalidation::Gaps;
 use servers::clock;
 use servers::server::Server;
-use tokio::task::JoinError;
+use tokio::task::{AbortHandle, JoinError};
 use tokio::time::sleep_until;
 use tracing::{error, warn};
 
-use super::state::{Driver, Running};
+use super::state::Driver;
 use crate::control::copy_keys::{Copying, Need, Source, mend};
 use crate::control::doubts::{Share, Shares, StaleKeys};
+use crate::control::job_table::{self, Attempt};
 use crate::control::jobs;
 use crate::control::layout::{ALL_SERVERS, Placement, SCATTERED};
 use crate::route::pool::transition::Moving;
@@ -30,8 +31,6 @@ const GRACE: Duration = Duration::from_secs(2);
 /// If this router starts copying keys later than this after the phase began, it assumes that it has taken over
 /// from another router.
 const TAKEN_OVER_AFTER: Duration = Duration::from_secs(1);
-/// The least time between two failures of a job that cannot begin.
-const FAILS_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 const NO_POOL: &str = "this router does not have the pool";
 
@@ -82,20 +81,10 @@ impl Driver {
         self.seen
             .outcomes
             .retain(|job, _| decision.consulted.contains(job));
-        self.jobs.running.retain(|job, running| match &running.copying {
-            _ if decision.jobs.contains(job) => true,
-            Some(copying) => {
-                copying.stop();
-                true
-            }
-            None => {
-                running.task.abort();
-                false
-            }
-        });
+        self.jobs.stop_all_but(&decision.jobs, AbortHandle::abort);
         self.end_copies();
         for job in &decision.jobs {
-            if self.jobs.running.contains_key(job) {
+            if self.jobs.is_running(job) {
                 continue;
             }
             let copying = job.copies_in().map(|_| Arc::<Copying>::default());
@@ -103,22 +92,17 @@ impl Driver {
             let work = work.unwrap_or_else(|why| self.failure(job, why));
             let name = job.clone();
             let task = self
-                .jobs
                 .tasks
+                .jobs
                 .spawn_local(host::ordered(async move { (name, work.await) }));
-            if let (Job::Copy { pool, source, .. }, Some(copying)) = (job, &copying) {
-                let is_earlier = |other: &Job| matches!(other, Job::Copy { pool: of, source: from, .. } if (of, from) == (pool, source));
-                self.jobs.copies.retain(|other, _| !is_earlier(other));
-                self.jobs.copies.insert(job.clone(), Arc::clone(copying));
-            }
             let doubt = match job {
                 Job::Clean(cleaning) => self.moved.doubts().get(&cleaning.address),
                 _ => None,
             };
             let version = doubt.map(|doubt| doubt.version);
-            self.jobs.running.insert(
+            self.jobs.on_start(
                 job.clone(),
-                Running {
+                Attempt {
                     task,
                     copying,
                     version,
@@ -127,10 +111,9 @@ impl Driver {
         }
     }
 
-    /// Stands for a job that cannot begin. Some jobs are repeated as soon as they end, so a second failure waits.
+    /// Stands for a job that cannot begin.
     fn failure(&self, job: &Job, why: String) -> Work {
-        let last = self.seen.outcomes.get(job).filter(|_| self.has_failed(job));
-        let ends = last.map(|(_, ended)| *ended + FAILS_AGAIN_AFTER);
+        let ends = job_table::may_fail_at(&self.seen, job);
         Box::pin(async move {
             if let Some(ends) = ends {
                 sleep_until(ends.into()).await;
@@ -174,45 +157,18 @@ impl Driver {
     pub(super) fn observe_copying(&mut self) {
         self.give_up_unknown_placements();
         self.observe_unlisted();
-        if self
+        let is_copying = self
             .seen
             .followed
             .values()
-            .any(|record| record.phase == Phase::Pull)
-        {
-            let advanced = self
-                .jobs
-                .copies
-                .values()
-                .filter_map(|copying| copying.advanced())
-                .max();
-            self.jobs.copy_limit.on_copying(advanced, clock::now());
-        } else {
-            self.jobs.copy_limit.on_rest();
-        }
-        self.place.terms.copy_timeout = self.jobs.copy_limit.allowed();
+            .any(|record| record.phase == Phase::Pull);
+        self.place.terms.copy_timeout = self.jobs.copy_timeout(is_copying, clock::now());
     }
 
     /// Adds a warning for each server whose background copy ended early, with the number of items left on it.
     fn end_copies(&mut self) {
-        let is_current = |job: &Job| {
-            let Job::Copy { pool, epoch, .. } = job else {
-                return false;
-            };
-            self.seen
-                .followed
-                .get(pool)
-                .is_some_and(|record| record.epoch == *epoch)
-        };
-        let ended: Vec<_> = self
-            .jobs
-            .copies
-            .extract_if(.., |job, _| !is_current(job))
-            .collect();
-        for (job, copying) in ended {
-            let Job::Copy { pool, source, .. } = job else {
-                continue;
-            };
+        let epoch_of = |pool: &str| Some(self.seen.followed.get(pool)?.epoch);
+        for (pool, source, copying) in self.jobs.take_ended_copies(epoch_of) {
             let record = self.seen.followed.get(&pool);
             let is_taken_back = record.is_some_and(|record| record.given_up);
             let had_other_copies = record.is_some_and(|record| Copies::of(record, |_| true).full > 0);
@@ -251,22 +207,18 @@ impl Driver {
             Err(aborted) if aborted.is_cancelled() => return,
             Err(panic) => {
                 error!(%panic, "a background job had an internal error. Please report this");
-                let mut running = self.jobs.running.iter();
-                let Some((job, _)) = running.find(|(_, running)| running.task.id() == panic.id()) else {
+                let Some(job) = self.jobs.job_of(|task| task.id() == panic.id()) else {
                     return;
                 };
                 (job.clone(), Outcome::Failed("an internal error".to_owned()))
             }
         };
-        let Some(running) = self.jobs.running.remove(&job) else {
+        let Some(attempt) = self.jobs.on_end(&job) else {
             return;
         };
-        if running.copying.is_some_and(|copying| copying.is_stopped()) {
-            return;
-        }
         match (&job, &outcome) {
             (Job::Mend { pool, address }, Outcome::Done) => {
-                self.jobs.gaps.remove(&(pool.clone(), address.clone()));
+                self.refills.on_filled(pool, address);
                 return;
             }
             (Job::Fill { source, .. }, Outcome::Refused(why)) => {
@@ -293,9 +245,12 @@ impl Driver {
                     outcome = Outcome::Done;
                 }
             }
-            if let (Items::Doubted, Outcome::Done, Some(version)) = (cleaning.of, &outcome, running.version) {
+            if let (Items::Doubted, Outcome::Done, Some(version)) = (cleaning.of, &outcome, attempt.version) {
                 self.moved.cleaned(&cleaning.address, version);
-                self.refill_after_cleaning(&cleaning.address);
+                if self.moved.doubts().get(&cleaning.address).is_none() {
+                    self.refills
+                        .on_cleaned(&cleaning.address, self.seen.followed.keys());
+                }
                 self.watch_doubts();
                 return;
             }
@@ -417,7 +372,7 @@ impl Driver {
             Job::Copy { epoch, .. } => (self.builder.moving(pool)?, Some((self.epoch_scope(pool), *epoch))),
             _ => (Moving::new(view, &self.shared.change.moving)?, None),
         };
-        let is_first_here = epoch.is_some() && !self.jobs.copies.contains_key(job);
+        let is_first_here = epoch.is_some() && !self.jobs.has_tried_copy(job);
         let has_failed = epoch.is_none() && self.has_failed(job);
         if has_failed || is_first_here && self.shared.change.progress.borrow().lasted() > TAKEN_OVER_AFTER {
             moving.expect_claims();
@@ -443,7 +398,7 @@ impl Driver {
             epoch: epoch.clone(),
             moving: Arc::clone(&moving),
             copying: Arc::clone(&copying),
-            allowance: Arc::clone(&self.jobs.allowance),
+            allowance: Arc::clone(&self.allowance),
         };
         match job {
             Job::Copy { source, .. } | Job::Fill { source, .. } => {
@@ -454,7 +409,7 @@ impl Driver {
                 Some(Box::pin(from(server?).copy()))
             }
             Job::Mend { address, .. } => {
-                let Gaps::Keys(keys) = self.jobs.gaps.get(&(pool.clone(), address.clone()))?.clone() else {
+                let Gaps::Keys(keys) = self.refills.gaps(pool, address)?.clone() else {
                     return None;
                 };
                 let others = moving
@@ -553,7 +508,7 @@ impl Driver {
             .builder
             .check(&definition)
             .map_err(|error| error.to_string())?;
-        self.jobs.wanted_names.extend(config.queries.iter().cloned());
+        self.names_of_next_change.extend(config.queries.iter().cloned());
         self.want_names();
         let server = config.servers().map(|(_, server)| server).find(is_it);
         server
