@@ -27,6 +27,7 @@ mod workers;
 mod copy_keys;
 mod doubts;
 mod machines;
+mod other_routers;
 
 mod builder;
 mod job_table;

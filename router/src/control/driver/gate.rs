@@ -79,6 +79,7 @@ impl Driver {
             used.is_some_and(|used| used != kind) && own == Some(kind)
         };
         let pools = self
+            .other_routers()
             .routes_in_use()
             .filter(|routes| routes.paused == 0)
             .flat_map(|routes| &routes.shape.0);

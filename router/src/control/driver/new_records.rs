@@ -54,7 +54,10 @@ impl Driver {
             return None;
         }
         let is_unused = |pool: &str| {
-            let mut shapes = self.routes_in_use().filter_map(|routes| routes.shape.0.get(pool));
+            let mut shapes = self
+                .other_routers()
+                .routes_in_use()
+                .filter_map(|routes| routes.shape.0.get(pool));
             self.layout.record_of(pool).is_none() && shapes.all(|shape| !is_recorded(shape))
         };
         let mut pools = self.own.layout.pools.iter();

@@ -29,6 +29,7 @@ use crate::control::job_table::{self, JobTable};
 use crate::control::layout::Layout;
 use crate::control::machines::{Compared, InUse, Inquiry, Narrowed};
 use crate::control::moved_keys::MovedKeys;
+use crate::control::other_routers::OtherRouters;
 use crate::control::refills::Refills;
 use crate::control::regained::{Bypassed, RouteHistory};
 use crate::control::sources::Sources;
@@ -171,6 +172,10 @@ impl Driver {
             .last()
             .filter(|_| has_offer && self.serving.has_records());
         earlier.unwrap_or(&self.own.config.definition).clone()
+    }
+
+    pub(super) fn other_routers(&self) -> OtherRouters<'_> {
+        OtherRouters::new(&self.view, &self.peers)
     }
 
     pub(super) fn has_failed(&self, job: &Job) -> bool {
