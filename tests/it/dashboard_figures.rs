@@ -147,16 +147,7 @@ fn check(copies: usize) {
     }
     let nodes = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]));
     let (servers, number) = (server_list(&nodes), copies.to_string());
-    let args = [
-        "--sharded",
-        &servers,
-        "--copies",
-        &number,
-        "--server-timeout",
-        "30s",
-        "--connect-timeout",
-        "30s",
-    ];
+    let args = ["--sharded", &servers, "--copies", &number];
     let router = Process::start(Program::Router, &args);
     until_well(&router);
     let mut client = Client::connect(router.addr());
@@ -332,16 +323,7 @@ fn a_pool_keeps_its_hit_rate_while_keys_move_and_after_a_server_is_lost() {
     for copies in ["1", "2"] {
         let mut nodes = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
         let servers = server_list(&nodes);
-        let args = [
-            "--sharded",
-            &servers,
-            "--copies",
-            copies,
-            "--migration-rate",
-            "1",
-            "--server-timeout",
-            "30s",
-        ];
+        let args = ["--sharded", &servers, "--copies", copies, "--migration-rate", "1"];
         let router = Process::start(Program::Router, &args);
         until_well(&router);
         let mut client = Client::connect(router.addr());

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use tests::{
     client::Client,
     eventually,
-    process::{Process, Program},
+    process::{DEFAULT_TIMEOUTS, Process, Program},
     scrape,
 };
 
@@ -40,7 +40,8 @@ fn router(nodes: &[Process]) -> Process {
         servers.join(", ")
     );
     let folder = TempDir::new().expect("a scratch folder");
-    Process::start_router(folder.path(), &config, &["-t", "2", "--disable-reload-configs"])
+    let args = [&DEFAULT_TIMEOUTS[..], &["-t", "2", "--disable-reload-configs"]].concat();
+    Process::start_router(folder.path(), &config, &args)
 }
 
 #[test]

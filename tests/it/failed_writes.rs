@@ -4,7 +4,14 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
-use tests::{client::Client, clock::pause, cluster::server_list, etcd::Etcd, eventually, process::Process};
+use tests::{
+    client::Client,
+    clock::pause,
+    cluster::server_list,
+    etcd::Etcd,
+    eventually,
+    process::{DEFAULT_TIMEOUTS, Process},
+};
 
 use crate::operator::hearth;
 use crate::operator_mistakes::{PATIENCE, nodes, router};
@@ -30,7 +37,7 @@ const WRITES: [(&str, &str); 15] = [
 
 fn router_with_state(folder: &TempDir, args: &[&str]) -> Process {
     let state = folder.path().display().to_string();
-    router(&[args, &["--state", &state]].concat())
+    router(&[&DEFAULT_TIMEOUTS[..], args, &["--state", &state]].concat())
 }
 
 #[test]

@@ -34,7 +34,6 @@ fn start_router(api: &Api, coordinator: &str) -> Process {
         ["--sharded", "k8s+shop/cache:memcached"],
         ["--coordinator", coordinator],
         ["--kubernetes-api", &api.url()],
-        ["--server-timeout", "8s"],
         ["-t", "1"],
     ];
     Process::start(Program::Router, args.as_flattened())

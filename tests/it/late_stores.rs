@@ -68,8 +68,6 @@ impl Cluster {
     }
 }
 
-const PATIENT: [&str; 4] = ["--server-timeout", "30s", "--connect-timeout", "30s"];
-
 fn lease_route() -> Value {
     json!({"type": "LeaseRoute", "target": "PoolRoute|main"})
 }
@@ -87,7 +85,7 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
         (Program::CacheNode, 1, &lease_route(), None),
         (Program::CacheNode, 1, &near, Some("--protect-database=miss")),
     ] {
-        let flags: Vec<&str> = PATIENT.into_iter().chain(flag).collect();
+        let flags: Vec<&str> = flag.into_iter().collect();
         let cluster = Cluster::start(program, copies, route, &flags);
         let [mut first, mut second] = cluster.clients();
         first.set("user:hit", "x");
@@ -130,7 +128,7 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
 
 #[test]
 fn a_slow_reader_costs_a_popular_key_at_most_one_more_read_for_each_change() {
-    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &PATIENT);
+    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &[]);
     let [mut slow, mut quick] = cluster.clients();
     assert_eq!(slow.get("user:1"), None);
     for version in 0..10 {
@@ -151,7 +149,7 @@ fn a_slow_reader_costs_a_popular_key_at_most_one_more_read_for_each_change() {
 #[test]
 fn a_lease_route_drops_the_stores_of_all_readers_from_before_a_delete() {
     for program in [Program::CacheNode, Program::Memcached] {
-        let cluster = Cluster::start(program, 1, &lease_route(), &PATIENT);
+        let cluster = Cluster::start(program, 1, &lease_route(), &[]);
         let [mut first, mut second] = cluster.clients();
         assert_eq!([first.get("k"), second.get("k")], [None, None]);
         first.set("k", "old");
@@ -175,7 +173,7 @@ fn a_lease_route_drops_the_stores_of_all_readers_from_before_a_delete() {
 #[test]
 fn a_lock_by_add_has_one_holder_also_if_clients_read_it_first() {
     let route = json!({"type": "LeaseRoute", "target": "PoolRoute|main", "wait": "1ms"});
-    let cluster = Cluster::start(Program::CacheNode, 1, &route, &PATIENT);
+    let cluster = Cluster::start(Program::CacheNode, 1, &route, &[]);
     let (is_held, taken) = (&AtomicBool::new(false), &AtomicUsize::new(0));
     thread::scope(|threads| {
         for (number, mut client) in [cluster.clients(), cluster.clients()]
@@ -209,7 +207,7 @@ fn a_lock_by_add_has_one_holder_also_if_clients_read_it_first() {
 #[test]
 fn a_miss_without_a_store_does_not_block_a_lock() {
     let route = json!({"type": "LeaseRoute", "target": "PoolRoute|main", "wait": "1ms"});
-    let cluster = Cluster::start(Program::CacheNode, 1, &route, &PATIENT);
+    let cluster = Cluster::start(Program::CacheNode, 1, &route, &[]);
     let [mut monitor, mut worker] = cluster.clients();
     for (key, ttl) in [("user:lock", 0), ("lock", 60)] {
         for turn in 0..10 {
@@ -223,7 +221,7 @@ fn a_miss_without_a_store_does_not_block_a_lock() {
 
 #[test]
 fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
-    let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &PATIENT);
+    let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &[]);
     let [mut client, _] = cluster.clients();
     assert_eq!(client.get("user:1"), None);
     cluster.change(Some("1"));
@@ -244,7 +242,7 @@ fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
 #[test]
 fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
     for program in [Program::CacheNode, Program::Memcached] {
-        let cluster = Cluster::start(program, 1, &json!("PoolRoute|main"), &PATIENT);
+        let cluster = Cluster::start(program, 1, &json!("PoolRoute|main"), &[]);
         let mut servers = (cluster.servers.each_ref()).map(|server| Client::connect(server.addr()));
         let (value, mut names) = ("x".repeat(100_000), 0..);
         let mut evict = |more: u64| {
@@ -275,7 +273,7 @@ fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
 fn a_lost_marker_lets_no_late_store_stay() {
     let pool = json!("PoolRoute|main");
     for (program, route) in [(Program::Memcached, &pool), (Program::CacheNode, &lease_route())] {
-        let cluster = Cluster::start(program, 1, route, &PATIENT);
+        let cluster = Cluster::start(program, 1, route, &[]);
         let [mut other, mut slow] = cluster.clients();
         let lose = |marker: &str| {
             let delete = |server: &Process| Client::connect(server.addr()).ask(&format!("delete {marker}"));
@@ -334,7 +332,7 @@ fn a_lost_marker_lets_no_late_store_stay() {
 
 #[test]
 fn a_miss_that_another_router_answers_does_not_look_like_a_lost_marker() {
-    let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &PATIENT);
+    let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &[]);
     let [mut first, mut second] = cluster.clients();
     assert_eq!(first.get("user:1"), None);
     second.set("user:1", "one");
@@ -372,7 +370,7 @@ fn a_change_during_an_outage_of_the_server_still_removes_a_late_store() {
 
 #[test]
 fn a_reload_of_the_rules_changes_which_keys_are_protected() {
-    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &PATIENT);
+    let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &[]);
     let [mut client, _] = cluster.clients();
     let mut keys = (0..).map(|number| format!("post:{number}"));
     for (settings, is_dropped) in [("", true), ("store_within = 'off'\n", false)] {
@@ -407,11 +405,7 @@ fn late_stores_are_dropped_after_the_clock_of_a_router_was_corrected() {
         fs::write(&clock, offset).expect("written");
         let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
         let address = server.addr().to_string();
-        let args = [
-            &["-t", "1", "--sharded", &address, "--invalidation-rules", &rules][..],
-            &PATIENT,
-        ]
-        .concat();
+        let args = ["-t", "1", "--sharded", &address, "--invalidation-rules", &rules];
         let wrong_clock = [
             ("LD_PRELOAD", library.as_str()),
             ("FAKETIME_TIMESTAMP_FILE", &clock),

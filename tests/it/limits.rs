@@ -171,12 +171,9 @@ fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
     assert_eq!(closed, 0);
 }
 
-/// On a busy machine, a short timeout would turn the other client's gets into misses.
-const PATIENT: &str = "--server-timeout=30s";
-
 #[test]
 fn a_router_stops_reading_from_a_client_that_does_not_read() {
-    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[PATIENT]);
+    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     // While memory is free, a client may hold 10 MiB, in a buffer of up to twice that size.
     let closed = closed_clients_that_do_not_read(&cluster, cluster.router(), 20 << 20);
     assert_eq!(closed, 0);
@@ -184,7 +181,7 @@ fn a_router_stops_reading_from_a_client_that_does_not_read() {
 
 #[test]
 fn clients_that_do_not_read_stay_within_a_small_client_memory() {
-    let options = [PATIENT, "--client-memory=64MiB"];
+    let options = ["--client-memory=64MiB"];
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &options);
     let closed = closed_clients_that_do_not_read(&cluster, cluster.router(), 4 << 20);
     // The router closes stalled clients if others wait for their memory. That depends on the order of the replies.

@@ -144,14 +144,7 @@ fn a_proxy_is_not_taken_for_a_server_and_shares_its_values_with_it() {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let router = Process::start(
         Program::Router,
-        &[
-            "--sharded",
-            &node.addr().to_string(),
-            "-t",
-            "1",
-            "--server-timeout",
-            "30s",
-        ],
+        &["--sharded", &node.addr().to_string(), "-t", "1"],
     );
     let [direct, proxy] = [node.addr(), router.addr()].map(|address| address.to_string());
     let refusal = loadtest(&[&["forecast", "--servers", &proxy]], 1);
@@ -183,10 +176,7 @@ fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies(
         tests::cluster::server_list(&servers),
         TempDir::new().expect("a folder"),
     );
-    let router = Process::start(
-        Program::Router,
-        &["--sharded", &list, "--copies", "2", "--server-timeout", "30s"],
-    );
+    let router = Process::start(Program::Router, &["--sharded", &list, "--copies", "2"]);
     let (mut client, file) = (
         Client::connect(router.addr()),
         folder.path().join("mine.csv").display().to_string(),

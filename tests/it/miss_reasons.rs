@@ -102,14 +102,7 @@ fn expect_price(router: &Process, words: &str, hits: u64) {
 
 fn router(servers: &[Process], options: &[&str]) -> Process {
     let list = server_list(servers);
-    let args = [
-        "--sharded",
-        &list,
-        "--server-timeout",
-        "30s",
-        "--flush-all-policy",
-        "broadcast",
-    ];
+    let args = ["--sharded", &list, "--flush-all-policy", "broadcast"];
     Process::start(Program::Router, &[&args, options].concat())
 }
 

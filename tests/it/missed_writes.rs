@@ -11,7 +11,7 @@ use tests::{
     etcd::Etcd,
     eventually,
     fault::{Fault, FaultProxy},
-    process::{Process, Program},
+    process::{DEFAULT_TIMEOUTS, Process, Program},
     scrape,
 };
 
@@ -97,6 +97,10 @@ fn check(router: &Process, server: &Process, away: impl Fn(bool)) {
     }
 }
 
+fn start_router(args: &[&str]) -> Process {
+    Process::start(Program::Router, &[&DEFAULT_TIMEOUTS, args].concat())
+}
+
 fn start(program: Program) -> Option<Vec<Process>> {
     if let (true, Err(reason)) = (program.is_stock(), program.locate()) {
         crate::skipped("a server that was away", &reason);
@@ -110,7 +114,7 @@ fn start(program: Program) -> Option<Vec<Process>> {
 fn a_server_that_was_paused_returns_no_stale_values() {
     for program in [Program::CacheNode, Program::Memcached] {
         let Some(servers) = start(program) else { return };
-        let router = Process::start(Program::Router, &["--sharded", &server_list(&servers)]);
+        let router = start_router(&["--sharded", &server_list(&servers)]);
         check(&router, &servers[0], |away| match away {
             true => servers[0].freeze(),
             false => servers[0].signal(Signal::CONT),
@@ -129,7 +133,7 @@ fn a_server_that_was_cut_off_returns_no_stale_values() {
             servers[1].addr(),
             servers[2].addr()
         );
-        let router = Process::start(Program::Router, &["--sharded", &list]);
+        let router = start_router(&["--sharded", &list]);
         check(&router, &servers[0], |away| {
             link.set(if away { Fault::Cut } else { Fault::None });
         });
@@ -151,7 +155,7 @@ fn a_saved_pending_delete_is_acknowledged_and_survives_a_router_crash() {
         "--replica-read-lease",
         "0ms",
     ];
-    let mut router = Process::start(Program::Router, &args);
+    let mut router = start_router(&args);
     let mut client = Client::connect(router.addr());
     for index in 0..KEYS {
         client.set(&key(index), "first");
@@ -169,7 +173,7 @@ fn a_saved_pending_delete_is_acknowledged_and_survives_a_router_crash() {
     }
     router.kill();
     servers[0].signal(Signal::CONT);
-    let router = Process::start(Program::Router, &args);
+    let router = start_router(&args);
     let mut client = Client::connect(router.addr());
     eventually(PATIENCE, "it has caught up", || {
         let kept = read(&mut client, "second", "after a restart of the router");
@@ -194,8 +198,8 @@ fn no_router_reads_a_key_that_another_router_deleted() {
         "--router-dead-after",
         "3s",
     ];
-    let mut writer = Process::start(Program::Router, &args);
-    let reader = Process::start(Program::Router, &args);
+    let mut writer = start_router(&args);
+    let reader = start_router(&args);
     let mut clients = [&writer, &reader].map(|router| Client::connect(router.addr()));
     eventually(PATIENCE, "both routers serve", || {
         for client in &mut clients {

@@ -32,12 +32,7 @@ fn fleet(servers: usize, routers: usize, args: &[&str]) -> Fleet {
         } else {
             Agreement::None
         },
-        // A busy test machine must not cause timeouts, which would cost hits.
-        args: ["--server-timeout", "10s", "--connect-timeout", "10s"]
-            .iter()
-            .chain(args)
-            .map(|arg| (*arg).to_owned())
-            .collect(),
+        args: args.iter().map(|arg| (*arg).to_owned()).collect(),
     };
     let fleet = Fleet::start(plan, &[0, 1]);
     is_well(&fleet);

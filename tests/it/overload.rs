@@ -14,7 +14,7 @@ use tests::{
     clock::pause,
     cluster::{Cluster, Layout},
     eventually,
-    process::{Process, Program, run_to_end},
+    process::{DEFAULT_TIMEOUTS, Process, Program, run_to_end},
     scrape,
 };
 
@@ -109,7 +109,10 @@ fn slow_way(server: SocketAddr) -> SocketAddr {
 fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel() {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let servers = format!("busy={}", slow_way(node.addr()));
-    let router = Process::start(Program::Router, &["-t", "1", "--sharded", &servers]);
+    let router = Process::start(
+        Program::Router,
+        &[&DEFAULT_TIMEOUTS[..], &["-t", "1", "--sharded", &servers]].concat(),
+    );
     let (address, is_over) = (router.addr(), AtomicBool::new(false));
     thread::scope(|scope| {
         for _ in 0..80 {
@@ -142,10 +145,8 @@ fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {
     let node = Process::start(Program::CacheNode, &["-t", "1", "-m", "256"]);
     let state = tempfile::TempDir::new().expect("a scratch folder");
     let (server, state) = (node.addr().to_string(), state.path().display().to_string());
-    let router = Process::start(
-        Program::Router,
-        &["-t", "8", "--sharded", &server, "--state", &state],
-    );
+    let args = ["-t", "8", "--sharded", &server, "--state", &state];
+    let router = Process::start(Program::Router, &[&DEFAULT_TIMEOUTS[..], &args].concat());
     let is_used = || {
         let mut client = Client::connect(router.addr());
         eventually(PATIENCE, "the router serves", || {

@@ -76,14 +76,7 @@ fn without_key_lists_few_keys_do_not_exclude_chance() {
 #[test]
 fn whole_keys_stay_whole_over_a_change_of_servers() {
     for (routers, agreement) in [(1, Agreement::None), (2, Agreement::First)] {
-        let args = [
-            "--hash",
-            "ketama+whole-key",
-            "--server-timeout",
-            "10s",
-            "--connect-timeout",
-            "10s",
-        ];
+        let args = ["--hash", "ketama+whole-key"];
         let plan = Plan {
             layout: Layout::Sharded,
             server: Program::CacheNode,

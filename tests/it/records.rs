@@ -169,6 +169,8 @@ fn a_server_that_left_is_emptied_when_it_returns_after_any_number_of_restarts() 
                 &state,
                 "--replica-read-lease",
                 "0ms",
+                "--server-timeout",
+                "1s",
             ])
         };
         write(&mut Client::connect(start(2).addr()), "old");

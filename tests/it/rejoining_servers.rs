@@ -10,7 +10,7 @@ use tests::{
     client::Client,
     cluster::{Cluster, Layout},
     eventually, files,
-    process::{Process, Program},
+    process::{DEFAULT_TIMEOUTS, Process, Program},
     scrape,
 };
 
@@ -40,7 +40,8 @@ impl Pool {
             .collect();
         let folder = TempDir::new().expect("a scratch folder");
         let config = config(&list(&servers, &[0, 1, 2]));
-        let router = Process::start_router(folder.path(), &config, &["--config-poll", "50ms", "-t", "2"]);
+        let args = [&DEFAULT_TIMEOUTS[..], &["--config-poll", "50ms", "-t", "2"]].concat();
+        let router = Process::start_router(folder.path(), &config, &args);
         Self {
             servers,
             router,

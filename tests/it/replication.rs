@@ -184,7 +184,7 @@ fn send_while_late(server: &Process, client: &mut Client, requests: &str) {
 
 #[test]
 fn one_client_may_recache_a_stale_item_although_its_server_was_late() {
-    let args = ["-t", "1", "--server-timeout", "20s"];
+    let args = ["-t", "1"];
     let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &args);
     crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
     let (mut client, mut servers) = (cluster.client(), servers(&cluster));
@@ -203,8 +203,7 @@ fn one_client_may_recache_a_stale_item_although_its_server_was_late() {
 
 #[test]
 fn a_flush_does_not_overtake_the_gets_before_it() {
-    let args = ["--server-timeout", "20s"];
-    let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &args);
+    let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &[]);
     crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
     let mut client = cluster.client();
     let keys = Vec::from_iter((0..40).map(|index| format!("key-{index}")));

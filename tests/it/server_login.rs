@@ -21,18 +21,7 @@ fn file(folder: &TempDir, name: &str, text: &str) -> String {
 
 fn router(server: &Process, login: &str) -> Process {
     let servers = format!("a={}", server.addr());
-    let args = [
-        "--sharded",
-        &servers,
-        "--server-login",
-        login,
-        "--connect-timeout",
-        "8s",
-        "--server-timeout",
-        "8s",
-        "-t",
-        "1",
-    ];
+    let args = ["--sharded", &servers, "--server-login", login, "-t", "1"];
     Process::start(Program::Router, &args)
 }
 

@@ -21,7 +21,6 @@ const PACE: Duration = Duration::from_millis(250);
 
 /// Two routers with the first two of four `memcached -X`.
 fn fleet(args: &[&str]) -> Fleet {
-    let timeouts = ["--server-timeout", "10s", "--connect-timeout", "10s"];
     let plan = Plan {
         layout: Layout::Sharded,
         server: Program::Memcached,
@@ -29,7 +28,7 @@ fn fleet(args: &[&str]) -> Fleet {
         servers: 4,
         routers: 2,
         agreement: Agreement::First,
-        args: timeouts.iter().chain(args).map(|arg| (*arg).to_owned()).collect(),
+        args: args.iter().map(|arg| (*arg).to_owned()).collect(),
     };
     let fleet = Fleet::start(plan, &[0, 1]);
     is_well(&fleet);

@@ -20,7 +20,7 @@ use tests::{
     eventually,
     history::{End, History, Verdict},
     process::{Process, Program},
-    scrape,
+    scrape, settle,
 };
 
 /// A long timeout, because the router limits the rate at which it copies items.
@@ -215,13 +215,6 @@ fn told(router: &Process) -> Value {
     serde_json::from_str(&told).expect("an answer in JSON")
 }
 
-fn wait_until_steady(router: &Process) {
-    eventually(PATIENCE, "the change is over", || match told(router) {
-        told if told["phase"] == "steady" => Ok(()),
-        told => Err(told.to_string()),
-    });
-}
-
 fn start(program: Program, count: usize, router_args: &[&str]) -> (Vec<Process>, Process) {
     let servers: Vec<Process> = (0..5)
         .map(|_| Process::start(program, &["-m", "64", "-t", "1"]))
@@ -247,7 +240,7 @@ fn costs_no_hits(program: Program) {
     clients.during(|| {
         for servers in [&all[..], &all[1..]] {
             change(&router, servers);
-            wait_until_steady(&router);
+            settle(&router);
             clients.go_on(WINDOW as u64);
         }
     });
@@ -303,7 +296,7 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
         let found = client.get(name);
         assert!(found.is_none_or(|value| value == b"v"), "{name} is empty");
     }
-    wait_until_steady(&router);
+    settle(&router);
 }
 
 #[test]
@@ -324,13 +317,13 @@ fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
     let (mut client, value) = (Client::connect(old.addr()), "v".repeat(10_000));
     (0..ITEMS).for_each(|key| client.set(&format!("key-{key}"), &value));
     let list = old.addr().to_string();
-    let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10s"]);
+    let router = Process::start(Program::Router, &["--sharded", &list]);
     let replacement = serde_json::json!({"servers": [format!("{list}={}", new.addr())], "force": true});
     assert_eq!(
         scrape::post(router.admin(), "/topology", &replacement.to_string()).0,
         200
     );
-    wait_until_steady(&router);
+    settle(&router);
     let mut client = Client::connect(new.addr());
     let kept = (0..ITEMS)
         .filter(|key| client.ask(&format!("mg key-{key}")) == "HD")
@@ -345,7 +338,7 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
     }
     let [old, new] = [(); 2].map(|()| Process::start(Program::Memcached, &["-m", "32", "-t", "1"]));
     let list = old.addr().to_string();
-    let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10s"]);
+    let router = Process::start(Program::Router, &["--sharded", &list]);
     let (mut client, value) = (Client::connect(router.addr()), "v".repeat(10_000));
     let keys = Vec::from_iter((0..3300).map(|key| format!("key-{key}")));
     for key in &keys {
@@ -358,7 +351,7 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
         scrape::post(router.admin(), "/topology", &replacement.to_string()).0,
         200
     );
-    wait_until_steady(&router);
+    settle(&router);
     // The claims and the router's own items each take one of the 32 slab pages.
     let (after, stored) = (hits(), Client::connect(new.addr()).stat("cas_hits"));
     assert!(after * 32 >= before * 28, "{after} of {before} items");
@@ -423,5 +416,5 @@ fn idle_items_are_not_copied_to_a_full_server() {
             Err(told(&router).to_string())
         }
     });
-    wait_until_steady(&router);
+    settle(&router);
 }

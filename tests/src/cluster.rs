@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use crate::{
     client::Client,
     process::{Process, Program},
+    settle,
 };
 
 /// How the router uses its servers.
@@ -44,7 +45,7 @@ impl Cluster {
         }
     }
 
-    /// Starts `count` servers and a router in front of them.
+    /// Starts `count` servers and a router in front of them, and waits until the router has settled.
     #[track_caller]
     pub fn routed(layout: Layout, program: Program, count: usize, router_args: &[&str]) -> Self {
         let servers: Vec<Process> = (0..count)
@@ -56,6 +57,7 @@ impl Cluster {
             .chain(router_args.iter().copied())
             .collect();
         let router = Process::start(Program::Router, &args);
+        settle(&router);
         Self {
             router: Some(router),
             servers,

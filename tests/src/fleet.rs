@@ -17,7 +17,7 @@ use crate::{
     etcd::Etcd,
     eventually,
     fault::{Fault, FaultProxy},
-    process::{self, Process, Program},
+    process::{Process, Program},
     scrape,
 };
 
@@ -189,7 +189,7 @@ impl Fleet {
         if self.plan.agreement != Agreement::None {
             args.extend(["--coordinator", &coordinator]);
         }
-        args.extend(process::QUICK.iter().chain(more));
+        args.extend(["-t", "2"].iter().chain(more));
         args.extend(self.plan.args.iter().map(String::as_str));
         let process = eventually(START_DEADLINE, "the router starts on its port", || {
             Process::try_start(Program::Router, &args)

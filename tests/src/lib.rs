@@ -3,8 +3,8 @@
 //! This crate does not import the programs under test. It starts their binaries and talks to them over
 //! sockets, so the same tests run against stock memcached.
 //!
-//! Binaries come from `HEARTH_BIN_DIR`, else `target/release`, else `target/debug`. They are never built
-//! here. Every socket read has a timeout, so a hanging program fails the test instead of blocking it.
+//! Binaries come from `HEARTH_BIN_DIR`, else from the build of the test itself. `cargo test --workspace` builds
+//! them. Every socket read has a timeout, so a hanging program fails the test instead of blocking it.
 
 pub mod client;
 pub mod clock;
@@ -28,7 +28,9 @@ pub mod process;
 pub mod prometheus;
 pub mod replicas;
 pub mod scrape;
+mod settle;
 pub mod sockets;
 pub mod transcript;
 
 pub use eventually::eventually;
+pub use settle::settle;

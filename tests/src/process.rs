@@ -19,15 +19,14 @@ use tempfile::TempDir;
 
 use crate::{eventually, ports};
 
-/// Router flags with short timeouts, so that failures are detected quickly.
-pub(crate) const QUICK: &[&str] = &[
-    "--server-timeout",
-    "300ms",
-    "--connect-timeout",
-    "300ms",
-    "-t",
-    "2",
-];
+/// Every router starts with these timeouts, so that a busy machine causes no misses. A test's own flags override them.
+const LONG_TIMEOUTS: [&str; 4] = ["--server-timeout", "30s", "--connect-timeout", "30s"];
+
+/// The timeouts that users get, for tests in which a server stops answering.
+pub const DEFAULT_TIMEOUTS: [&str; 4] = ["--server-timeout", "1s", "--connect-timeout", "1s"];
+
+/// Timeouts for tests in which servers stop answering many times.
+pub const SHORT_TIMEOUTS: [&str; 4] = ["--server-timeout", "300ms", "--connect-timeout", "300ms"];
 
 /// How long a program may take until it accepts connections, on a machine that is busy with other tests.
 const START_DEADLINE: Duration = Duration::from_secs(20);
@@ -67,20 +66,23 @@ impl Program {
 }
 
 fn ours(name: &str) -> Result<PathBuf, String> {
-    let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
-    let folders = match std::env::var_os("HEARTH_BIN_DIR") {
-        Some(folder) => vec![PathBuf::from(folder)],
-        None => vec![target.join("release"), target.join("debug")],
+    let folder = match std::env::var_os("HEARTH_BIN_DIR") {
+        Some(folder) => PathBuf::from(folder),
+        None => folder_of_this_build()?,
     };
-    let found = folders
-        .iter()
-        .map(|folder| folder.join(name))
-        .find(|path| path.is_file());
-    found.ok_or_else(|| {
+    let path = folder.join(name);
+    path.is_file().then_some(path).ok_or_else(|| {
         format!(
-            "no {name} in {folders:?}: build it (cargo build --release --workspace) or set HEARTH_BIN_DIR"
+            "no {name} in {folder:?}: run `cargo test --workspace`, which builds it, or set HEARTH_BIN_DIR"
         )
     })
+}
+
+/// Cargo puts a test into `FOLDER/deps`, and the programs of the same build into `FOLDER`.
+fn folder_of_this_build() -> Result<PathBuf, String> {
+    let test = std::env::current_exe().map_err(|error| format!("the path of this test: {error}"))?;
+    let folder = test.ancestors().nth(2).map(Path::to_owned);
+    folder.ok_or_else(|| format!("{test:?} is not in a build folder: set HEARTH_BIN_DIR"))
 }
 
 fn on_path(name: &str) -> Result<PathBuf, String> {
@@ -198,7 +200,7 @@ impl Process {
         Self::start(Program::Router, &args)
     }
 
-    /// Starts `program` with exactly `args`.
+    /// Starts `program` with `args`, which name its addresses.
     pub fn try_start(program: Program, args: &[&str]) -> Result<Self, String> {
         Self::spawn(program, args, &[])
     }
@@ -209,6 +211,9 @@ impl Process {
             File::create(scratch.path().join("stderr")).map_err(|error| format!("stderr file: {error}"))?;
         let port_file = scratch.path().join("ports");
         let mut command = Command::new(program.locate()?);
+        if program == Program::Router {
+            command.args(LONG_TIMEOUTS);
+        }
         command
             .args(args)
             .stdin(Stdio::null())

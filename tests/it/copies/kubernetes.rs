@@ -33,7 +33,6 @@ fn servers_and_router_take_their_zones_from_kubernetes() {
         ["--copies", "2"],
         ["--zone", "k8s+shop/router:memcached"],
         ["--kubernetes-api", &api.url()],
-        ["--server-timeout", "8s"],
         ["--replica-read-lease", "0ms"],
         ["-t", "1"],
     ];

@@ -47,10 +47,7 @@ fn memcached_1_6_12_keeps_no_turn_and_no_claim_after_a_write() {
     with_memcached(|_| {
         let servers = [(); 2].map(|()| OldMemcached::start(Release::NoConditionalDelete));
         let list = format!("{},{}", servers[0].addr(), servers[1].addr());
-        let router = Process::start(
-            Program::Router,
-            &["--sharded", &list, "--copies", "2", "--server-timeout", "8s"],
-        );
+        let router = Process::start(Program::Router, &["--sharded", &list, "--copies", "2"]);
         let mut client = Client::connect(router.addr());
         eventually(PATIENCE, "the router serves", || {
             match client.try_set("lock", 0, b"1") {

@@ -89,7 +89,7 @@ fn after_a_cas_through_all_sync_route_no_server_keeps_the_old_value() {
     let servers = nodes.each_ref().map(|node| node.addr().to_string());
     let config = json!({"pools": {"main": {"servers": servers}}, "route": "AllSyncRoute|Pool|main"});
     let folder = TempDir::new().expect("a scratch folder");
-    let router = Process::start_router(folder.path(), &config.to_string(), &["--server-timeout", "8s"]);
+    let router = Process::start_router(folder.path(), &config.to_string(), &[]);
     let mut direct = nodes.each_ref().map(|node| Client::connect(node.addr()));
     let mut client = Client::connect(router.addr());
     client.set("key", "old");
@@ -142,10 +142,10 @@ fn a_delete_through_a_lease_route_reports_its_item_while_a_server_is_down() {
     });
     let state = TempDir::new().expect("a scratch folder");
     let (config, state) = (config.to_string(), state.path().display().to_string());
-    let patient = ["--replica-read-lease", "0ms", "--server-timeout", "30s"];
+    let alone = ["--replica-read-lease", "0ms"];
     let router = Process::start(
         Program::Router,
-        &[&["-c", &config, "--state", &state][..], &patient].concat(),
+        &[&["-c", &config, "--state", &state][..], &alone].concat(),
     );
     let mut client = Client::connect(router.addr());
     (0..20).for_each(|number| client.set(&format!("k{number}"), "x"));

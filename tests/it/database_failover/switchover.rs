@@ -93,7 +93,7 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
         Kind::MariaDb => url(kind, &name),
     };
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
-    let more = ["--sharded", &node.addr().to_string(), "--server-timeout", "30s"];
+    let more = ["--sharded", &node.addr().to_string()];
     let routers = [0, 1].map(|number| router(folder.path(), number, RULES, &more, &url));
     routers
         .iter()

@@ -18,12 +18,7 @@ fn reads_both(agent: &str, check: impl Fn(SocketAddr, &Path)) {
     if !Path::new(agent).is_file() {
         return crate::skipped(agent, "it is not installed");
     }
-    let routed = Cluster::routed(
-        Layout::Sharded,
-        Program::CacheNode,
-        2,
-        &["--server-timeout", "30s"],
-    );
+    let routed = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     for cluster in [Cluster::single(Program::CacheNode, &["-t", "1"]), routed] {
         let mut client = cluster.client();
         for key in (0..ITEMS).map(|key| format!("k{key}")) {

@@ -63,12 +63,7 @@ fn exporters_of_memcached_and_mcrouter_read_a_router() {
 /// the counts from which it computes the sets.
 #[test]
 fn memcached_exporter_finds_each_series_of_a_class_once() {
-    let routed = Cluster::routed(
-        Layout::Sharded,
-        Program::CacheNode,
-        2,
-        &["--server-timeout", "30s"],
-    );
+    let routed = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     for cluster in [Cluster::single(Program::CacheNode, &[]), routed] {
         let mut client = cluster.client();
         client.set("k", "v");
@@ -87,12 +82,7 @@ fn memcached_exporter_finds_each_series_of_a_class_once() {
 
 #[test]
 fn failed_requests_show_in_the_series_of_mcrouter_exporter() {
-    let mut cluster = Cluster::routed(
-        Layout::Sharded,
-        Program::CacheNode,
-        2,
-        &["--server-timeout", "30s"],
-    );
+    let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     let mut client = cluster.client();
     cluster.servers[0].kill();
     let replies = (0..100).map(|key| client.try_set(&format!("k{key}"), 0, b"v").expect("a reply"));

@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-use super::{KEYS, PATIENCE, PATIENT, read, status_says, stores, until};
+use super::{KEYS, PATIENCE, read, status_says, stores, until};
 use crate::operator::hearth;
 
 fn node(address: Option<SocketAddr>, items: &Path) -> Process {
@@ -42,7 +42,7 @@ fn stop(mut process: Process) {
 
 fn router(server: SocketAddr, coordinator: &str) -> Process {
     let args = ["--sharded", &format!("a={server}"), "--coordinator", coordinator];
-    Process::start(Program::Router, &[&args[..], &PATIENT].concat())
+    Process::start(Program::Router, &args)
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
         Client::connect(servers[0].addr()),
         Client::connect(servers[1].addr()),
     );
-    let placing = Process::start(Program::Router, &[&PATIENT[..], &["--sharded", &list]].concat());
+    let placing = Process::start(Program::Router, &["--sharded", &list]);
     stores(&placing, "theirs");
     drop(placing);
     let keys = (0..KEYS).map(|key| format!("k{key}"));
@@ -155,7 +155,7 @@ fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
     for key in misplaced {
         at_b.set(key, "theirs");
     }
-    let args = [&PATIENT[..], &["--sharded", &list, "--coordinator", "own"]].concat();
+    let args = ["--sharded", &list, "--coordinator", "own"];
     let router = Process::start(Program::Router, &args);
     // `b` must be clean before it gets the keys of `a`.
     let only_b = serde_json::json!({"servers": [format!("b={}", servers[1].addr())]}).to_string();

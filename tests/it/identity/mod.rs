@@ -12,8 +12,6 @@ use tests::{client::Client, eventually, process::Process, scrape};
 use crate::operator::hearth;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A busy test machine must not cause timeouts, which would cost hits.
-const PATIENT: [&str; 4] = ["--server-timeout", "10s", "--connect-timeout", "10s"];
 const KEYS: usize = 100;
 
 /// Sets all keys to `value`. Returns how many were stored.

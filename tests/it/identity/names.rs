@@ -8,7 +8,7 @@ use tests::{
     scrape,
 };
 
-use super::{KEYS, PATIENT, is_steady, read, status_says, store, stores, until};
+use super::{KEYS, is_steady, read, status_says, store, stores, until};
 use crate::dns::{Dns, has_servers, pods};
 
 fn name_for(ips: &[&str]) -> Vec<String> {
@@ -29,7 +29,7 @@ fn point(dns: &mut Dns, ips: &[&str]) {
 }
 
 fn router(dns: &Dns, servers: &str, coordinator: &str) -> Process {
-    dns.router_with(servers, &[&PATIENT[..], &["--coordinator", coordinator]].concat())
+    dns.router_with(servers, &["--coordinator", coordinator])
 }
 
 /// Whether no change runs, and all servers have their plain names.
@@ -102,7 +102,7 @@ fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
     let Some(mut dns) = dns_for(&ips[..1], 1) else {
         return;
     };
-    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &[]);
     stores(&router, "old");
     point(&mut dns, &ips[1..]);
     let mut second = Client::connect(format!("{}:{port}", ips[1]).parse().expect("an address"));
@@ -131,7 +131,7 @@ fn another_application_s_server_is_neither_read_nor_emptied() {
     let Some(mut dns) = dns_for(&ips[..1], 1) else {
         return;
     };
-    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &[]);
     stores(&router, "ours");
     point(&mut dns, &ips[1..]);
     status_says(&router, 1, "another application's");
@@ -226,7 +226,7 @@ fn a_name_is_used_at_the_one_address_that_answers() {
     let ips = ["127.0.27.1", "127.0.27.2"];
     let (_pod, port) = pods(&ips[1..]);
     let Some(dns) = dns_for(&ips, 1) else { return };
-    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &[]);
     stores(&router, "1");
     assert_eq!(read(&router, "1"), (KEYS, 0));
 }
@@ -249,7 +249,7 @@ fn a_second_address_of_a_server_is_refused() {
         ];
         let _server = Process::try_start(program, &args).expect("the server starts");
         let servers = format!("a=127.0.28.1:{port}");
-        let args = [&PATIENT[..], &["--sharded", &servers, "--coordinator", "own"]].concat();
+        let args = ["--sharded", &servers, "--coordinator", "own"];
         let router = Process::start(Program::Router, &args);
         stores(&router, "kept");
         let post = |path, server: String| {
@@ -277,7 +277,7 @@ fn a_router_that_restarts_while_dns_is_down_keeps_its_discovered_servers() {
         return;
     };
     let state = TempDir::new().expect("a folder");
-    let args = [&PATIENT[..], &["--state", state.path().to_str().expect("text")]].concat();
+    let args = ["--state", state.path().to_str().expect("text")];
     let servers = format!("dns+cache.svc.test:{port}");
     let mut router = dns.router_with(&servers, &args);
     stores(&router, "kept");

@@ -11,7 +11,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use super::{KEYS, PATIENCE, PATIENT, read, status_says, store, stores, until};
+use super::{KEYS, PATIENCE, read, status_says, store, stores, until};
 use crate::{operator::hearth, router_tls};
 
 pub(super) fn fleet(agreement: Agreement, servers: usize, server_args: &[&str], picked: &[usize]) -> Fleet {
@@ -22,7 +22,7 @@ pub(super) fn fleet(agreement: Agreement, servers: usize, server_args: &[&str], 
         servers,
         routers: 2,
         agreement,
-        args: PATIENT.map(str::to_owned).to_vec(),
+        args: Vec::new(),
     };
     Fleet::start(plan, picked)
 }
@@ -40,7 +40,7 @@ fn servers_keep_their_tls_when_the_list_changes() {
             "--coordinator",
             coordinator,
         ];
-        Process::start(Program::Router, &[&args[..], &PATIENT].concat())
+        Process::start(Program::Router, &args)
     };
     let first = router("own");
     let second = router(&format!("http://{}", first.admin()));
@@ -64,7 +64,7 @@ fn a_server_that_no_file_lists_keeps_its_tls_over_a_restart() {
     let (list, state) = (format!("a={}", plain.addr()), TempDir::new().unwrap());
     let router = |more: &[&str]| {
         let args = ["--sharded", &list, "--tls-insecure-skip-verify", "--coordinator"];
-        Process::start(Program::Router, &[&args[..], more, &PATIENT].concat())
+        Process::start(Program::Router, &[&args[..], more].concat())
     };
     let first = router(&["own"]);
     let url = format!("http://{}", first.admin());
@@ -169,7 +169,7 @@ fn further_copies_are_made_again_after_a_release_without_copies_has_served() {
             "--copies",
             copies,
         ];
-        Process::start(Program::Router, &[&args[..], &PATIENT].concat())
+        Process::start(Program::Router, &args)
     };
     let stop = |mut router: Process| {
         router.signal(Signal::TERM);

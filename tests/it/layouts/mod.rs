@@ -15,7 +15,7 @@ use tests::{
     client::Client,
     eventually,
     process::{Process, Program},
-    scrape,
+    scrape, settle,
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ impl Site {
             let state = states.path().join(name).display().to_string();
             let file = format!("{state}.json");
             std::fs::write(&file, &config).expect("a file");
-            // A busy test machine must not cause timeouts, which would cost hits.
+            // Servers stop answering here, but a busy machine alone must cause no timeouts.
             let mut args = vec!["-t", "1", "--server-timeout", "2s", "--connect-timeout", "2s"];
             args.extend(["-c", &file, "--state", &state]);
             args.extend(["--coordinator", coordinator.as_deref().unwrap_or("own")]);
@@ -81,15 +81,7 @@ impl Site {
     #[track_caller]
     fn await_calm(&self) {
         for router in &self.routers {
-            eventually(PATIENCE, "all servers are up", || {
-                let servers = &json_of(router, "/servers")["servers"];
-                let mut states = servers.as_array().expect("a list").iter();
-                let is_ready = scrape::get(router.admin(), "/readyz").0 == 200;
-                // A router opens a closed connection only for its next request.
-                (is_ready && states.all(|server| server["state"] == "up" || server["state"] == "closed"))
-                    .then_some(())
-                    .ok_or(servers.to_string())
-            });
+            settle(router);
         }
     }
 

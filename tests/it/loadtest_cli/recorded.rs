@@ -49,14 +49,7 @@ impl Twin {
     fn start(memory: &str) -> Self {
         let start = |_| Process::start(Program::CacheNode, &["-m", memory, "-t", "1"]);
         let servers: Vec<Process> = (0..4).map(start).collect();
-        let args = [
-            "--sharded",
-            &server_list(&servers),
-            "-t",
-            "1",
-            "--server-timeout",
-            "30s",
-        ];
+        let args = ["--sharded", &server_list(&servers), "-t", "1"];
         let router = Process::start(Program::Router, &args);
         Self {
             client: Client::behind_router(router.addr()),

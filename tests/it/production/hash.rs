@@ -86,9 +86,8 @@ fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value()
             path(&folder, &router.to_string()),
         );
         let list = addresses.join(",");
-        let line = format!(
-            "-t 1 -l 127.0.0.1 -p {port} --admin {admin} --state {state} --sharded {list} --server-timeout 10s {more}"
-        );
+        let line =
+            format!("-t 1 -l 127.0.0.1 -p {port} --admin {admin} --state {state} --sharded {list} {more}");
         Process::try_start(Program::Router, &Vec::from_iter(line.split_whitespace()))
             .expect("the router starts")
     };

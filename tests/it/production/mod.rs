@@ -91,8 +91,6 @@ fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
             &state,
             "--coordinator",
             coordinator,
-            "--server-timeout",
-            "10s",
         ])
     };
     let mut first = start("first", "own");
@@ -220,7 +218,7 @@ fn wait_covers_an_edit_that_the_router_has_not_noticed_yet() {
             files::replace(Path::new(&file), config.to_string());
         };
         save(1);
-        let router = router(&["-c", &file, "--server-timeout", "10s", option]);
+        let router = router(&["-c", &file, option]);
         write(&mut Client::connect(router.addr()), "kept");
         save(2);
         let (code, said) = hearth(&router, "wait");

@@ -84,7 +84,10 @@ fn plan(seed: u64) -> Plan {
     };
     // Items on such servers cannot be copied, so they are read from the old server until this timeout. Keep
     // it short.
-    let args = args.iter().chain(&["--migration-timeout", "3s"]);
+    let args = args
+        .iter()
+        .chain(&["--migration-timeout", "3s"])
+        .chain(&tests::process::SHORT_TIMEOUTS);
     Plan {
         layout,
         server,
