@@ -339,6 +339,9 @@ fn reply_metrics_are_split_by_pool_and_operation() {
 /// A router's `stats items` and `stats slabs` cover the whole cluster, with every item counted once.
 #[test]
 fn items_and_slabs_of_a_router_are_those_of_its_servers() {
+    if crate::lacks("memcached") {
+        return;
+    }
     for program in [Program::CacheNode, Program::Memcached] {
         let mut cluster = Cluster::routed(Layout::Sharded, program, 3, &[]);
         let mut client = cluster.client();

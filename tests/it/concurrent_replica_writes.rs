@@ -181,5 +181,8 @@ fn replicas_are_alike_when_writes_have_ended_on_cache_nodes() {
 
 #[test]
 fn replicas_are_alike_when_writes_have_ended_on_memcached() {
+    if crate::lacks("memcached") {
+        return;
+    }
     check(Program::Memcached);
 }

@@ -298,7 +298,14 @@ fn each_key_of_a_multiget_that_times_out_is_a_failed_request_and_a_miss_of_its_p
     let link = FaultProxy::start(node.addr());
     let router = Process::start(
         Program::Router,
-        &["--sharded", &link.addr().to_string(), "-t", "1"],
+        &[
+            "--sharded",
+            &link.addr().to_string(),
+            "-t",
+            "1",
+            "--server-timeout",
+            "1s",
+        ],
     );
     link.set(Fault::Stall);
     let keys = Vec::from_iter((0..50).map(stored));

@@ -74,6 +74,9 @@ fn lease_route() -> Value {
 
 #[test]
 fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let pool = json!("PoolRoute|main");
     let renamed = json!({"type": "ModifyKeyRoute", "target": pool, "ensure_key_prefix": "app:"});
     let near = json!({"type": "NearCacheRoute", "target": pool, "ttl_ms": 1});
@@ -148,6 +151,9 @@ fn a_slow_reader_costs_a_popular_key_at_most_one_more_read_for_each_change() {
 
 #[test]
 fn a_lease_route_drops_the_stores_of_all_readers_from_before_a_delete() {
+    if crate::lacks("memcached") {
+        return;
+    }
     for program in [Program::CacheNode, Program::Memcached] {
         let cluster = Cluster::start(program, 1, &lease_route(), &[]);
         let [mut first, mut second] = cluster.clients();
@@ -221,6 +227,9 @@ fn a_miss_without_a_store_does_not_block_a_lock() {
 
 #[test]
 fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &[]);
     let [mut client, _] = cluster.clients();
     assert_eq!(client.get("user:1"), None);
@@ -241,6 +250,9 @@ fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
 
 #[test]
 fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
+    if crate::lacks("memcached") {
+        return;
+    }
     for program in [Program::CacheNode, Program::Memcached] {
         let cluster = Cluster::start(program, 1, &json!("PoolRoute|main"), &[]);
         let mut servers = (cluster.servers.each_ref()).map(|server| Client::connect(server.addr()));
@@ -271,6 +283,9 @@ fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
 
 #[test]
 fn a_lost_marker_lets_no_late_store_stay() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let pool = json!("PoolRoute|main");
     for (program, route) in [(Program::Memcached, &pool), (Program::CacheNode, &lease_route())] {
         let cluster = Cluster::start(program, 1, route, &[]);
@@ -332,6 +347,9 @@ fn a_lost_marker_lets_no_late_store_stay() {
 
 #[test]
 fn a_miss_that_another_router_answers_does_not_look_like_a_lost_marker() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let cluster = Cluster::start(Program::Memcached, 1, &json!("PoolRoute|main"), &[]);
     let [mut first, mut second] = cluster.clients();
     assert_eq!(first.get("user:1"), None);

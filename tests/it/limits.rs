@@ -221,6 +221,9 @@ fn a_unix_socket_serves_like_a_port() {
 
 #[test]
 fn a_long_line_of_keys_to_touch_is_served_and_costs_no_other_client_its_replies() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let cluster = Cluster::routed(Layout::Sharded, Program::Memcached, 2, &["-t", "1"]);
     let mut client = cluster.client();
     let mut bystander = cluster.client();

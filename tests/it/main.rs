@@ -112,6 +112,16 @@ fn skipped(what: &str, reason: &str) {
     say_skipped(what, reason);
 }
 
+/// Whether `program` is missing from `PATH`. The test is then reported as [`skipped`], and must return.
+#[track_caller]
+fn lacks(program: &str) -> bool {
+    let Err(reason) = tests::process::on_path(program) else {
+        return false;
+    };
+    skipped(std::thread::current().name().unwrap_or("a test"), &reason);
+    true
+}
+
 /// Writes directly to stderr, bypassing the test harness's output capture, so that skipped checks appear in
 /// the log.
 fn say_skipped(what: &str, reason: &str) {

@@ -241,7 +241,10 @@ const SENTENCE: (&str, &str) = ("/cluster/misses", "sentence");
 #[test]
 fn stores_without_effect_count_as_none_and_are_named() {
     let programs = [Program::CacheNode, Program::Memcached];
-    for program in programs.into_iter().filter(|program| program.locate().is_ok()) {
+    for program in programs
+        .into_iter()
+        .filter(|program| !program.is_stock() || !crate::lacks("memcached"))
+    {
         let server = [Process::start(program, &["-t", "1"])];
         let router = router(&server, &["-I", "2MiB"]);
         let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));

@@ -53,6 +53,9 @@ fn listed_keys_show_a_wrong_hash_whatever_key_is_named() {
 
 #[test]
 fn without_key_lists_few_keys_do_not_exclude_chance() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let servers = [(); 2].map(|()| Process::start(Program::Memcached, &["-X", "-t", "1"]));
     let router = Process::start(
         Program::Router,

@@ -11,6 +11,9 @@ const SKIPPED: i32 = 77;
 
 #[test]
 fn each_block_of_the_manual_does_what_its_page_says_or_is_marked_as_untested() {
+    if crate::lacks("python3") {
+        return;
+    }
     let router = Program::Router.locate().expect("a router");
     let output = Command::new(root().join("tests/recipes/run"))
         .env("HEARTH_BIN_DIR", router.parent().expect("a folder"))

@@ -163,6 +163,9 @@ fn table_of_metrics(served: &str) -> String {
 
 #[test]
 fn the_page_of_metrics_has_those_that_are_served() {
+    if crate::lacks("python3") {
+        return;
+    }
     let folder = TempDir::new().expect("a scratch folder");
     let database = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let processes = with_all_metrics(&folder, &database);

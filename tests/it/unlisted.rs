@@ -91,16 +91,25 @@ fn replace_both(fleet: &Fleet) {
 
 #[test]
 fn keys_in_use_move_and_the_change_ends_by_itself() {
+    if crate::lacks("memcached") {
+        return;
+    }
     replace_both(&fleet(&[]));
 }
 
 #[test]
 fn keys_in_use_also_move_in_a_pool_with_copies() {
+    if crate::lacks("memcached") {
+        return;
+    }
     replace_both(&fleet(&["--copies", "2"]));
 }
 
 #[test]
 fn the_dry_run_warns_before_a_server_is_emptied() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let fleet = fleet(&[]);
     let router = fleet.router(0).expect("it runs");
     stored(router, "key");
@@ -115,6 +124,9 @@ fn the_dry_run_warns_before_a_server_is_emptied() {
 
 #[test]
 fn the_cure_for_a_refill_without_a_key_list_is_not_to_wait() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let mut fleet = fleet(&["--copies", "2"]);
     stored(fleet.router(0).expect("it runs"), "key");
     fleet.kill_server(1);

@@ -85,7 +85,8 @@ fn folder_of_this_build() -> Result<PathBuf, String> {
     folder.ok_or_else(|| format!("{test:?} is not in a build folder: set HEARTH_BIN_DIR"))
 }
 
-fn on_path(name: &str) -> Result<PathBuf, String> {
+/// Returns the path of a program on `PATH`, or the reason why there is none.
+pub fn on_path(name: &str) -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
         .map(|folder| folder.join(name))

@@ -3,7 +3,8 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::process::Command;
+
+use rustix::process::Signal;
 
 use crate::support::{LOOPBACK, Running, ask, run};
 
@@ -15,7 +16,7 @@ fn sigterm_answers_what_was_asked_and_exits_0() {
     ask(&mut idle, b"mn\r\n", b"MN\r\n");
     // The node waits for the rest of a partial request before it stops.
     ask(&mut busy, b"mn\r\nset k 0 0 5\r\nhel", b"MN\r\n");
-    running.signal("-TERM");
+    running.signal(Signal::TERM);
     assert_eq!(idle.read(&mut [0; 8]).unwrap(), 0, "an idle client is let go");
     ask(&mut busy, b"lo\r\n", b"STORED\r\n");
     assert_eq!(busy.read(&mut [0; 8]).unwrap(), 0);
@@ -27,7 +28,7 @@ fn a_client_that_never_finishes_does_not_hold_up_the_end() {
     let running = Running::start(&[&LOOPBACK[..], &["--drain-timeout", "100ms"]].concat());
     let mut stuck = running.connect();
     ask(&mut stuck, b"mn\r\nset k 0 0 5\r\nhel", b"MN\r\n");
-    running.signal("-INT");
+    running.signal(Signal::INT);
     assert_eq!(stuck.read(&mut [0; 8]).unwrap_or(0), 0);
     assert_eq!(running.exit_code(), Some(0));
 }
@@ -67,7 +68,7 @@ fn a_unix_socket_serves_alone_and_replaces_only_a_dead_one() {
     );
     let output = run(&["-s", socket]);
     assert_eq!(output.status.code(), Some(2), "somebody listens there");
-    running.signal("-KILL");
+    running.signal(Signal::KILL);
     drop(running);
     let again = Running::start(&["-s", socket]);
     ask(&mut UnixStream::connect(&path).unwrap(), b"mn\r\n", b"MN\r\n");
@@ -173,7 +174,7 @@ fn a_pid_file_lives_as_long_as_the_process() {
     let running = Running::start(&[&LOOPBACK[..], &["-P", path.to_str().unwrap()]].concat());
     let pid = std::fs::read_to_string(&path).unwrap();
     assert_eq!(pid.trim(), running.child.id().to_string());
-    running.signal("-TERM");
+    running.signal(Signal::TERM);
     assert_eq!(running.exit_code(), Some(0));
     assert!(!path.exists());
 }
@@ -207,7 +208,7 @@ fn a_daemon_serves_after_the_command_has_returned() {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let session = stat.rsplit_once(") ").unwrap().1.split(' ').nth(3);
     assert_eq!(session, Some(pid));
-    assert!(Command::new("kill").arg(pid).status().unwrap().success());
+    crate::support::send_signal(pid.parse().unwrap(), Signal::TERM);
     assert_eq!(client.read(&mut [0; 8]).unwrap(), 0, "let go");
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -5,6 +5,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;
 
+use rustix::process::Signal;
+
 use crate::support::{LOOPBACK, node};
 
 /// Starts a node with `flags`, runs `visit` against it and returns its log.
@@ -25,14 +27,7 @@ fn log(flags: &[&str], visit: impl Fn(&str)) -> String {
         .next()
         .unwrap();
     visit(address);
-    let id = child.id().to_string();
-    assert!(
-        std::process::Command::new("kill")
-            .arg(id)
-            .status()
-            .unwrap()
-            .success()
-    );
+    crate::support::send_signal(child.id(), Signal::TERM);
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success());
     String::from_utf8(output.stderr).unwrap()

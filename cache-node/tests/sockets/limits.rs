@@ -194,7 +194,7 @@ fn a_graceful_shutdown_is_obeyed_only_when_allowed() {
 #[test]
 fn privileges_are_dropped_once_the_sockets_are_bound() {
     if !rustix::process::geteuid().is_root() {
-        // Only root has privileges to drop.
+        eprintln!("skipped: only root has privileges to drop");
         return;
     }
     let node = start(&["-u", "nobody"]);

@@ -2,6 +2,8 @@
 
 use std::io::Read;
 
+use rustix::process::Signal;
+
 use super::{eventually, stat};
 use crate::support::{LOOPBACK, Running, ask};
 
@@ -56,11 +58,11 @@ fn users_are_read_again_on_sighup_and_a_broken_file_changes_nothing() {
     };
     assert!(login(b"a 1"));
     std::fs::write(&path, "b:2\n").unwrap();
-    node.signal("-HUP");
+    node.signal(Signal::HUP);
     eventually("the new user is known", || login(b"b 2"));
     assert!(!login(b"a 1"));
     std::fs::write(&path, "no colon\n").unwrap();
-    node.signal("-HUP");
+    node.signal(Signal::HUP);
     assert!(login(b"b 2"));
 }
 

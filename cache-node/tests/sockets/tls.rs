@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -126,7 +127,7 @@ fn the_node_sends_close_notify_when_it_closes_a_connection() {
 
         let mut waiting = connect(&node, &Arc::new(client(None, &[version])));
         ask(&mut waiting, b"mn\r\n", b"MN\r\n");
-        node.signal("-TERM");
+        node.signal(Signal::TERM);
         assert_eq!(
             waiting.read(&mut [0; 8]).unwrap(),
             0,
@@ -228,7 +229,7 @@ fn certificates_are_read_again_on_request_and_a_broken_file_changes_nothing() {
     ask(&mut old, b"refresh_certs\r\n", refused.as_bytes());
     assert_eq!(shown(&new()), second);
     put("first");
-    node.signal("-HUP");
+    node.signal(Signal::HUP);
     eventually("SIGHUP reads the first certificate again", || {
         shown(&new()) == first
     });

@@ -3,6 +3,8 @@
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 
+use rustix::process::Signal;
+
 use super::{eventually, line, stat};
 use crate::support::{LOOPBACK, Running, ask};
 
@@ -201,10 +203,7 @@ fn verbosity_changes_what_is_logged_and_json_is_one_object_per_line() {
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "", "quiet by default");
     let mut client = TcpStream::connect(address).unwrap();
     ask(&mut client, b"verbosity 2\r\n", b"OK\r\n");
-    std::process::Command::new("kill")
-        .args(["-TERM", &child.id().to_string()])
-        .status()
-        .unwrap();
+    crate::support::send_signal(child.id(), Signal::TERM);
     assert!(child.wait().unwrap().success());
     let log = std::fs::read_to_string(&path).unwrap();
     assert!(

@@ -5,7 +5,13 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 pub(crate) const LOOPBACK: [&str; 4] = ["-l", "127.0.0.1", "-p", "0"];
+
+pub(crate) fn send_signal(pid: u32, signal: Signal) {
+    kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal).unwrap();
+}
 
 pub(crate) fn node(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cache-node"));
@@ -55,14 +61,8 @@ impl Running {
         stream
     }
 
-    pub(crate) fn signal(&self, name: &str) {
-        assert!(
-            Command::new("kill")
-                .args([name, &self.child.id().to_string()])
-                .status()
-                .unwrap()
-                .success()
-        );
+    pub(crate) fn signal(&self, signal: Signal) {
+        send_signal(self.child.id(), signal);
     }
 
     pub(crate) fn exit_code(mut self) -> Option<i32> {

@@ -5,6 +5,8 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::support::{Client, PATIENCE, eventually};
 
 fn program() -> Command {
@@ -185,10 +187,7 @@ fn it_says_when_it_is_ready_and_ends_with_its_last_reply_when_stopped() {
         crate::support::http(address("admin="), "GET", "/healthz", "").0,
         200
     );
-    let killed = Command::new("kill")
-        .args(["-INT", &child.id().to_string()])
-        .status();
-    assert!(killed.is_ok_and(|status| status.success()));
+    kill_process(Pid::from_child(&child), Signal::INT).expect("the signal is sent");
     let status = eventually("the program ends", || match child.try_wait() {
         Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}")),

@@ -339,7 +339,7 @@ fn a_replicated_pool_reads_on_when_a_replica_dies() {
 #[test]
 fn stock_memcached_serves_behind_the_router() {
     let (Some(one), Some(two)) = (Memcached::start(), Memcached::start()) else {
-        eprintln!("memcached is not installed: skipped");
+        eprintln!("skipped: no memcached on PATH");
         return;
     };
     let router = router(&["--sharded", &format!("n0={},n1={}", one.addr, two.addr)]);

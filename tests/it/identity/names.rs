@@ -181,7 +181,7 @@ fn pair(program: Program, ips: [&str; 2]) -> ([Process; 2], u16) {
 }
 
 fn cache_programs() -> impl Iterator<Item = Program> {
-    let is_here = |program: &Program| program.locate().is_ok();
+    let is_here = |program: &Program| !program.is_stock() || !crate::lacks("memcached");
     [Program::CacheNode, Program::Memcached]
         .into_iter()
         .filter(is_here)

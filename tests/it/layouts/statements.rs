@@ -25,7 +25,9 @@ fn checked(route: &str, options: &str) -> (String, [String; 2]) {
 
 #[test]
 fn check_config_names_each_promise_with_the_place_and_the_remedy() {
-    let (plain, state) = (r#""PoolRoute|A""#, "--state /var/lib/hearth");
+    let folder = tempfile::tempdir().expect("a scratch folder");
+    let state = format!("--state {}", folder.path().join("state").display());
+    let (plain, state) = (r#""PoolRoute|A""#, state.as_str());
     let near = r#"{"type": "NearCacheRoute", "target": "PoolRoute|A", "ttl_ms": 1000}"#;
     let warm_up = r#"{"type": "LoggingRoute", "target": {"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B"}}"#;
     let in_cluster = format!("{state} --coordinator own --admin 127.0.0.1:4");

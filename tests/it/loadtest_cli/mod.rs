@@ -265,7 +265,8 @@ fn verdict(cluster: &Cluster) -> String {
 
 #[test]
 fn sharded_and_replicated_clusters_are_told_apart() {
-    let programs = [Program::CacheNode].into_iter().chain(stock_memcached());
+    let stock = stock_memcached().inspect_err(|why| crate::skipped("clusters of memcached", why));
+    let programs = [Program::CacheNode].into_iter().chain(stock);
     for program in programs {
         let said = verdict(&Cluster::routed(Layout::Sharded, program, 3, &[]));
         assert!(

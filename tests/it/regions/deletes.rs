@@ -93,6 +93,9 @@ fn delete(router: &Process, keys: &[String]) {
 
 #[test]
 fn with_the_manuals_file_every_kind_of_delete_crosses_once_and_nothing_else_does() {
+    if crate::lacks("python3") {
+        return;
+    }
     let (east, west, _links) = two_regions();
     let long = [237, 249, 250].map(|length| format!("{:x<length$}", "view:"));
     let plain = [&long[..], &["/users/1/profile".to_owned()]].concat();
@@ -136,6 +139,9 @@ fn with_the_manuals_file_every_kind_of_delete_crosses_once_and_nothing_else_does
 
 #[test]
 fn deletes_outlast_a_broken_link_a_stop_and_a_kill_and_any_router_takes_them() {
+    if crate::lacks("python3") {
+        return;
+    }
     let (mut east, west, links) = two_regions();
     let all = keys("user", 60);
     west.fill(&all);
@@ -169,6 +175,9 @@ fn deletes_outlast_a_broken_link_a_stop_and_a_kill_and_any_router_takes_them() {
 
 #[test]
 fn a_full_queue_keeps_what_it_has_and_reports_the_rest() {
+    if crate::lacks("python3") {
+        return;
+    }
     let (here, far, there) = (node(), node(), unused_address());
     let file = manuals_file(&[here.addr()], &[there]);
     let router = router_at(unused_address(), &file, &["--spool-limit", "4KiB"]);
@@ -194,6 +203,9 @@ fn a_full_queue_keeps_what_it_has_and_reports_the_rest() {
 
 #[test]
 fn a_delete_that_the_other_region_refuses_is_sent_again() {
+    if crate::lacks("python3") {
+        return;
+    }
     let (here, far) = (node(), node());
     let (link, all) = (FaultProxy::start(far.addr()), keys("user", 5));
     fill(&far, &all);
@@ -218,6 +230,9 @@ fn a_delete_that_the_other_region_refuses_is_sent_again() {
 
 #[test]
 fn a_server_that_is_not_hearths_router_gets_the_prefix_in_the_key_and_a_long_key_is_reported() {
+    if crate::lacks("memcached") || crate::lacks("python3") {
+        return;
+    }
     let (here, far) = (node(), Process::start(Program::Memcached, &[]));
     let router = router_at(
         unused_address(),
@@ -233,6 +248,9 @@ fn a_server_that_is_not_hearths_router_gets_the_prefix_in_the_key_and_a_long_key
 
 #[test]
 fn each_of_three_regions_gets_a_delete_once_even_if_a_router_lists_itself() {
+    if crate::lacks("python3") {
+        return;
+    }
     let (servers, addresses) = ([node(), node(), node()], [(); 3].map(|()| unused_address()));
     let routers = [0, 1, 2].map(|own| {
         let mut file = manuals_file(&[servers[own].addr()], &[addresses[own]]);
@@ -269,6 +287,9 @@ fn each_of_three_regions_gets_a_delete_once_even_if_a_router_lists_itself() {
 
 #[test]
 fn with_the_manuals_file_for_purges_a_marker_arrives_and_the_own_region_answers() {
+    if crate::lacks("python3") {
+        return;
+    }
     let (servers, addresses) = ([node(), node()], [unused_address(), unused_address()]);
     let start = |own: usize| {
         let mut text = manuals_file_for_purges().to_string();

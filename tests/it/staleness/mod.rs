@@ -474,8 +474,8 @@ fn play(seed: u64) {
 
 #[test]
 fn no_stale_value_is_read_under_random_faults() {
-    if let Err(reason) = Program::Memcached.locate() {
-        return crate::skipped("seeds of faults", &reason);
+    if crate::lacks("memcached") || crate::lacks("etcd") {
+        return;
     }
     let first = setting("HEARTH_STALENESS_FIRST", 1);
     for seed in first..first + setting("HEARTH_STALENESS_SEEDS", KINDS) {
