@@ -161,6 +161,7 @@ fn flowing(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_terminal() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("replace.toml"), SCENARIO).unwrap();

@@ -196,6 +196,7 @@ fn items(address: SocketAddr) -> String {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn stock_memcached_behind_routers_of_every_shape() {
     if !std::path::Path::new(MEMCACHED).exists() {
         eprintln!("skipped: no {MEMCACHED}");

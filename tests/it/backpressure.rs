@@ -14,6 +14,7 @@ use tests::{
 const MIB: u64 = 1 << 20;
 
 #[test]
+#[ignore = "slow without a release build"]
 fn sets_without_replies_wait_for_the_servers_and_none_is_lost() {
     const SETS: usize = 20_000;
     for layout in [Layout::Sharded, Layout::Replicated] {

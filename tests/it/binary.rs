@@ -219,11 +219,13 @@ fn a_sharded_router_translates_every_exchange() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_replicated_router_translates_every_exchange() {
     every_exchange_is_memcacheds_through(Against::ReplicatedRouter);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_router_translates_every_exchange_for_memcached() {
     every_exchange_is_memcacheds_through(Against::RouterOverMemcached);
 }

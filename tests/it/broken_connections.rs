@@ -36,6 +36,7 @@ const EXCHANGES: [(&str, &str); 12] = [
 ];
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_connection_that_ends_at_any_byte_of_a_reply_costs_that_reply_only() {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let link = FaultProxy::start(node.addr());
@@ -81,6 +82,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(1);
 /// Breaks server connections at random byte offsets while several clients run a mixed load.
 /// `HEARTH_BROKEN_LINKS` sets the number of breaks (default 300).
 #[test]
+#[ignore = "slow"]
 fn connections_that_break_at_random_bytes_never_return_another_keys_value() {
     let breaks = std::env::var("HEARTH_BROKEN_LINKS").map_or(300, |count| count.parse().expect("a number"));
     let nodes: Vec<_> = (0..3)

@@ -108,6 +108,7 @@ fn pod(number: usize, node: &Process, is_terminating: bool) -> Pod {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
     let Some(rendered) = render() else {
         return crate::skipped("the chart", "no helm on PATH");

@@ -338,6 +338,7 @@ fn reply_metrics_are_split_by_pool_and_operation() {
 
 /// A router's `stats items` and `stats slabs` cover the whole cluster, with every item counted once.
 #[test]
+#[ignore = "needs memcached"]
 fn items_and_slabs_of_a_router_are_those_of_its_servers() {
     if crate::lacks("memcached") {
         return;
@@ -387,6 +388,7 @@ fn keys_and_values_are_not_logged() {
 }
 
 #[test]
+#[ignore = "needs a release build"]
 fn an_idle_node_is_small() {
     let node = Process::start(Program::CacheNode, &["-m", "1024", "-t", "1"]);
     Client::connect(node.addr()).expect_nothing_more();

@@ -62,31 +62,37 @@ macro_rules! clients {
             use super::{Against, holds};
 
             #[test]
+            #[ignore = "needs client libraries"]
             fn works_with_debians_memcached() {
                 holds($client, Against::DebianMemcached);
             }
 
             #[test]
+            #[ignore = "needs client libraries"]
             fn works_with_a_cache_node() {
                 holds($client, Against::CacheNode);
             }
 
             #[test]
+            #[ignore = "needs client libraries"]
             fn works_through_a_sharded_router() {
                 holds($client, Against::ShardedRouter);
             }
 
             #[test]
+            #[ignore = "needs client libraries"]
             fn works_through_a_replicated_router() {
                 holds($client, Against::ReplicatedRouter);
             }
 
             #[test]
+            #[ignore = "needs client libraries"]
             fn works_through_a_router_over_memcached() {
                 holds($client, Against::RouterOverMemcached);
             }
 
             #[test]
+            #[ignore = "needs client libraries"]
             fn works_through_a_replicated_router_over_memcached() {
                 holds($client, Against::ReplicatedRouterOverMemcached);
             }
@@ -134,6 +140,7 @@ const LOGGING_IN: [&str; 7] = [
 ];
 
 #[test]
+#[ignore = "needs client libraries"]
 fn clients_log_in() {
     let folder = tempfile::tempdir().expect("a folder");
     let users = folder.path().join("users");
@@ -148,6 +155,7 @@ fn clients_log_in() {
 }
 
 #[test]
+#[ignore = "needs client libraries"]
 fn clients_with_a_login_work_where_none_is_needed() {
     let node = Process::start(Program::CacheNode, &["--accept-any-login"]);
     let router = Process::start(Program::Router, &["--embedded", "2", "--accept-any-login"]);
@@ -164,6 +172,7 @@ fn clients_with_a_login_work_where_none_is_needed() {
 }
 
 #[test]
+#[ignore = "needs client libraries"]
 fn an_unneeded_login_is_logged_with_the_client_address_and_advice() {
     // A SASL AUTH header with a 5-byte key and a 14-byte body.
     let login = [

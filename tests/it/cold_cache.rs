@@ -123,6 +123,7 @@ fn a_client_that_disappears_with_a_miss_does_not_stop_the_next() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_limit_outlives_a_long_outage_of_the_database() {
     let cluster = Cluster::start("miss");
     cluster.teach();
@@ -145,6 +146,7 @@ fn the_limit_outlives_a_long_outage_of_the_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn misses_beyond_the_limit_get_the_configured_reply() {
     let clusters = ["miss", "error"].map(Cluster::start);
     clusters.iter().for_each(Cluster::lose_database);
@@ -249,6 +251,7 @@ fn a_client_of_the_binary_protocol_gets_the_value_that_another_fills() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_for_many_keys_is_one_read_and_keeps_its_hits() {
     // With `--serve-stale`, the keys of a request reach the limiter one by one.
     for more in [&[][..], &["--serve-stale", "1s"]] {

@@ -175,11 +175,13 @@ fn check(program: Program) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_are_alike_when_writes_have_ended_on_cache_nodes() {
     check(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn replicas_are_alike_when_writes_have_ended_on_memcached() {
     if crate::lacks("memcached") {
         return;

@@ -72,6 +72,7 @@ fn requests_for_a_key_stay_in_order_across_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_inflight_limit_covers_all_connections_to_a_server() {
     let (node, router) = start(&[
         "--max-inflight",

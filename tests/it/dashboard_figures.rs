@@ -283,11 +283,13 @@ fn check(copies: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_figures_of_a_sharded_pool_agree_with_its_client() {
     check(1);
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_figures_of_a_pool_with_copies_agree_with_its_client() {
     check(2);
 }

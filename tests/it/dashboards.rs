@@ -309,6 +309,7 @@ fn rules_are_healthy(prometheus: &Prometheus) {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return crate::skipped("the dashboards", "no prometheus on PATH");
@@ -371,6 +372,7 @@ fn first_query(dashboard: &str, title: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn grafana_the_page_and_status_agree_on_memory_hit_rate_and_failures() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return crate::skipped("the dashboards' figures", "no prometheus on PATH");
@@ -467,6 +469,7 @@ fn dashboards_have_the_status_page_charts_in_order_and_annotations() {
 }
 
 #[test]
+#[ignore = "needs prometheus and promtool"]
 fn alerts_fire_when_they_should_and_not_before() {
     let folder = ops().join("prometheus");
     for args in [

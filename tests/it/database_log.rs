@@ -266,16 +266,19 @@ fn no_old_values(kind: Kind, seed: u64) {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn ten_thousand_updates_in_postgresql_leave_no_old_value() {
     no_old_values(Kind::Postgres, 1);
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn ten_thousand_updates_in_mariadb_leave_no_old_value() {
     no_old_values(Kind::MariaDb, 3);
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_rule_that_postgresql_cannot_serve_is_reported() {
     let database = match Database::start(Kind::Postgres) {
         Ok(database) => database,

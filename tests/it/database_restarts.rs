@@ -371,16 +371,19 @@ fn restarts_leave_no_old_value(kind: Kind, seed: u64) {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn restarts_of_everything_leave_no_old_value_with_postgresql_and_replicas() {
     restarts_leave_no_old_value(Kind::Postgres, 2);
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn restarts_of_everything_leave_no_old_value_with_mariadb_and_replicas() {
     restarts_leave_no_old_value(Kind::MariaDb, 4);
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn restarts_of_everything_leave_no_old_value_with_postgresql_and_shards() {
     restarts_leave_no_old_value(Kind::Postgres, 1);
 }

@@ -63,6 +63,7 @@ impl Setting {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_rule_can_name_a_partitioned_table() {
     let tables = [
         "CREATE TABLE orders (id int, year int, note text, PRIMARY KEY (id, year)) PARTITION BY LIST (year)",
@@ -84,6 +85,7 @@ fn a_rule_can_name_a_partitioned_table() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn compressed_logs_of_mariadb_are_read() {
     let args = ["--log-bin-compress=ON", "--log-bin-compress-min-len=10"];
     let tables = [
@@ -145,12 +147,14 @@ fn reads_can_name_a_transaction(kind: Kind, position: &str, later: &str) {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn reads_can_name_a_transaction_of_postgresql() {
     let position = "SELECT pg_current_wal_insert_lsn()";
     reads_can_name_a_transaction(Kind::Postgres, position, "FF/0");
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn reads_can_name_a_transaction_of_mariadb() {
     reads_can_name_a_transaction(Kind::MariaDb, "SELECT @@last_gtid", "0-1-1000000");
 }

@@ -172,11 +172,13 @@ fn the_database_is_verified(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn postgresql_is_verified_by_a_ca_file() {
     the_database_is_verified(Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn mariadb_is_verified_by_a_ca_file() {
     the_database_is_verified(Kind::MariaDb);
 }

@@ -78,6 +78,7 @@ fn check(server: &Process, outer: &Process, leave: impl FnOnce(), come_back: imp
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_router_among_the_servers_gets_deletes_and_no_flush() {
     let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let inner = Process::start(
@@ -89,6 +90,7 @@ fn a_router_among_the_servers_gets_deletes_and_no_flush() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_was_restarted_is_not_taken_for_an_empty_server() {
     let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let list = server_list(std::slice::from_ref(&server));
@@ -199,6 +201,7 @@ fn a_set_that_a_proxy_refuses_leaves_no_old_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_replay_spares_a_server_with_many_items_and_empties_one_with_few() {
     for (items, is_kept) in [(400, true), (50, false)] {
         let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);

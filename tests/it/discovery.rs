@@ -43,6 +43,7 @@ fn finds(router: &Process, count: usize) {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn two_routers_agree_on_dns_results_and_rolling_restarts_leave_no_stale_values() {
     let ips = ["127.0.15.1", "127.0.15.2", "127.0.15.3"];
     let (pods, port) = pods(&ips);
@@ -103,6 +104,7 @@ fn two_routers_agree_on_dns_results_and_rolling_restarts_leave_no_stale_values()
 }
 
 #[test]
+#[ignore = "slow"]
 fn kubernetes_pods_join_and_leave_without_losing_items() {
     let nodes: Vec<Process> = (0..3).map(|_| node()).collect();
     let pod = |number: usize, is_terminating| Pod {
@@ -139,6 +141,7 @@ fn kubernetes_pods_join_and_leave_without_losing_items() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_list_in_etcd_is_followed() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("a list in etcd", "there is none");

@@ -180,6 +180,7 @@ fn stores(client: &mut Client, key: &str) {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
     let ips = ["127.0.10.1", "127.0.10.2", "127.0.10.3"];
     let (pods, port) = pods(&ips);
@@ -241,6 +242,7 @@ fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn srv_record_weights_are_applied() {
     let (pods, port) = pods(&["127.0.14.1", "127.0.14.2"]);
     // The fields of an SRV record are NAME,TARGET,PORT,PRIORITY,WEIGHT.
@@ -301,6 +303,7 @@ fn srv_record_weights_are_applied() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_server_whose_name_moves_is_followed_and_keeps_its_keys() {
     let (pods, port) = pods(&["127.0.11.1", "127.0.11.2"]);
     let Some(mut dns) = Dns::start(&["host-record=cache.svc.test,127.0.11.1"]) else {
@@ -323,6 +326,7 @@ fn a_server_whose_name_moves_is_followed_and_keeps_its_keys() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn every_address_of_a_name_is_a_server_where_that_is_asked_for() {
     let (pods, port) = pods(&["127.0.12.1", "127.0.12.2"]);
     let one = "host-record=cache.svc.test,127.0.12.1";
@@ -343,6 +347,7 @@ fn every_address_of_a_name_is_a_server_where_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn keys_of_an_unresolved_name_fail_until_it_resolves() {
     let (_pods, port) = pods(&["127.0.13.1"]);
     let Some(mut dns) = Dns::start(&["host-record=other.svc.test,127.0.13.1"]) else {

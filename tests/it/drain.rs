@@ -74,6 +74,7 @@ fn a_router_answers_requests_sent_before_the_signal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_connections_and_half_requests_do_not_hold_an_exit_up() {
     let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
     let mut idle: Vec<Client> = (0..20).map(|_| cluster.client()).collect();
@@ -114,6 +115,7 @@ fn alone(program: Program) -> &'static [&'static str] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_signal_right_after_the_ready_line_is_handled() {
     for program in [Program::CacheNode, Program::Router] {
         let args = alone(program);

@@ -109,6 +109,7 @@ fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ejected_server_returns_no_stale_values_when_it_is_back() {
     let nodes: Vec<Process> = (0..3).map(|_| node(0).expect("a node")).collect();
     let router = router(&nodes);

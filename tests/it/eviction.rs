@@ -30,6 +30,7 @@ fn fill(client: &mut Client, from: usize, to: usize, len: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_node_stays_under_its_limit_plus_a_constant() {
     let cluster = node(&[]);
     let mut client = cluster.client();

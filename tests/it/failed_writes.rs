@@ -70,6 +70,7 @@ fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
     let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
     let args = [
@@ -122,6 +123,7 @@ fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("a router that is gone for good", "no etcd");

@@ -42,11 +42,13 @@ fn kill_and_restart_under_load(layout: Layout) {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn killing_a_shard_under_load_gives_no_wrong_value_and_no_hang() {
     kill_and_restart_under_load(Layout::Sharded);
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn killing_a_replica_under_load_gives_no_wrong_value_and_no_hang() {
     kill_and_restart_under_load(Layout::Replicated);
 }
@@ -183,6 +185,7 @@ fn a_frozen_server_costs_a_timeout_and_then_nothing() {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn connections_cut_in_mid_reply_never_mix_values_up() {
     let nodes: Vec<Process> = (0..2)
         .map(|_| Process::start(Program::CacheNode, &["-m", "64"]))

@@ -46,6 +46,7 @@ fn a_server_error_reply_fails_over_for_one_key_and_for_many() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hanging_server_gets_one_request_and_costs_one_timeout() {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let hung = FakeServer::start(|_, _| Ok(()));

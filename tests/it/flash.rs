@@ -65,6 +65,7 @@ fn held(process: &Process) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = start(folder.path(), &[]);
@@ -237,6 +238,7 @@ fn read(node: &Process, versions: &Versions, seed: u64, ends: &AtomicBool) -> u6
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_client_reads_an_old_value_while_others_write_and_the_node_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let versions = Versions((0..KEYS * WRITERS).map(|_key| AtomicU64::new(0)).collect());

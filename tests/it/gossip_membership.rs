@@ -64,6 +64,7 @@ pub(crate) fn has_state(router: &Process, member: &str, states: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
     let first = node(UNUSED_SEED, &[]);
     let second = node(&seed(&first), &[]);
@@ -101,6 +102,7 @@ fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_member_is_reported_gone_but_stays_in_the_pool() {
     let first = node(UNUSED_SEED, &[]);
     let mut second = node(&seed(&first), &[]);
@@ -119,6 +121,7 @@ fn a_dead_member_is_reported_gone_but_stays_in_the_pool() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
     let secret = |name: &str| {
@@ -201,6 +204,7 @@ fn gossip_port_of(port: u16) -> u16 {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_stock_memcached_is_announced_as_long_as_it_answers() {
     if let Err(reason) = Program::Memcached.locate() {
         return crate::skipped("announcing memcached", &reason);

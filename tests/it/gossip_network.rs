@@ -46,6 +46,7 @@ fn node(machine: &Machine, listen: &str, seeds: &str) -> Process {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replicas_nearby_are_read() {
     let Some(mut network) = network() else { return };
     let here = network.machine(9, NO_TIME);
@@ -109,6 +110,7 @@ fn replicas_nearby_are_read() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_machine_may_get_its_address_late_and_another_one_later() {
     let Some(mut network) = network() else { return };
     let [here, moves] = [1, 2].map(|number| network.machine(number, NO_TIME));
@@ -126,6 +128,7 @@ fn a_machine_may_get_its_address_late_and_another_one_later() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_member_that_was_cut_off_is_found_again() {
     let Some(mut network) = network() else { return };
     let [here, there] = [1, 2].map(|number| network.machine(number, NO_TIME));

@@ -49,6 +49,7 @@ const ROOT: (&str, &str) = ("id", "echo 0");
 const UNKNOWN: (&str, &str) = ("apt-cache", "exit 100");
 
 #[test]
+#[ignore = "needs a shell"]
 fn what_cannot_be_installed_is_named_with_the_reason() {
     let refused = "echo 'E: Could not connect to 127.0.0.1:9 (Connection refused)' >&2; exit 100";
     let offline = "echo 'critical libmamba Could not resolve host' >&2; exit 1";
@@ -88,6 +89,7 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
 }
 
 #[test]
+#[ignore = "needs a shell"]
 fn a_download_that_breaks_is_repeated_in_a_clean_folder() {
     let installed = ("dpkg-query", "echo install ok installed");
     // The fifth argument is the folder.
@@ -101,6 +103,7 @@ fn a_download_that_breaks_is_repeated_in_a_clean_folder() {
 }
 
 #[test]
+#[ignore = "needs a shell"]
 fn a_complete_machine_needs_nothing() {
     let installed = ("dpkg-query", "echo install ok installed");
     let tools = ["helm", "sccache", "ibd2sdi", "mysql_config_editor"].map(|tool| (tool, ""));

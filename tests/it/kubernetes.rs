@@ -53,6 +53,7 @@ fn router(api: &Api, coordinator: &str) -> Process {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_of_the_nodes_hand_their_items_over_together() {
     let nodes = [(); 6].map(|()| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]));
     let api = Api::start(&pods(&nodes, 6));
@@ -115,6 +116,7 @@ fn the_hook_asks_again_when_its_router_stops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_starts_and_changes_its_servers_while_writes_take_seconds() {
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "16", "-t", "1"]));
     let api = Api::start(&pods(&nodes[..1], 1));

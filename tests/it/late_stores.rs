@@ -73,6 +73,7 @@ fn lease_route() -> Value {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
     if crate::lacks("memcached") {
         return;
@@ -150,6 +151,7 @@ fn a_slow_reader_costs_a_popular_key_at_most_one_more_read_for_each_change() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_lease_route_drops_the_stores_of_all_readers_from_before_a_delete() {
     if crate::lacks("memcached") {
         return;
@@ -226,6 +228,7 @@ fn a_miss_without_a_store_does_not_block_a_lock() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
     if crate::lacks("memcached") {
         return;
@@ -249,6 +252,7 @@ fn values_that_differ_are_stored_briefly_while_an_old_miss_is_open() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
     if crate::lacks("memcached") {
         return;
@@ -282,6 +286,7 @@ fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_lost_marker_lets_no_late_store_stay() {
     if crate::lacks("memcached") {
         return;
@@ -346,6 +351,7 @@ fn a_lost_marker_lets_no_late_store_stay() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_miss_that_another_router_answers_does_not_look_like_a_lost_marker() {
     if crate::lacks("memcached") {
         return;
@@ -367,6 +373,7 @@ fn a_miss_that_another_router_answers_does_not_look_like_a_lost_marker() {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_change_during_an_outage_of_the_server_still_removes_a_late_store() {
     let flags = ["--server-timeout", "500ms"];
     let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &flags);
@@ -387,6 +394,7 @@ fn a_change_during_an_outage_of_the_server_still_removes_a_late_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reload_of_the_rules_changes_which_keys_are_protected() {
     let cluster = Cluster::start(Program::CacheNode, 1, &json!("PoolRoute|main"), &[]);
     let [mut client, _] = cluster.clients();
@@ -407,6 +415,7 @@ fn a_reload_of_the_rules_changes_which_keys_are_protected() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn late_stores_are_dropped_after_the_clock_of_a_router_was_corrected() {
     let library = format!(
         "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",

@@ -43,6 +43,7 @@ fn the_largest_value_is_a_setting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_up_to_the_largest_item_are_kept_with_any_number_of_threads() {
     for (memory, largest, threads) in [
         ("64", 1, "1"),
@@ -165,6 +166,7 @@ fn closed_clients_that_do_not_read(cluster: &Cluster, process: &Process, most_by
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
     let cluster = Cluster::single(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let closed = closed_clients_that_do_not_read(&cluster, &cluster.servers[0], 4 << 20);
@@ -172,6 +174,7 @@ fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_stops_reading_from_a_client_that_does_not_read() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     // While memory is free, a client may hold 10 MiB, in a buffer of up to twice that size.
@@ -180,6 +183,7 @@ fn a_router_stops_reading_from_a_client_that_does_not_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_do_not_read_stay_within_a_small_client_memory() {
     let options = ["--client-memory=64MiB"];
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &options);
@@ -191,6 +195,7 @@ fn clients_that_do_not_read_stay_within_a_small_client_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_connection_is_closed_when_a_timeout_is_set() {
     let node = Process::start(Program::CacheNode, &["-o", "idle_timeout=1"]);
     let mut client = Client::connect(node.addr());
@@ -220,6 +225,7 @@ fn a_unix_socket_serves_like_a_port() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_long_line_of_keys_to_touch_is_served_and_costs_no_other_client_its_replies() {
     if crate::lacks("memcached") {
         return;

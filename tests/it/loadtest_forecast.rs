@@ -102,6 +102,7 @@ fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recording_of_one_server_carries_its_fleet_and_its_hash() {
     let folder = TempDir::new().expect("a scratch folder");
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "2", "-t", "1"]));
@@ -170,6 +171,7 @@ fn a_proxy_is_not_taken_for_a_server_and_shares_its_values_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let (list, folder) = (

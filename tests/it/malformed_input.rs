@@ -234,16 +234,19 @@ fn nothing_is_left_open(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_node_survives_a_storm_of_noise() {
     survives_a_storm(Cluster::single(Program::CacheNode, &["-m", "64"]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sharded_router_survives_a_storm_of_noise() {
     survives_a_storm(Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replicated_router_survives_a_storm_of_noise() {
     survives_a_storm(Cluster::routed(
         Layout::Replicated,

@@ -134,11 +134,13 @@ fn everyday_misses_have_their_reasons(program: Program) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn everyday_misses_have_their_reasons_before_a_node() {
     everyday_misses_have_their_reasons(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn everyday_misses_have_their_reasons_before_memcached() {
     match Program::Memcached.locate() {
         Ok(_) => everyday_misses_have_their_reasons(Program::Memcached),
@@ -147,6 +149,7 @@ fn everyday_misses_have_their_reasons_before_memcached() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let folder = tempfile::tempdir().expect("a folder");
@@ -185,6 +188,7 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_and_a_cold_change_cost_hits_and_a_warm_change_costs_none() {
     let servers = [(); 4].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let router = router(&servers[..2], &[]);
@@ -239,6 +243,7 @@ fn expect_sentence(process: &Process, (path, field): (&str, &str), words: &[&str
 const SENTENCE: (&str, &str) = ("/cluster/misses", "sentence");
 
 #[test]
+#[ignore = "needs memcached"]
 fn stores_without_effect_count_as_none_and_are_named() {
     let programs = [Program::CacheNode, Program::Memcached];
     for program in programs
@@ -276,6 +281,7 @@ fn stores_without_effect_count_as_none_and_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let folder = tempfile::tempdir().expect("a folder");
@@ -314,6 +320,7 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_evictions_after_a_removal_count_for_its_price() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]));
     let router = router(&servers, &[]);

@@ -27,21 +27,25 @@ fn explore(name: &str, ops: &str) {
 }
 
 #[test]
+#[ignore = "needs rustc"]
 fn the_model_of_coordination_is_as_expected() {
     explore("coordination", "2");
 }
 
 #[test]
+#[ignore = "needs rustc"]
 fn the_model_of_writes_is_as_expected() {
     explore("writes", "3");
 }
 
 #[test]
+#[ignore = "needs rustc"]
 fn the_model_of_marker_copies_is_as_expected() {
     explore("marker_copies", "3");
 }
 
 #[test]
+#[ignore = "needs rustc"]
 fn the_model_of_late_stores_is_as_expected() {
     explore("late_stores", "3");
 }

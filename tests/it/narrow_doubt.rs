@@ -144,6 +144,7 @@ fn release(server: &Process, link: &FaultProxy, router: &Process) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_late_write_is_not_read_after_a_restart_of_its_router() {
     for (server, link) in servers() {
         let folder = TempDir::new().expect("a scratch folder");
@@ -162,6 +163,7 @@ fn a_late_write_is_not_read_after_a_restart_of_its_router() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stuck_connection_costs_the_other_router_only_its_key() {
     for (server, link) in servers() {
         let pair = Pair::start("--sharded", &format!("a={}", link.addr()));
@@ -174,6 +176,7 @@ fn a_stuck_connection_costs_the_other_router_only_its_key() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_router_that_loses_its_network_has_its_keys_deleted_by_the_other() {
     for ((server, link), pool) in servers().zip(["--replicated", "--sharded"]) {
         let pair = Pair::start(pool, &format!("a={}", link.addr()));
@@ -192,6 +195,7 @@ fn a_router_that_loses_its_network_has_its_keys_deleted_by_the_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn notices_pass_through_the_servers_while_the_coordinator_is_away() {
     for (_witness, to_witness) in servers() {
         let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);

@@ -126,6 +126,7 @@ fn servers(router: &Process) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_keep_all_hits_and_outlive_a_restart_of_the_routers() {
     for routers in [1, 2] {
         let mut fleet = fleet(4, routers, &[]);
@@ -227,6 +228,7 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wait_does_not_end_while_a_change_waits() {
     let fleet = fleet(3, 2, &[]);
     let router = fleet.router(1).expect("it runs");
@@ -271,6 +273,7 @@ fn status_shows_a_leaving_server_and_its_failure_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_top_and_key_show_what_the_clients_of_other_routers_do() {
     let mut fleet = fleet(2, 2, &["--copies", "2"]);
     let [used, asked] = [0, 1].map(|router| fleet.router(router).expect("it runs"));

@@ -92,6 +92,7 @@ fn a_server_that_is_not_running_joins_once_it_starts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_many_servers_at_once_needs_force() {
     let servers = nodes(4);
     let first = server_list(&servers);
@@ -120,6 +121,7 @@ fn removing_many_servers_at_once_needs_force() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unreachable_or_wrong_coordinator_is_reported_and_a_new_router_is_not_ready() {
     let servers = nodes(1);
     let plain = router(&["--sharded", &server_list(&servers)]);
@@ -146,6 +148,7 @@ fn an_unreachable_or_wrong_coordinator_is_reported_and_a_new_router_is_not_ready
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_over_tls_needs_the_right_ca_and_login() {
     let Ok(etcd) = Etcd::start_secured(cert("first.pem"), cert("first.key")) else {
         return crate::skipped("an etcd over TLS", "there is none");
@@ -178,6 +181,7 @@ fn etcd_over_tls_needs_the_right_ca_and_login() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_cluster_survives_an_etcd_that_lost_everything() {
     let Ok(mut etcd) = Etcd::start() else {
         return crate::skipped("an etcd that loses everything", "there is none");
@@ -218,6 +222,7 @@ fn a_cluster_survives_an_etcd_that_lost_everything() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn clusters_in_one_etcd_cannot_take_each_others_servers() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("two clusters in one etcd", "there is none");

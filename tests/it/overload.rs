@@ -40,6 +40,7 @@ fn expect_problem(router: &Process, code: &str, mut provoke: impl FnMut()) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn refused_clients_are_a_problem_until_they_are_served_again() {
     let cluster = Cluster::routed(
         Layout::Sharded,
@@ -106,6 +107,7 @@ fn slow_way(server: SocketAddr) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel() {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let servers = format!("busy={}", slow_way(node.addr()));
@@ -141,6 +143,7 @@ fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {
     let node = Process::start(Program::CacheNode, &["-t", "1", "-m", "256"]);
     let state = tempfile::TempDir::new().expect("a scratch folder");

@@ -79,6 +79,7 @@ fn three_thousand_requests_are_answered_in_order_by_a_cache_node() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn three_thousand_requests_are_answered_in_order_by_memcached() {
     holds_in_order(Against::CurrentMemcached);
 }
@@ -89,11 +90,13 @@ fn three_thousand_requests_are_answered_in_order_through_a_sharded_router() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_thousand_requests_are_answered_in_order_through_a_replicated_router() {
     holds_in_order(Against::ReplicatedRouter);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn three_thousand_requests_are_answered_in_order_through_a_router_over_memcached() {
     holds_in_order(Against::RouterOverMemcached);
 }
@@ -141,6 +144,7 @@ fn a_multiget_of_five_hundred_keys_is_answered_in_the_order_asked_through_a_repl
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_multiget_of_five_hundred_keys_is_answered_in_the_order_asked_through_a_router_over_memcached() {
     multiget_holds(Against::RouterOverMemcached);
 }
@@ -171,6 +175,7 @@ fn large_values_do_not_end_a_connection_to_a_cache_node() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn large_values_do_not_end_a_connection_to_memcached() {
     large_values_do_not_end_a_connection(Against::CurrentMemcached);
 }

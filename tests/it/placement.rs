@@ -52,6 +52,7 @@ fn listed_keys_show_a_wrong_hash_whatever_key_is_named() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn without_key_lists_few_keys_do_not_exclude_chance() {
     if crate::lacks("memcached") {
         return;

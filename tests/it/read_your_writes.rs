@@ -182,6 +182,7 @@ const FORGETFUL: [&str; 5] = [
 ];
 
 #[test]
+#[ignore = "needs memcached"]
 fn every_route_answers_a_pipeline_like_one_memcached() {
     let args = ["-m", "64", "-t", "1", "--ttl-jitter", "0"];
     let nodes: Vec<Process> = (0..4)

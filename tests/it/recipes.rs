@@ -10,6 +10,7 @@ use crate::manual::root;
 const SKIPPED: i32 = 77;
 
 #[test]
+#[ignore = "needs namespaces"]
 fn each_block_of_the_manual_does_what_its_page_says_or_is_marked_as_untested() {
     if crate::lacks("python3") {
         return;

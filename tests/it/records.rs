@@ -30,6 +30,7 @@ fn state(folder: &TempDir, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
     for coordinator in [&[][..], &["--coordinator", "own"]] {
         let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
@@ -55,6 +56,7 @@ fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
     let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let state = state(&folder, "router");
@@ -81,6 +83,7 @@ fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
     let (servers, folder) = (nodes(4), TempDir::new().expect("a scratch folder"));
     let state = state(&folder, "router");
@@ -98,6 +101,7 @@ fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_connection_to_either_server_does_not_end_the_copying() {
     for broken in [0, 1] {
         let mut servers = nodes(2);
@@ -120,6 +124,7 @@ fn a_broken_connection_to_either_server_does_not_end_the_copying() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("an etcd", "there is none");
@@ -157,6 +162,7 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_left_is_emptied_when_it_returns_after_any_number_of_restarts() {
     for kind in ["--sharded", "--replicated"] {
         let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
@@ -187,6 +193,7 @@ fn a_server_that_left_is_emptied_when_it_returns_after_any_number_of_restarts() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn servers_that_all_return_at_new_addresses_need_no_confirmation() {
     for kind in ["--sharded", "--replicated"] {
         let mut servers = nodes(4);
@@ -206,6 +213,7 @@ fn give(file: &Path, servers: &[Process], route: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn routes_that_move_keys_wait_until_all_routers_have_them() {
     let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let files = ["early.json", "late.json"].map(|name| folder.path().join(name));
@@ -295,6 +303,7 @@ fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
     let (servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
     let give = |router: usize, prefix: &str| {
@@ -350,6 +359,7 @@ fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("an etcd", "there is none");

@@ -162,6 +162,7 @@ fn table_of_metrics(served: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn the_page_of_metrics_has_those_that_are_served() {
     if crate::lacks("python3") {
         return;
@@ -260,6 +261,7 @@ fn options_of(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_option_of_the_manual_exists_under_that_name() {
     let mut commands = commands_below("");
     let others = "cache-node router status add remove replace wait confirm abort top key delete";

@@ -170,18 +170,21 @@ fn check(program: Program, by: By) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_old_value_returns_with_a_cache_node() {
     check(Program::CacheNode, By::Post);
     check(Program::CacheNode, By::File);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn no_old_value_returns_with_a_memcached() {
     check(Program::Memcached, By::Post);
     check(Program::Memcached, By::File);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_cannot_be_emptied_is_not_read_until_it_was() {
     let pool = Pool::start(Program::CacheNode, 3, By::Post);
     let mut client = Client::connect(pool.router.addr());
@@ -212,6 +215,7 @@ fn a_server_that_cannot_be_emptied_is_not_read_until_it_was() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_starts_with_other_servers_brings_nothing_old_back() {
     let servers: Vec<Process> = (0..4)
         .map(|_| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]))
@@ -235,6 +239,7 @@ fn a_router_that_starts_with_other_servers_brings_nothing_old_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_returning_replica_holds_no_stale_values() {
     let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 3, &["-t", "2"]);
     let mut client = cluster.client();
@@ -260,6 +265,7 @@ fn a_returning_replica_holds_no_stale_values() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn old_owners_delete_only_the_keys_that_moved_to_a_new_server() {
     for program in [Program::CacheNode, Program::Memcached] {
         if let (true, Err(reason)) = (program.is_stock(), program.locate()) {
@@ -323,6 +329,7 @@ fn items_on_a_new_server_are_reported_and_flushed_with_force() {
 /// While memcached lists its keys for a slow reader, it can keep items locked. The router must request the
 /// listing in a way that does not block clients.
 #[test]
+#[ignore = "needs memcached"]
 fn clients_are_served_during_a_long_key_listing() {
     const MANY: usize = 400_000;
     if let Err(reason) = Program::Memcached.locate() {

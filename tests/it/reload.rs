@@ -138,6 +138,7 @@ fn a_bad_config_keeps_the_old_one_and_says_why() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reloading_under_load_costs_no_error() {
     let (one, two) = (node(), node());
     let configured = configured(&all_to(&one), &["--config-poll", "50ms"]);

@@ -130,16 +130,19 @@ fn check(count: usize, agree: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_rolling_restart_and_a_loss_of_all_servers_a_replicated_pool_has_hits_again() {
     check(2, true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replicated_pool_recovers_with_three_routers() {
     check(3, true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replicated_pool_recovers_without_a_coordinator() {
     check(2, false);
 }

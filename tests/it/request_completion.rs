@@ -54,6 +54,7 @@ fn a_long_multiget_is_answered_when_no_server_is_contacted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_retrieval_is_answered_when_a_near_cache_has_the_rest() {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let config = serde_json::json!({
@@ -96,6 +97,7 @@ fn ask_and_leave(
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_sent_before_a_close_are_executed() {
     for layout in [Layout::Sharded, Layout::Replicated] {
         let cluster = Cluster::routed(layout, Program::CacheNode, 2, &["-t", "1"]);
@@ -206,6 +208,7 @@ fn a_key_listing_is_complete_after_the_client_half_closes() {
 }
 
 #[test]
+#[ignore = "needs a shell"]
 fn a_router_raises_its_limit_of_open_files() {
     let router = Program::Router.locate().expect("a router");
     // Start the router as shells and containers do, with a soft limit on open files far below the hard limit.

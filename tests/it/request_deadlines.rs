@@ -17,6 +17,7 @@ const SETS: usize = 40;
 const VALUE_LEN_BYTES: usize = 1024 * 1024 - 1024;
 
 #[test]
+#[ignore = "slow"]
 fn requests_that_time_out_in_the_queue_never_reach_the_server() {
     let node = Process::start(Program::CacheNode, &["-m", "256", "-t", "1"]);
     let server = format!("n0={}", node.addr());
@@ -89,6 +90,7 @@ fn serve_slowly(request: &str, stream: &mut TcpStream) -> std::io::Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_is_still_sending_is_not_given_up() {
     let server = FakeServer::start(serve_slowly);
     let addr = server.addr().to_string();

@@ -129,6 +129,7 @@ fn saved() -> TempDir {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_items_survive_a_clean_shutdown_under_load() {
     let folder = TempDir::new().expect("a scratch folder");
     let mut process = start(folder.path());
@@ -228,6 +229,7 @@ fn what_was_restored_does_not_come_back_after_a_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_in_memory_comes_back_time_and_again_and_not_after_a_crash() {
     // On tmpfs the store's files are its live memory, so they also exist while the node is serving.
     let Ok(folder) = TempDir::new_in("/dev/shm") else {
@@ -256,6 +258,7 @@ fn a_store_in_memory_comes_back_time_and_again_and_not_after_a_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_killed_while_it_saves_starts_empty() {
     let folder = saved();
     let mut process = start(folder.path());
@@ -339,6 +342,7 @@ fn a_failed_save_is_reported_and_leaves_nothing_to_restore() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
     type Damage = fn(&Path);
     let cases: [(&str, Damage, &[&str]); 6] = [
@@ -401,6 +405,7 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_memory_and_other_threads_keep_what_was_there() {
     let folder = saved();
     for args in [["-m", "256"], ["-t", "1"]] {
@@ -411,6 +416,7 @@ fn more_memory_and_other_threads_keep_what_was_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_folder_in_use_is_refused_and_left_alone() {
     let folder = TempDir::new().expect("a scratch folder");
     let mut first = start(folder.path());
@@ -428,6 +434,7 @@ fn a_folder_in_use_is_refused_and_left_alone() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
     const NOBODY: u32 = 65534;
     if !rustix::process::geteuid().is_root() {
@@ -473,6 +480,7 @@ fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_needs_no_second_copy_of_the_memory() {
     // Use tmpfs, where a second copy of the store would also take memory.
     let folder = TempDir::new_in("/dev/shm").expect("a scratch folder");

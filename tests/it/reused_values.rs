@@ -28,6 +28,7 @@ fn render(chart: &Path, settings: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_values_of_each_release_render_the_same_objects_as_the_defaults() {
     if !has_helm() {
         return;
@@ -50,6 +51,7 @@ fn the_values_of_each_release_render_the_same_objects_as_the_defaults() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_default_does_not_replace_false_zero_or_a_removed_replica_count() {
     if !has_helm() {
         return;

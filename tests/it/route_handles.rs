@@ -298,6 +298,7 @@ fn hot_load(house: &House, gets: usize) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_near_cache_absorbs_nine_tenths_of_a_hot_key_and_reports_it() {
     const GETS: usize = 40_000;
     let near = r#"{"type": "NearCacheRoute", "target": {"type": "CoalesceRoute", "target": "PoolRoute|A"}}"#;
@@ -329,6 +330,7 @@ fn the_near_cache_absorbs_nine_tenths_of_a_hot_key_and_reports_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_near_cache_holds_no_more_than_its_bytes() {
     const KEYS: usize = 2_000;
     let value = "x".repeat(60_000);

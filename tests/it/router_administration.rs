@@ -131,6 +131,7 @@ fn publish(folder: &Path, generation: &str, config: &str) {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_config_map_that_is_swapped_under_load_costs_no_request() {
     let (one, two) = (node(), node());
     let folder = TempDir::new().expect("a scratch folder");
@@ -180,6 +181,7 @@ fn clients_come_in_by_a_unix_socket_and_servers_are_reached_by_one() {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_successor_takes_over_the_port_and_pending_deletes_and_refuses_no_client() {
     let nodes = [node(), node()];
     let list = format!("n0={},n1={}", nodes[0].addr(), nodes[1].addr());

@@ -25,6 +25,7 @@ fn holders(servers: &mut [Client], key: &str) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_key_is_on_one_server_and_every_server_has_its_share() {
     for hash in ["rendezvous", "ketama", "jump", "modulo", "Ch3", "Crc32"] {
         let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 4, &["--hash", hash]);

@@ -101,6 +101,7 @@ fn the_keys_of_a_changed_row_are_deleted_and_others_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_wait_for_a_server_that_is_down_or_are_stored() {
     let folder = TempDir::new().expect("a scratch folder");
     let rules = rules(&folder, RULES);

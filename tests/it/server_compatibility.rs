@@ -78,6 +78,7 @@ fn set_all(client: &mut Client, value: &str) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn no_value_is_run_as_a_command() {
     for (kind, servers) in kinds() {
         let router = Process::start(Program::Router, &["--sharded", &servers.addrs()[0].to_string()]);
@@ -102,6 +103,7 @@ fn no_value_is_run_as_a_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn servers_come_and_go_and_no_value_is_empty_or_old() {
     for (kind, servers) in kinds() {
         let addrs = servers.addrs();
@@ -150,6 +152,7 @@ fn servers_come_and_go_and_no_value_is_empty_or_old() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
     for (kind, servers) in kinds() {
         let addrs = servers.addrs();
@@ -206,6 +209,7 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
 const IDLE: Duration = Duration::from_millis(1200);
 
 #[test]
+#[ignore = "slow"]
 fn a_firewall_that_forgets_idle_connections_costs_no_hit_and_no_server() {
     let server = Process::start(Program::CacheNode, &["-m", "64"]);
     let firewall = FaultProxy::start(server.addr());

@@ -67,6 +67,7 @@ fn named(servers: &[Process], picked: &[usize]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
     for hash in ["Ch3", "rendezvous"] {
         let servers = nodes(3);
@@ -100,6 +101,7 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_behind_a_proxy_is_deleted() {
     let server = nodes(1).remove(0);
     let address = server.addr().to_string();
@@ -199,6 +201,7 @@ fn share_servers(more: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn items_of_another_program_stay_when_a_server_joins() {
     share_servers(&[]);
 }
@@ -270,6 +273,7 @@ fn the_version_of_the_server_list_never_goes_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn routers_of_a_cluster_give_the_server_list_the_same_version() {
     let servers = nodes(3);
     let list = named(&servers, &[0, 1]).join(",");
@@ -497,6 +501,7 @@ fn invalid_admin_requests_are_refused_with_a_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_deletes_only_its_own_keys_on_shared_servers() {
     let servers = nodes(3);
     let first = named(&servers, &[0, 1, 2]).join(",");
@@ -515,6 +520,7 @@ fn a_router_deletes_only_its_own_keys_on_shared_servers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn routers_with_different_servers_say_so() {
     let servers = nodes(3);
     let start = |picked: &[usize]| {

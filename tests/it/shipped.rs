@@ -253,6 +253,7 @@ fn line_after<'t>(text: &'t str, start: &str) -> &'t str {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn each_program_starts_without_options() {
     on_each_kernel(|[host]| {
         let mut node = host.program(Program::CacheNode, "cache-node");
@@ -273,6 +274,7 @@ fn each_program_starts_without_options() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn loadtest_without_options_starts_its_cluster() {
     on_each_kernel(|[host]| {
         let mut loadtest = host.program(Program::Loadtest, "loadtest");
@@ -292,6 +294,7 @@ fn loadtest_without_options_starts_its_cluster() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn every_spelling_of_all_addresses_works() {
     let spellings = [
         "*",
@@ -324,6 +327,7 @@ fn every_spelling_of_all_addresses_works() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn the_command_of_the_image_serves() {
     let dockerfile = shipped("docker/Dockerfile");
     let words = |start| serde_json::from_str::<Vec<String>>(line_after(&dockerfile, start)).expect("a list");
@@ -341,6 +345,7 @@ fn unit(name: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn the_command_lines_of_the_units_serve() {
     on_each_kernel(|[host]| {
         host.write("etc/hearth/router.json", &shipped("package/router.json"));
@@ -388,6 +393,7 @@ fn kubernetes_api(host: &Host) -> (Running<'_>, String) {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn the_arguments_of_the_chart_serve() {
     let mut helm = Command::new("helm");
     helm.args(["template", "hearth", "--set", "coordinator.pod=true"])

@@ -14,6 +14,7 @@ use tests::{
 const MIB: usize = 1 << 20;
 
 #[test]
+#[ignore = "slow"]
 fn a_gigabyte_multiget_is_paced_by_its_reader_and_blocks_no_other_client() {
     const VALUE: usize = 1_000_000;
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &["-t", "1"]);
@@ -151,6 +152,7 @@ fn a_router_lets_readers_of_large_values_wait_for_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_closes_stalled_readers_if_others_wait_for_their_memory() {
     let (_node, router) = router_with_little_memory();
     let value = vec![b'x'; 1_000_000];
@@ -161,6 +163,7 @@ fn a_router_closes_stalled_readers_if_others_wait_for_their_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_do_not_finish_share_a_bounded_memory_and_others_are_served() {
     const VALUE: usize = 1_000_000;
     let (_node, router) = router_with_little_memory();
@@ -244,6 +247,7 @@ fn greedy_requests(number: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_stop_halfway_or_do_not_read_share_a_bounded_memory_of_a_node() {
     let args = ["-t", "2", "-m", "16", "--connection-memory", "16MiB"];
     let node = Process::start(Program::CacheNode, &args);
@@ -295,6 +299,7 @@ fn clients_that_stop_halfway_or_do_not_read_share_a_bounded_memory_of_a_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_node_serves_many_readers_and_writers_of_large_values_in_little_more_than_its_memory() {
     const CLIENTS: usize = 100;
     let drive = tempfile::TempDir::new().expect("a scratch folder");

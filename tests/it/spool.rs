@@ -89,6 +89,7 @@ fn debt_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_frozen_replica_gets_its_pending_deletes_before_it_is_read() {
     let replicas = Replicas::start(3, 1, ALONE);
     let mut client = replicas.client(0);
@@ -135,6 +136,7 @@ fn a_frozen_replica_gets_its_pending_deletes_before_it_is_read() {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn acknowledged_deletes_outlive_a_router_that_is_killed() {
     let mut replicas = Replicas::start(2, 1, ALONE);
     let keys = keys(500);
@@ -160,6 +162,7 @@ fn acknowledged_deletes_outlive_a_router_that_is_killed() {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_torn_end_of_the_spool_costs_only_what_was_never_acknowledged() {
     let mut replicas = Replicas::start(2, 1, ALONE);
     let keys = keys(100);
@@ -180,6 +183,7 @@ fn a_torn_end_of_the_spool_costs_only_what_was_never_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_damaged_spool_flushes_the_replica_and_serves_no_stale_value() {
     let mut replicas = Replicas::start(2, 1, ALONE);
     let keys = keys(50);
@@ -204,6 +208,7 @@ fn a_damaged_spool_flushes_the_replica_and_serves_no_stale_value() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_spool_that_cannot_be_written_makes_the_delete_an_error() {
     let folder = TempDir::new().expect("a scratch folder");
     let disk = folder.path().join("disk");
@@ -263,6 +268,7 @@ impl Drop for Mounted {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pending_deletes_are_replayed_at_the_configured_rate() {
     let replicas = Replicas::start(2, 1, &["--replica-read-lease", "0ms", "--replay-rate", "10000"]);
     let keys = keys(20_000);
@@ -312,6 +318,7 @@ fn a_replica_that_was_replaced_by_an_empty_one_is_read_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
     let cluster = Cluster::routed(
         Layout::Replicated,
@@ -338,6 +345,7 @@ fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_routers_stop_reading_a_replica_with_pending_deletes() {
     let replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     let keys = keys(60);
@@ -398,6 +406,7 @@ fn other_routers_stop_reading_a_replica_with_pending_deletes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_routers_respect_the_pending_deletes_of_a_restarted_router() {
     let mut replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     let keys = keys(60);

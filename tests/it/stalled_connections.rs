@@ -153,6 +153,7 @@ fn check(pool: &str, program: Program) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_write_that_arrives_late_over_a_closed_connection_is_never_read() {
     for program in [Program::CacheNode, Program::Memcached] {
         for pool in ["--sharded", "--replicated"] {

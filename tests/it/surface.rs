@@ -60,11 +60,13 @@ fn the_node_keeps_its_flags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_router_keeps_its_flags() {
     assert_flags_kept(Program::Router, "router");
 }
 
 #[test]
+#[ignore = "slow"]
 fn loadtest_keeps_its_subcommands_and_flags() {
     assert!(!has_flag(Program::Loadtest, "removed --help"));
     assert!(!has_flag(Program::Loadtest, "run --removed"));

@@ -22,6 +22,7 @@ const UNITS: [(&str, &str, Program); 2] = [
 ];
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_units() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
     // All units start the single `hearth` binary. Replace its install path with the test build.

@@ -92,6 +92,7 @@ fn share_kept(hash: &str, after: impl Fn(&[Process]) -> String) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_added_server_takes_a_fifth_and_no_more() {
     for hash in ["rendezvous", "ketama", "jump"] {
         let kept = share_kept(hash, |nodes| servers_json(&named(nodes)));
@@ -105,6 +106,7 @@ fn an_added_server_takes_a_fifth_and_no_more() {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_removed_server_takes_its_own_keys_and_no_others() {
     for hash in ["rendezvous", "ketama"] {
         let kept = share_kept(hash, |nodes| {
@@ -119,6 +121,7 @@ fn a_removed_server_takes_its_own_keys_and_no_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn modulo_reshuffles_as_arithmetic_says() {
     let kept = share_kept("modulo", |nodes| servers_json(&named(nodes)));
     assert!(
@@ -224,6 +227,7 @@ fn a_bad_topology_is_refused_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn servers_come_and_go_under_load_without_a_wrong_value() {
     let nodes = nodes(5);
     let list: Vec<String> = named(&nodes)

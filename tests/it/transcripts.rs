@@ -106,11 +106,13 @@ macro_rules! transcripts {
             }
 
             #[test]
+            #[ignore = "needs memcached"]
             fn holds_on_debians_memcached() {
                 replay(stringify!($file), Against::DebianMemcached);
             }
 
             #[test]
+            #[ignore = "needs memcached"]
             fn holds_on_the_current_memcached() {
                 replay(stringify!($file), Against::CurrentMemcached);
             }
@@ -126,11 +128,13 @@ macro_rules! transcripts {
             }
 
             #[test]
+            #[ignore = "needs memcached"]
             fn holds_through_a_router_over_memcached() {
                 replay(stringify!($file), Against::RouterOverMemcached);
             }
 
             #[test]
+            #[ignore = "needs memcached"]
             fn holds_through_a_replicated_router_over_memcached() {
                 replay(stringify!($file), Against::ReplicatedRouterOverMemcached);
             }
@@ -169,6 +173,7 @@ fn every_transcript_is_replayed() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_wrong_reply_fails_a_transcript() {
     let Ok(cluster) = stock_memcached().map(|program| Cluster::single(program, &[])) else {
         return crate::skipped("the transcripts' own check", "no memcached on PATH");

@@ -90,6 +90,7 @@ fn replace_both(fleet: &Fleet) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn keys_in_use_move_and_the_change_ends_by_itself() {
     if crate::lacks("memcached") {
         return;
@@ -98,6 +99,7 @@ fn keys_in_use_move_and_the_change_ends_by_itself() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn keys_in_use_also_move_in_a_pool_with_copies() {
     if crate::lacks("memcached") {
         return;
@@ -106,6 +108,7 @@ fn keys_in_use_also_move_in_a_pool_with_copies() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn the_dry_run_warns_before_a_server_is_emptied() {
     if crate::lacks("memcached") {
         return;
@@ -123,6 +126,7 @@ fn the_dry_run_warns_before_a_server_is_emptied() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn the_cure_for_a_refill_without_a_key_list_is_not_to_wait() {
     if crate::lacks("memcached") {
         return;

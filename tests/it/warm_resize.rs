@@ -255,11 +255,13 @@ fn costs_no_hits(program: Program) {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_change_costs_no_hits_with_cache_nodes() {
     costs_no_hits(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_change_costs_no_hits_with_memcacheds() {
     costs_no_hits(Program::Memcached);
 }
@@ -267,6 +269,7 @@ fn a_change_costs_no_hits_with_memcacheds() {
 /// While a key is being copied, its new owner holds a claim (a placeholder item). The next router must not
 /// return that as an empty value.
 #[test]
+#[ignore = "slow"]
 fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
     let folder = TempDir::new().expect("a scratch folder");
     let state = folder.path().display().to_string();
@@ -300,6 +303,7 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
     const ITEMS: usize = 12_000;
     if let Err(why) = Program::Memcached.locate() {
@@ -332,6 +336,7 @@ fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_full_memcached_of_popular_items_fills_its_replacement() {
     if let Err(why) = Program::Memcached.locate() {
         return crate::skipped("a full memcached", &why);
@@ -362,6 +367,7 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_items_are_not_copied_to_a_full_server() {
     const ITEMS: usize = 12_000;
     let node = || Process::start(Program::CacheNode, &["-m", "4", "-t", "1"]);

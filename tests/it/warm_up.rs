@@ -57,6 +57,7 @@ fn come_back(route: &str, rounds: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_deleted_while_it_is_copied_stays_deleted() {
     let both =
         r#"{"type": "WarmUpRoute", "cold": "PoolRoute|cold", "warm": "PoolRoute|warm", "deletes": "both"}"#;

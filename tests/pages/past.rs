@@ -43,6 +43,7 @@ fn router(servers: &str, state: &TempDir) -> Process {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_address_of_a_span_shows_its_figures_its_reason_and_its_events() {
     let drop_at = (unix_seconds() - 20 * 3600) / 300 * 300;
     let (server, state) = (Process::start(Program::CacheNode, &["-t", "1"]), state(drop_at));
@@ -70,6 +71,7 @@ fn the_address_of_a_span_shows_its_figures_its_reason_and_its_events() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_headline_names_a_hit_rate_far_below_the_usual_one() {
     let (server, state) = (
         Process::start(Program::CacheNode, &["-t", "1"]),
@@ -106,6 +108,7 @@ fn the_headline_names_a_hit_rate_far_below_the_usual_one() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn a_long_list_of_servers_is_folded_and_begins_with_the_one_that_is_down() {
     let mut servers =
         Vec::from_iter((0..12).map(|_| Process::start(Program::CacheNode, &["-t", "1", "-m", "8"])));

@@ -83,6 +83,7 @@ fn wait_for_event(admin: SocketAddr, text: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     let mut servers: Vec<Process> = (0..3)
         .map(|_| Process::start(Program::CacheNode, &["-t", "1"]))
@@ -196,6 +197,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_page_of_a_cluster_fits_a_phone() {
     let server = Process::start(Program::CacheNode, &["-t", "1"]);
     let list = format!(
@@ -223,6 +225,7 @@ fn the_page_of_a_cluster_fits_a_phone() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_tables_of_keys_do_not_contradict_their_headings() {
     let server = Process::start(Program::CacheNode, &["-t", "1"]);
     let router = Process::start(
@@ -254,6 +257,7 @@ fn the_tables_of_keys_do_not_contradict_their_headings() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_page_shows_what_more_or_less_memory_would_change_for_a_pool() {
     let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1", "-m", "64"]));
     let router = Process::start(Program::Router, &["--sharded", &server_list(&servers)]);

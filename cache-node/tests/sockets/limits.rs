@@ -192,6 +192,7 @@ fn a_graceful_shutdown_is_obeyed_only_when_allowed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn privileges_are_dropped_once_the_sockets_are_bound() {
     if !rustix::process::geteuid().is_root() {
         eprintln!("skipped: only root has privileges to drop");

@@ -40,6 +40,7 @@ document.body.dataset.found = JSON.stringify(found);
 "##;
 
 #[test]
+#[ignore = "needs chromium"]
 fn a_user_can_switch_lines_off_and_read_values_and_marks() {
     let script = format!("{}{STEPS}", include_str!("../examples/page.js"));
     let page = Page {

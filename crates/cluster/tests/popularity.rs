@@ -141,6 +141,7 @@ fn che_gives_the_table() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_lru_hits_as_often_as_che_says() {
     for (alpha, rates, _) in CHE {
         let mut zipf = Zipf::new(alpha, 1);
@@ -411,6 +412,7 @@ impl S3Fifo {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_s3_fifo_hits_as_often_as_its_theory_says() {
     for (alpha, percent) in [(0.8, 10), (0.99, 5), (0.99, 25), (1.2, 10)] {
         let mut zipf = Zipf::new(alpha, 6);

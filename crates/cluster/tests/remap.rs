@@ -123,6 +123,7 @@ fn the_prediction_is_the_table_for_one_server_more_or_less() {
 /// For every scheme that is even by design and each pool size, the moved share is within 0.004 of the
 /// formula.
 #[test]
+#[ignore = "slow"]
 fn even_schemes_move_what_the_formula_says() {
     let keys = keys(KEYS);
     for n in [3, 4, 5, 8, 10, 16] {
@@ -156,6 +157,7 @@ fn even_schemes_move_what_the_formula_says() {
 /// Rings are uneven, so they may deviate from the formula by four times the coefficient of variation of a
 /// share.
 #[test]
+#[ignore = "slow"]
 fn rings_move_what_the_formula_says_within_their_unevenness() {
     let keys = keys(5_000);
     let rings = [

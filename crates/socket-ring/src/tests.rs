@@ -13,6 +13,7 @@ fn ring() -> Option<Ring> {
 }
 
 #[test]
+#[ignore = "needs io_uring, which containers forbid"]
 fn each_socket_gets_its_own_result_and_none_waits() {
     let Some(mut ring) = ring() else { return };
     let [(talks, mut talker), (silent, _other), (ended, gone)] =
@@ -43,6 +44,7 @@ fn each_socket_gets_its_own_result_and_none_waits() {
 }
 
 #[test]
+#[ignore = "needs io_uring, which containers forbid"]
 fn transfers_beyond_the_limit_are_not_tried() {
     let Some(mut ring) = ring() else { return };
     let (socket, mut peer) = UnixStream::pair().unwrap();

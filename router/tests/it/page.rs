@@ -37,6 +37,7 @@ fn rendered(url: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_page_shows_servers_shares_and_health() {
     let nodes = Nodes::start(3);
     // Add an unreachable server whose name would become HTML markup if the page did not escape it.
@@ -79,6 +80,7 @@ fn the_page_shows_servers_shares_and_health() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn the_page_shows_what_is_known_of_the_database() {
     let nodes = Nodes::start(1);
     let folder = tempfile::tempdir().expect("a folder");

@@ -134,6 +134,7 @@ fn a_command_line_of_mcrouters_is_understood() {
 }
 
 #[test]
+#[ignore = "needs a shell"]
 fn clients_come_in_by_a_socket_that_was_open_before_the_program_began() {
     // Pass the socket once as systemd does, and once by descriptor number.
     let systemds = r#"exec 3<&0; LISTEN_PID=$$ LISTEN_FDS=1 exec "$0" "$@""#;

@@ -337,6 +337,7 @@ fn a_replicated_pool_reads_on_when_a_replica_dies() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn stock_memcached_serves_behind_the_router() {
     let (Some(one), Some(two)) = (Memcached::start(), Memcached::start()) else {
         eprintln!("skipped: no memcached on PATH");

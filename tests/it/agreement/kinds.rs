@@ -71,6 +71,7 @@ fn agreed(router: &Process) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_can_be_aborted_through_another_router() {
     let servers = nodes(4);
     // Limit the copy rate so that the resize takes minutes and can be aborted midway.

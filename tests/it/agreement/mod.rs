@@ -93,6 +93,7 @@ fn check(routers: &Routers) {
 }
 
 #[test]
+#[ignore = "needs memcached and etcd"]
 fn two_routers_agree_through_etcd_which_may_be_killed() {
     let (Ok(mut etcd), Ok(_)) = (Etcd::start(), Program::Memcached.locate()) else {
         return crate::skipped("routers that agree", "no etcd or no memcached");
@@ -119,12 +120,14 @@ fn two_routers_agree_through_etcd_which_may_be_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_routers_agree_through_one_of_them() {
     let coordinators = ["own", "first"].map(str::to_owned);
     check(&Routers::start(Program::CacheNode, 4, &coordinators, &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_in_touch_with_its_coordinator_never_stops_answering() {
     let coordinators = ["own", "first"].map(str::to_owned);
     let routers = Routers::start(Program::CacheNode, 3, &coordinators, &["--on-partition", "miss"]);

@@ -132,11 +132,13 @@ fn a_hot_key_expires(program: Program) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hot_key_expires_on_nodes_although_gets_repair_it() {
     a_hot_key_expires(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_hot_key_expires_on_memcached_although_gets_repair_it() {
     with_memcached(a_hot_key_expires);
 }

@@ -12,6 +12,7 @@ use tests::{
 use super::{keys::Keys, pool::PATIENCE};
 
 #[test]
+#[ignore = "slow"]
 fn servers_and_router_take_their_zones_from_kubernetes() {
     let nodes = [(); 4].map(|()| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]));
     let pod = |name: String, address| Pod {

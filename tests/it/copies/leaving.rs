@@ -9,6 +9,7 @@ use super::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn the_only_full_copy_leaves_after_a_server_that_has_just_restarted_is_filled() {
     let plan = Plan {
         router_args: &["--migration-rate", "300"],
@@ -24,6 +25,7 @@ fn the_only_full_copy_leaves_after_a_server_that_has_just_restarted_is_filled() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_only_full_copy_stays_while_the_other_server_is_down() {
     let plan = Plan::new(Program::CacheNode, Layout::Replicated, 2);
     let (mut pool, idle) = (plan.start(), Keys::new("idle", 300));

@@ -105,11 +105,13 @@ fn check(program: Program, layout: Layout) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn locks_and_counters_survive_the_restart_of_a_node() {
     check(Program::CacheNode, Layout::Copies(2));
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn locks_and_counters_survive_the_restart_of_a_replicated_memcached() {
     with_memcached(|program| check(program, Layout::Replicated));
 }

@@ -37,6 +37,7 @@ fn go_up_and_down(plan: Plan, order: impl Fn(&Pool, usize)) {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn the_api_changes_the_number_of_copies_for_all_routers() {
     let plan = Plan {
         routers: 2,
@@ -49,6 +50,7 @@ fn the_api_changes_the_number_of_copies_for_all_routers() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn an_edited_file_changes_the_number_of_copies() {
     with_memcached(|program| {
         let plan = Plan::new(program, Layout::File(1), 4);

@@ -25,6 +25,7 @@ fn check_servers(program: Program) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn one_server_passes_the_check_and_two_unrelated_ones_do_not() {
     check_servers(Program::CacheNode);
     with_memcached(check_servers);
@@ -49,11 +50,13 @@ fn check_changes(program: Program) {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn clients_cannot_tell_that_a_node_is_replaced() {
     check_changes(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn clients_cannot_tell_that_a_memcached_is_replaced() {
     with_memcached(check_changes);
 }

@@ -15,6 +15,7 @@ use super::{
 };
 
 #[test]
+#[ignore = "needs memcached"]
 fn the_threads_of_two_routers_lose_no_increment_and_repeat_none() {
     const CLIENTS: usize = 16;
     const INCREMENTS: usize = 100;
@@ -43,6 +44,7 @@ fn the_threads_of_two_routers_lose_no_increment_and_repeat_none() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn memcached_1_6_12_keeps_no_turn_and_no_claim_after_a_write() {
     with_memcached(|_| {
         let servers = [(); 2].map(|()| OldMemcached::start(Release::NoConditionalDelete));

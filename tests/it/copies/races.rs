@@ -127,11 +127,13 @@ fn check(program: Program) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn raced_commands_have_one_order_on_nodes() {
     check(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn raced_commands_have_one_order_on_memcached() {
     with_memcached(check);
 }

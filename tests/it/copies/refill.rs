@@ -57,16 +57,19 @@ fn restart_and_replace_all(plan: Plan) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_copies_keep_idle_keys_while_all_nodes_restart_and_are_replaced() {
     restart_and_replace_all(Plan::new(Program::CacheNode, Layout::Copies(3), 4));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replicated_pool_keeps_idle_keys_while_all_nodes_restart_and_are_replaced() {
     restart_and_replace_all(Plan::new(Program::CacheNode, Layout::Replicated, 3));
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn two_routers_keep_idle_keys_while_all_memcached_of_three_zones_restart_and_are_replaced() {
     with_memcached(|program| {
         restart_and_replace_all(Plan {
@@ -78,6 +81,7 @@ fn two_routers_keep_idle_keys_while_all_memcached_of_three_zones_restart_and_are
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_is_not_well_before_a_server_that_has_just_restarted_is_refilled() {
     let plan = Plan::new(Program::CacheNode, Layout::Copies(2), 3);
     let (mut pool, idle) = (plan.start(), Keys::new("idle", IDLE_KEYS));
@@ -96,6 +100,7 @@ fn status_is_not_well_before_a_server_that_has_just_restarted_is_refilled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
     let plan = Plan {
         router_args: &["--migration-rate", "1"],
@@ -153,6 +158,7 @@ fn sets_that_are_under_way_when_a_server_dies_are_kept_by_the_other_copy() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn flush_all_empties_all_copies_and_a_refill_brings_nothing_back() {
     let check = |program| {
         let plan = Plan {

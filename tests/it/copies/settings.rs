@@ -102,6 +102,7 @@ fn after_a_cas_through_all_sync_route_no_server_keeps_the_old_value() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_server_that_cannot_take_copies_does_not_count_as_full() {
     with_memcached(|memcached| {
         let restricted = Process::start(memcached, &["-C"]);

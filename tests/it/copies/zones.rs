@@ -157,11 +157,13 @@ fn check_reads(program: Program) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gets_leave_their_zone_only_if_its_nodes_miss_or_are_frozen() {
     check_reads(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn gets_leave_their_zone_only_if_its_memcached_miss_or_are_frozen() {
     with_memcached(check_reads);
 }
@@ -213,11 +215,13 @@ fn lose_a_zone(program: Program) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_succeed_without_a_zone_and_its_nodes_catch_up() {
     lose_a_zone(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn writes_succeed_without_a_zone_and_its_memcached_catch_up() {
     with_memcached(lose_a_zone);
 }

@@ -30,6 +30,7 @@ fn member() -> Result<Database, String> {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_member_outside_its_cluster_is_reported_and_then_left() {
     let (first, second) = match (member(), member()) {
         (Ok(first), Ok(second)) => (first, second),

@@ -151,6 +151,7 @@ fn check_binary_log(start: impl Fn(&[&str]) -> Result<Database, String>, source:
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn routers_follow_mariadb_through_a_switchover_and_a_restore() {
     check_binary_log(
         |args| Database::start_with(Kind::MariaDb, &[args, &["--log-slave-updates"]].concat()),
@@ -160,6 +161,7 @@ fn routers_follow_mariadb_through_a_switchover_and_a_restore() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn routers_follow_mysql_through_a_switchover_and_a_restore() {
     check_binary_log(
         |args| Database::start_mysql(&[args, &["--gtid-mode=ON", "--enforce-gtid-consistency=ON"]].concat()),
@@ -169,6 +171,7 @@ fn routers_follow_mysql_through_a_switchover_and_a_restore() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn routers_follow_postgresql_through_a_switchover_and_a_restore() {
     let primary = match Database::start_postgres(18, &[]) {
         Ok(database) => database,
@@ -185,6 +188,7 @@ fn routers_follow_postgresql_through_a_switchover_and_a_restore() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn log_reading_resumes_by_gtid_after_a_mariadb_failover() {
     let started = ["--server-id=1", "--server-id=2", "--server-id=3"]
         .map(|id| Database::start_with(Kind::MariaDb, &[id]));
@@ -237,6 +241,7 @@ fn log_reading_resumes_by_gtid_after_a_mariadb_failover() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql() {
     let mut first = match Database::start(Kind::Postgres) {
         Ok(database) => database,
@@ -280,6 +285,7 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn the_router_confirms_no_synchronous_commit_and_its_slot_advances() {
     let Ok(database) = Database::start(Kind::Postgres) else {
         return crate::skipped("a synchronous commit", "no PostgreSQL");

@@ -193,6 +193,7 @@ fn check(database: &Database, flavor: Flavor) {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn no_change_of_mariadb_is_missed() {
     match Database::start(Kind::MariaDb) {
         Ok(database) => check(&database, Flavor::MariaDb),
@@ -201,6 +202,7 @@ fn no_change_of_mariadb_is_missed() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn no_change_of_mysql_is_missed() {
     match Database::start_mysql(&["--gtid-mode=ON", "--enforce-gtid-consistency=ON"]) {
         Ok(database) => check(&database, Flavor::MySql),

@@ -111,6 +111,7 @@ impl Shop {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn statements_delete_the_keys_of_the_tables_whose_rows_they_change() {
     let plain = [
         "swapped",
@@ -186,6 +187,7 @@ fn statements_delete_the_keys_of_the_tables_whose_rows_they_change() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn rules_that_miss_changes_are_reported_and_the_application_keeps_working() {
     let Some(mut shop) = Shop::open(&["users"]) else {
         return;
@@ -218,6 +220,7 @@ fn rules_that_miss_changes_are_reported_and_the_application_keeps_working() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_key_is_deleted_when_its_commit_is_visible() {
     let Some(mut shop) = Shop::open(&["users", "orders"]) else {
         return;
@@ -250,6 +253,7 @@ fn a_key_is_deleted_when_its_commit_is_visible() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn keys_are_misses_while_the_log_stands_still() {
     let Some(mut shop) = Shop::open(&["users"]) else {
         return;
@@ -270,6 +274,7 @@ fn keys_are_misses_while_the_log_stands_still() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
     let Some(shop) = Shop::open(&["users"]) else {
         return;
@@ -302,6 +307,7 @@ fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_slot_of_test_decoding_moves_to_pgoutput_without_a_gap() {
     let Some(mut shop) = Shop::open(&["users"]) else {
         return;
@@ -342,6 +348,7 @@ fn a_slot_of_test_decoding_moves_to_pgoutput_without_a_gap() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_get_after_a_position_skips_the_values_that_another_router_keeps() {
     let Some(mut shop) = Shop::open(&["users"]) else {
         return;
@@ -406,6 +413,7 @@ const TYPES: &[(&str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "needs a database"]
 fn a_key_contains_what_select_prints_for_every_type_and_encoding() {
     const SEED: u64 = 42;
     let Some(mut shop) = Shop::open(&[]) else { return };

@@ -5,6 +5,7 @@ use tests::{client::Client, database::Database};
 use super::{Shop, expect_hit, expect_status, rules};
 
 #[test]
+#[ignore = "needs a database"]
 fn a_publication_that_makes_updates_fail_is_reported_or_corrected() {
     let Some(mut shop) = Shop::on(Database::start_postgres(18, &[]), &[]) else {
         return;
@@ -43,6 +44,7 @@ fn a_publication_that_makes_updates_fail_is_reported_or_corrected() {
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_locked_table_is_published_when_it_can_be_and_its_keys_are_misses_until_then() {
     let started = Database::start_postgres(18, &["--autovacuum_naptime=1"]);
     let Some(mut shop) = Shop::on(started, &["locked", "free"]) else {
@@ -79,6 +81,7 @@ fn a_locked_table_is_published_when_it_can_be_and_its_keys_are_misses_until_then
 }
 
 #[test]
+#[ignore = "needs a database"]
 fn a_row_that_is_too_large_deletes_the_keys_of_its_table() {
     let Some(mut shop) = Shop::open(&["files", "other"]) else {
         return;

@@ -54,6 +54,7 @@ impl Drop for Daemon {
 }
 
 #[test]
+#[ignore = "needs collectd"]
 fn collectd_records_items_and_hits() {
     const COLLECTD: &str = "/usr/sbin/collectd";
     reads_both(COLLECTD, |address, folder| {
@@ -92,6 +93,7 @@ fn collectd_records_items_and_hits() {
 }
 
 #[test]
+#[ignore = "needs a monitoring agent"]
 fn munin_has_a_value_for_each_line_of_its_graphs() {
     const PLUGIN: &str = "/usr/share/munin/plugins/memcached_";
     reads_both(PLUGIN, |address, folder| {
@@ -120,6 +122,7 @@ fn munin_has_a_value_for_each_line_of_its_graphs() {
 }
 
 #[test]
+#[ignore = "needs a monitoring agent"]
 fn zabbix_reads_each_of_its_groups() {
     const AGENT: &str = "/usr/sbin/zabbix_agent2";
     reads_both(AGENT, |address, folder| {

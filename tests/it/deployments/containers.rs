@@ -128,6 +128,7 @@ fn a_memory_file_that_a_manifest_has_created_is_left_alone() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_router_says_what_to_do_with_the_volume_of_another_user() {
     if !rustix::process::getuid().is_root() {
         return crate::skipped("a volume of another user", "not root");
@@ -176,6 +177,7 @@ fn the_names_in_the_image_are_links_to_its_program() {
 }
 
 #[test]
+#[ignore = "needs a shell"]
 fn a_release_refuses_a_busybox_that_would_not_start_in_the_image() {
     let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/release");
     // The first needs shared libraries, and the second an interpreter.

@@ -41,6 +41,7 @@ fn amount<'r>(rendered: &'r str, start: &str) -> (u64, &'r str) {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn alerts_come_with_the_series_that_they_ask_for() {
     let Some(rendered) = render("monitoring.alerts=true,monitoring.podMonitor=true") else {
         return;
@@ -83,6 +84,7 @@ fn alerts_come_with_the_series_that_they_ask_for() {
 const MONITORING: &str = "monitoring.alerts=true,monitoring.podMonitor=true,monitoring.dashboards=true";
 
 #[test]
+#[ignore = "needs helm"]
 fn the_objects_for_prometheus_carry_the_labels_that_it_selects() {
     let Some(rendered) = render(&format!("{MONITORING},monitoring.labels.release=stack")) else {
         return;
@@ -97,6 +99,7 @@ fn the_objects_for_prometheus_carry_the_labels_that_it_selects() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn two_releases_share_no_series_and_no_dashboard() {
     let mut names = BTreeSet::new();
     for release in ["one", "two"] {
@@ -150,6 +153,7 @@ fn two_releases_share_no_series_and_no_dashboard() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn clients_of_a_router_may_hold_less_memory_than_its_pod_has() {
     for memory in ["512Mi", "2Gi"] {
         let Some(rendered) = render(&format!("router.memory={memory}")) else {
@@ -166,6 +170,7 @@ fn clients_of_a_router_may_hold_less_memory_than_its_pod_has() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_chart_is_the_same_each_time_it_is_rendered() {
     // Argo CD and Flux render the chart at every sync and apply any difference, so the output must be
     // deterministic.
@@ -178,6 +183,7 @@ fn the_chart_is_the_same_each_time_it_is_rendered() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn pods_listen_on_both_kinds_of_addresses() {
     let Some(rendered) = render("nodes.replicas=3") else {
         return;
@@ -193,6 +199,7 @@ fn pods_listen_on_both_kinds_of_addresses() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn clients_prefer_the_routers_of_their_zone_if_the_pool_has_copies() {
     for (settings, prefers) in [
         ("router.copies=1", false),
@@ -211,6 +218,7 @@ fn clients_prefer_the_routers_of_their_zone_if_the_pool_has_copies() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn an_unknown_value_is_refused_with_its_name() {
     for (setting, name) in [("nodes.replica=5", "replica"), ("routers.replicas=5", "routers")] {
         let mut helm = Command::new("helm");
@@ -225,6 +233,7 @@ fn an_unknown_value_is_refused_with_its_name() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_settings_of_a_pod_reach_it() {
     let settings = "nodes.podLabels.team=shop,nodes.podAnnotations.note=x,nodes.priorityClassName=high,nodes.replicas=null,\
                     nodes.extraEnv[0].name=RUST_LOG,nodes.extraVolumes[0].name=more,nodes.extraVolumeMounts[0].mountPath=/more,\
@@ -244,6 +253,7 @@ fn the_settings_of_a_pod_reach_it() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_network_policy_admits_the_prometheus_of_the_pod_monitor() {
     let Some(rendered) = render("monitoring.podMonitor=true") else {
         return;

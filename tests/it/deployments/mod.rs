@@ -29,6 +29,7 @@ fn works(client: &str) {
 macro_rules! works {
     ($($name:ident),+ $(,)?) => {
         $(#[test]
+        #[ignore = "needs the application"]
         fn $name() {
             works(stringify!($name));
         })+
@@ -40,6 +41,7 @@ works!(
 );
 
 #[test]
+#[ignore = "needs client libraries"]
 fn clients_that_ask_elasticache_for_its_servers_find_the_router_or_the_node() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &[]);
     check(

@@ -4,6 +4,7 @@
 use crate::dns::{Dns, has_servers, pods};
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_router_takes_the_address_that_thanos_has_in_its_configuration() {
     let (nodes, port) = pods(&["127.0.0.21", "127.0.0.22"]);
     let hosts = (1..=2).map(|number| format!("host-record=cache-{number}.svc.test,127.0.0.2{number}"));

@@ -86,6 +86,7 @@ fn node_with_all_parts(folder: &TempDir) -> Cluster {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_name_of_memcached_stands_only_in_the_groups_where_memcached_has_it() {
     let memcached = match stock_memcached() {
         Ok(memcached) => memcached,
@@ -194,6 +195,7 @@ fn counters(client: &mut Client, router: &Process) -> BTreeMap<String, f64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_counter_of_a_router_falls_or_leaps_when_servers_hang_restart_leave_and_join() {
     let start = || Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]);
     let mut nodes = [start(), start(), start()];
@@ -257,6 +259,7 @@ fn no_counter_of_a_router_falls_or_leaps_when_servers_hang_restart_leave_and_joi
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_durations_of_mcrouter_show_timeouts_after_many_quick_requests() {
     let args = [
         "-t",

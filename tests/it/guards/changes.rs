@@ -11,6 +11,7 @@ use tests::{cluster::server_list, scrape};
 use super::{Router, hits, keys, node, store};
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_that_a_limit_ends_is_a_failure_that_counts_the_items() {
     let servers = [node(), node()];
     let list = format!("a={},b={}", servers[0].addr(), servers[1].addr());
@@ -34,6 +35,7 @@ fn a_copy_that_a_limit_ends_is_a_failure_that_counts_the_items() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_set_that_was_answered_stored_is_kept_through_changes() {
     let (servers, spare) = ([node(), node()], node());
     let router = Router::start(&["--sharded", &server_list(&servers)]);

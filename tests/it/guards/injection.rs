@@ -139,6 +139,7 @@ fn no_request_runs_a_command_at_a_node() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn no_request_runs_a_command_at_memcached() {
     for program in [Program::Memcached, Program::CurrentMemcached] {
         if super::available(program) {

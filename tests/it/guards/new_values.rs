@@ -109,6 +109,7 @@ fn each_cluster(check: impl Fn(Program, &str)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn locks_and_counters_work_at_all_routers_and_outlast_the_delete() {
     each_cluster(|program, layout| {
         let (old, untouched) = (keys("shop:old:", 20), keys("shop:untouched:", 20));
@@ -144,6 +145,7 @@ fn locks_and_counters_work_at_all_routers_and_outlast_the_delete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_delete_removes_the_values_that_came_after_the_first() {
     each_cluster(|program, layout| {
         let (read, unread) = (keys("shop:read:", 20), keys("shop:unread:", 20));

@@ -24,6 +24,7 @@ fn each_release(check: impl Fn(Release) + Sync) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_delete_by_prefix_and_a_flush_of_own_keys_end() {
     each_release(|release| {
         let server = OldMemcached::start(release);
@@ -54,6 +55,7 @@ fn a_delete_by_prefix_and_a_flush_of_own_keys_end() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn an_empty_server_without_key_lists_is_replaced_without_a_wait() {
     each_release(|release| {
         let (old, new) = (OldMemcached::start_with(release, &["-X"]), node());
@@ -71,6 +73,7 @@ fn an_empty_server_without_key_lists_is_replaced_without_a_wait() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_gat_of_many_keys_is_answered() {
     each_release(|release| {
         let server = OldMemcached::start(release);
@@ -83,6 +86,7 @@ fn a_gat_of_many_keys_is_answered() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_stale_item_keeps_its_right_to_a_refill() {
     each_release(|release| {
         let (old, new) = (OldMemcached::start(release), node());

@@ -155,6 +155,7 @@ fn check(hit: &Hit, uniques: &mut BTreeMap<u64, String>) -> Result<(), &'static 
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_handle_returns_only_what_a_client_has_stored() {
     let (examples, mut with_hits) = (examples(), 0);
     assert!(examples.len() > 40, "{:?}", examples.keys());

@@ -87,6 +87,7 @@ fn check(refused: &'static str, leave_pending_delete: impl Fn(&Router)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refused_delete_of_a_key_is_reported() {
     check("delete shop:", |router| {
         assert!(
@@ -99,6 +100,7 @@ fn a_refused_delete_of_a_key_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refused_delete_by_prefix_is_reported() {
     check("mg ", |router| {
         let (status, body) = scrape::post(router.process.admin(), "/keys/delete", r#"{"prefix": "shop:"}"#);

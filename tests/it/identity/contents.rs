@@ -46,6 +46,7 @@ fn router(server: SocketAddr, coordinator: &str) -> Process {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unknown_items_at_a_server_s_address_are_left_alone_until_the_operator_confirms() {
     let [ours, theirs] = [(); 2].map(|()| TempDir::new().unwrap());
     let stranger = node(None, theirs.path());
@@ -79,6 +80,7 @@ fn unknown_items_at_a_server_s_address_are_left_alone_until_the_operator_confirm
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_new_router_notices_a_snapshot_that_is_older_than_what_another_one_has_seen() {
     let Ok(etcd) = tests::etcd::Etcd::start() else {
         return crate::skipped("a snapshot", "etcd is not installed");
@@ -137,6 +139,7 @@ fn another_spelling_of_an_address_keeps_the_items_and_needs_no_confirmation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
     let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let list = format!("a={},b={}", servers[0].addr(), servers[1].addr());

@@ -42,6 +42,7 @@ fn sets(server: &Process) -> u64 {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_name_is_looked_up_again_when_its_server_fails() {
     let ips = ["127.0.21.1", "127.0.21.2"];
     let (mut pods, port) = pods(&ips);
@@ -58,6 +59,7 @@ fn a_name_is_looked_up_again_when_its_server_fails() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn routers_leave_a_running_machine_together_and_take_its_items_along() {
     let ips = ["127.0.22.1", "127.0.22.2"];
     let (pods, port) = pods(&ips);
@@ -92,6 +94,7 @@ fn routers_leave_a_running_machine_together_and_take_its_items_along() {
 }
 
 #[test]
+#[ignore = "needs memcached and dnsmasq"]
 fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
     if let Err(why) = Program::Memcached.locate() {
         return crate::skipped("a name that returns", &why);
@@ -123,6 +126,7 @@ fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn another_application_s_server_is_neither_read_nor_emptied() {
     let ips = ["127.0.23.1", "127.0.23.2"];
     let (pods, port) = pods(&ips);
@@ -151,6 +155,7 @@ fn another_application_s_server_is_neither_read_nor_emptied() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_new_address_takes_the_place_of_one_that_is_gone_also_for_a_router_without_traffic() {
     let ips = ["127.0.24.1", "127.0.24.2", "127.0.24.3"];
     let (mut pods, port) = pods(&ips);
@@ -193,6 +198,7 @@ fn has_key(ip: &str, port: u16) -> bool {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_name_of_two_servers_stands_for_one_of_them_at_all_routers() {
     let ips = ["127.0.26.1", "127.0.26.2"];
     let Some(dns) = dns_for(&ips, 1) else { return };
@@ -222,6 +228,7 @@ fn a_name_of_two_servers_stands_for_one_of_them_at_all_routers() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_name_is_used_at_the_one_address_that_answers() {
     let ips = ["127.0.27.1", "127.0.27.2"];
     let (_pod, port) = pods(&ips[1..]);
@@ -232,6 +239,7 @@ fn a_name_is_used_at_the_one_address_that_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_address_of_a_server_is_refused() {
     for program in cache_programs() {
         let port = ports::unused().to_string();
@@ -270,6 +278,7 @@ fn a_second_address_of_a_server_is_refused() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_router_that_restarts_while_dns_is_down_keeps_its_discovered_servers() {
     let ips = ["127.0.29.1", "127.0.29.2", "127.0.29.3"];
     let (_pods, port) = pods(&ips);

@@ -28,6 +28,7 @@ pub(super) fn fleet(agreement: Agreement, servers: usize, server_args: &[&str], 
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn servers_keep_their_tls_when_the_list_changes() {
     let nodes = [(); 4].map(|()| router_tls::node(""));
     let entry = |number: usize| format!("n{number}={}:ascii:tls", nodes[number].addr());
@@ -79,6 +80,7 @@ fn a_server_that_no_file_lists_keeps_its_tls_over_a_restart() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_coordinator_from_a_backup_gets_the_newer_record_back() {
     if tests::etcd::Etcd::start().is_err() {
         return crate::skipped("a backup of etcd", "there is no etcd on PATH");
@@ -105,6 +107,7 @@ fn a_coordinator_from_a_backup_gets_the_newer_record_back() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn writes_by_the_list_of_a_backup_are_not_undone_when_the_newer_list_returns() {
     if tests::etcd::Etcd::start().is_err() {
         return crate::skipped("a backup of etcd", "there is no etcd on PATH");
@@ -131,6 +134,7 @@ fn writes_by_the_list_of_a_backup_are_not_undone_when_the_newer_list_returns() {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_router_that_missed_a_crash_and_a_restart_empties_no_server() {
     // Routers keep their notices on five servers, and so notice each restart of those.
     let all = Vec::from_iter(0..7);

@@ -41,6 +41,7 @@ fn the_first_requests_wait_for_the_start() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_router_starts_on_a_disk_that_takes_no_writes_and_says_so() {
     const SCRIPT: &str = r#"
         mount -t tmpfs -o size=256k tmpfs "$1"

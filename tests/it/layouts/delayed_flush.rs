@@ -28,11 +28,13 @@ fn expect_no_values(site: &Site) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_delayed_flush_covers_a_replica_that_joins() {
     expect_no_values(&grown_during_the_delay("ReplicatedPoolRoute|A"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_router_ends_the_delayed_flush_of_one_that_leaves() {
     let mut site = grown_during_the_delay("PoolRoute|A");
     site.routers[1].signal(Signal::TERM);

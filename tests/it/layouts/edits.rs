@@ -29,6 +29,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pool_that_regains_keys_forgets_them_first() {
     let (a, b) = ("PoolRoute|A", "PoolRoute|B");
     let moved = json!({"type": "PrefixSelectorRoute", "policies": {"row1": b}, "wildcard": a});

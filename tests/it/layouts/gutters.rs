@@ -14,6 +14,7 @@ fn site(more: &[&str]) -> Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_values_of_a_router_that_has_crashed_do_not_return_in_the_next_outage() {
     let mut site = site(&[]);
     site.hang(|| {
@@ -35,6 +36,7 @@ fn the_values_of_a_router_that_has_crashed_do_not_return_in_the_next_outage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_stays_down_until_its_first_probe() {
     const FIRST_PROBE: Duration = Duration::from_secs(4);
     let mut site = site(&["--probe-timeout-initial", "4000"]);

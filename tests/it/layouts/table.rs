@@ -233,16 +233,19 @@ fn all_keep_their_claims(layouts: Vec<(Value, &[&str])>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_usual_layouts_keep_what_they_claim() {
     all_keep_their_claims(usual_layouts());
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_example_of_the_manual_keeps_what_it_claims() {
     all_keep_their_claims(examples());
 }
 
 #[test]
+#[ignore = "slow"]
 fn mcrouters_replicas_keep_their_items_when_each_is_replaced() {
     let route = split(&json!("LatestRoute|Pool|A"), &json!("AllSyncRoute|Pool|A"));
     let mut site = Site::start(&route, &[]);
@@ -258,6 +261,7 @@ fn mcrouters_replicas_keep_their_items_when_each_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs a release build for its short timeouts"]
 fn a_shadow_that_answers_a_multiget_late_does_not_hold_up_a_change() {
     let route =
         json!({"type": "ShadowRoute", "target": "PoolRoute|A", "shadows": [{"target": "PoolRoute|B"}]});

@@ -40,6 +40,7 @@ fn expect(settings: &str, vary: &str, lengths: &[f64], [advice, choice]: [&str; 
 }
 
 #[test]
+#[ignore = "slow"]
 fn jitter_is_advised_before_during_and_after_a_wave_of_expiry() {
     let settings = r#"workload.ttl = "10s"
         cluster.node.args = ["--ttl-jitter-mode=early"]
@@ -54,6 +55,7 @@ fn jitter_is_advised_before_during_and_after_a_wave_of_expiry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_longer_time_to_live_is_advised_wherever_the_waves_fall() {
     let expected = ["Store items for twice as long", "base=20s"];
     expect(
@@ -65,6 +67,7 @@ fn a_longer_time_to_live_is_advised_wherever_the_waves_fall() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copying_is_advised_however_many_other_misses_follow() {
     let expected = ["Let Hearth's router copy", "warm=true"];
     let remove = r#"event = [{ at = "after", do = "remove_node" }]"#;

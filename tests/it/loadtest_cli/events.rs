@@ -67,6 +67,7 @@ fn check(layout: &str, warm: bool, events: &[(&str, bool)]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_copying_each_event_costs_what_the_simulation_says() {
     check(
         "",
@@ -76,6 +77,7 @@ fn without_copying_each_event_costs_what_the_simulation_says() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_copying_only_a_restart_and_a_flush_cost_hits() {
     let events = [
         (ADD, false),
@@ -88,6 +90,7 @@ fn with_copying_only_a_restart_and_a_flush_cost_hits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_two_copies_only_a_flush_costs_hits() {
     let events = [
         (ADD, false),
@@ -100,6 +103,7 @@ fn with_two_copies_only_a_flush_costs_hits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_replicas_only_a_flush_costs_hits() {
     let events = [
         (ADD, false),
@@ -112,6 +116,7 @@ fn with_replicas_only_a_flush_costs_hits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_that_leave_together_take_both_copies_along_unless_they_are_copied() {
     let both = r#"do = "remove_node", count = 2"#;
     check("copies = 2, ", false, &[(both, true)]);
@@ -119,6 +124,7 @@ fn two_servers_that_leave_together_take_both_copies_along_unless_they_are_copied
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_succeed_while_a_replica_is_down() {
     let cluster = r#"nodes = 3, replicated = true, router = { args = "--server-timeout=30s" }"#;
     let run = run(

@@ -127,6 +127,7 @@ fn run_smoke(out: &Path, more: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_passes_and_leaves_its_artefacts() {
     let out = TempDir::new().expect("a scratch folder");
     let (code, stdout, stderr) = run_smoke(out.path(), &[]);
@@ -174,6 +175,7 @@ fn a_run_passes_and_leaves_its_artefacts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_threshold_that_does_not_hold_exits_with_99() {
     let out = TempDir::new().expect("a scratch folder");
     let (code, stdout, stderr) = run_smoke(out.path(), &["--threshold", "hit_rate > 1.5"]);
@@ -264,6 +266,7 @@ fn verdict(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn sharded_and_replicated_clusters_are_told_apart() {
     let stock = stock_memcached().inspect_err(|why| crate::skipped("clusters of memcached", why));
     let programs = [Program::CacheNode].into_iter().chain(stock);

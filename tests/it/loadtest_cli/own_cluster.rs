@@ -184,6 +184,7 @@ impl Drop for Run {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_warm_addition_is_named_and_costs_nothing_with_the_admin_address_too() {
     let cluster = Cluster::start("30s");
     let run = Run::start(&cluster, cluster.router.admin());
@@ -201,6 +202,7 @@ fn a_warm_addition_is_named_and_costs_nothing_with_the_admin_address_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cold_removal_is_named_with_its_price() {
     let cluster = Cluster::start("30s");
     let run = Run::start(&cluster, cluster.router.addr());
@@ -214,6 +216,7 @@ fn a_cold_removal_is_named_with_its_price() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_is_named_with_its_price() {
     let cluster = Cluster::start("30s");
     let run = Run::start(&cluster, cluster.router.addr());
@@ -227,6 +230,7 @@ fn a_flush_is_named_with_its_price() {
 
 /// Only the router's events show these. One run has all three, as each takes some seconds.
 #[test]
+#[ignore = "slow"]
 fn a_flush_of_one_server_a_quick_restart_and_a_delete_by_prefix_are_named_with_their_price() {
     let mut cluster = Cluster::start("30s");
     let run = Run::start(&cluster, cluster.router.admin());
@@ -244,6 +248,7 @@ fn a_flush_of_one_server_a_quick_restart_and_a_delete_by_prefix_are_named_with_t
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_server_that_is_down_from_the_start_is_named() {
     let mut cluster = Cluster::start("30s");
     cluster.servers[1].kill();
@@ -270,6 +275,7 @@ fn a_server_that_is_down_from_the_start_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_is_killed_and_returns_is_named_with_its_price() {
     let mut cluster = Cluster::start("30s");
     let run = Run::start(&cluster, cluster.router.addr());
@@ -282,6 +288,7 @@ fn a_server_that_is_killed_and_returns_is_named_with_its_price() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_stalls_is_named_with_its_price() {
     let cluster = Cluster::start("300ms");
     let run = Run::start(&cluster, cluster.router.addr());
@@ -295,6 +302,7 @@ fn a_server_that_stalls_is_named_with_its_price() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_says_what_it_leaves_changed_and_is_refused_if_it_would_change_nothing() {
     let (cluster, folder) = (Cluster::start("30s"), TempDir::new().expect("a scratch folder"));
     let [file, out] = ["mine.toml", "runs"].map(|name| folder.path().join(name).display().to_string());

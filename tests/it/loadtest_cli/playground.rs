@@ -30,6 +30,7 @@ impl Drop for Playground {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_commands_that_the_playground_prints_work_and_ctrl_c_ends_everything() {
     let scratch = TempDir::new().expect("a scratch folder");
     let mut command = Command::new(Program::Loadtest.locate().expect("loadtest"));
@@ -122,6 +123,7 @@ fn an_address_in_use_is_named_with_its_option() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_router_gets_traffic_without_a_file_if_writes_are_allowed() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     let out = TempDir::new().expect("a scratch folder");

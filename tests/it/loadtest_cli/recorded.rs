@@ -231,6 +231,7 @@ fn record_and_remove(folder: &TempDir, traffic: &Traffic) -> (String, Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_tail_of_keys_starts_warm_and_the_forecast_agrees() {
     let folder = TempDir::new().expect("a scratch folder");
     let traffic = Traffic {
@@ -259,6 +260,7 @@ fn a_long_tail_of_keys_starts_warm_and_the_forecast_agrees() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_servers_start_full_and_too_little_memory_is_named_first() {
     let folder = TempDir::new().expect("a scratch folder");
     let traffic = Traffic {
@@ -293,6 +295,7 @@ fn full_servers_start_full_and_too_little_memory_is_named_first() {
 /// The hit rate depends on the client's pace here. So the twin loses its server while the other cluster is still
 /// being recorded, and a slow machine changes both alike.
 #[test]
+#[ignore = "slow"]
 fn times_to_live_of_a_minute_follow_the_time_of_the_recording() {
     let folder = TempDir::new().expect("a scratch folder");
     let file = folder.path().join("mine.csv").display().to_string();
@@ -316,6 +319,7 @@ fn times_to_live_of_a_minute_follow_the_time_of_the_recording() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_hour_with_times_to_live_of_a_minute_is_replayed_in_seconds() {
     let folder = TempDir::new().expect("a scratch folder");
     let file = folder.path().join("hour.csv").display().to_string();

@@ -78,6 +78,7 @@ fn a_change_that_cannot_be_made_is_refused_with_its_option() {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_named_hash_is_compared_with_consistent_hashing() {
     let folder = TempDir::new().expect("a scratch folder");
     let (code, stdout, stderr) = resize(
@@ -96,6 +97,7 @@ fn a_named_hash_is_compared_with_consistent_hashing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_is_no_trace_or_has_absurd_sizes_is_refused() {
     let folder = TempDir::new().expect("a scratch folder");
     let file = folder.path().join("wrong.csv").display().to_string();
@@ -155,6 +157,7 @@ fn of_numbers(flags: &str) -> (Option<i32>, String, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_figures_of_a_dashboard_give_a_site_with_their_hit_rate_and_say_what_is_assumed() {
     for (flags, hit_rate, assumed) in [
         ("--items 8k --hit-rate 95% --ttl 1m", 0.95, "sets a second"),

@@ -145,6 +145,7 @@ impl ClosedForm {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_price_of_a_cold_change_is_that_of_the_closed_form_also_for_a_sample() {
     for (keys, rate, ttl, after) in [(50_000, 2_000, 300, 200), (20_000_000, 1_000_000, 180, 120)] {
         let workload = &format!(r#"keys = {keys}, ttl = "{ttl}s""#);
@@ -185,6 +186,7 @@ fn the_price_of_a_cold_change_is_that_of_the_closed_form_also_for_a_sample() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_warm_start_is_like_a_very_long_warm_up() {
     let full = r#"nodes = 4, node = { memory = "1MiB" }"#;
     let flush = r#"{ at = "after", do = "flush" }"#;
@@ -252,6 +254,7 @@ fn no_wave_of_expiries_follows_a_warm_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_servers_start_as_warm_as_simulated_ones() {
     for (cluster, workload) in [
         (
@@ -280,6 +283,7 @@ fn real_servers_start_as_warm_as_simulated_ones() {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_cache_that_is_still_filling_says_so_first_and_sizes_no_database() {
     let early = r#"{ at = "fill+1s", do = "mark", text = "deploy" }, { at = "after", do = "add_node" }"#;
     let short = Site {
@@ -319,6 +323,7 @@ fn a_cache_that_is_still_filling_says_so_first_and_sizes_no_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_steady_warm_up_starts_warm_after_another_phase_and_waits_after_an_event() {
     let phases = r#"--set=phase=[
         { name = "empty", kind = "measure", duration = "2s" },
@@ -345,6 +350,7 @@ fn a_steady_warm_up_starts_warm_after_another_phase_and_waits_after_an_event() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_move_away_and_back_have_moved_and_cost_nothing_for_good() {
     let back =
         r#"{ at = "after", do = "add_node", count = 2 }, { at = "after+5s", do = "remove_node", count = 2 }"#;

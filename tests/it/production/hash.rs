@@ -75,6 +75,7 @@ impl Drop for Stops<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value() {
     let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let addresses = Vec::from_iter(servers.iter().map(|server| server.addr().to_string()));

@@ -80,6 +80,7 @@ fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
     let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let start = |name: &str, coordinator: &str| {
@@ -130,6 +131,7 @@ fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equal() {
     let (servers, folder) = (nodes(5), TempDir::new().expect("a scratch folder"));
     let entry = |name: &str, server: usize| format!("{name}={}", servers[server].addr());

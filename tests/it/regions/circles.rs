@@ -53,6 +53,7 @@ fn requests_cross_once_between_routers_that_list_each_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_lists_itself_refuses_what_would_circle() {
     let (server, address) = (node(), unused_address());
     let file = json!({

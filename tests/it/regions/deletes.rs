@@ -92,6 +92,7 @@ fn delete(router: &Process, keys: &[String]) {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn with_the_manuals_file_every_kind_of_delete_crosses_once_and_nothing_else_does() {
     if crate::lacks("python3") {
         return;
@@ -138,6 +139,7 @@ fn with_the_manuals_file_every_kind_of_delete_crosses_once_and_nothing_else_does
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn deletes_outlast_a_broken_link_a_stop_and_a_kill_and_any_router_takes_them() {
     if crate::lacks("python3") {
         return;
@@ -174,6 +176,7 @@ fn deletes_outlast_a_broken_link_a_stop_and_a_kill_and_any_router_takes_them() {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn a_full_queue_keeps_what_it_has_and_reports_the_rest() {
     if crate::lacks("python3") {
         return;
@@ -202,6 +205,7 @@ fn a_full_queue_keeps_what_it_has_and_reports_the_rest() {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn a_delete_that_the_other_region_refuses_is_sent_again() {
     if crate::lacks("python3") {
         return;
@@ -229,6 +233,7 @@ fn a_delete_that_the_other_region_refuses_is_sent_again() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_server_that_is_not_hearths_router_gets_the_prefix_in_the_key_and_a_long_key_is_reported() {
     if crate::lacks("memcached") || crate::lacks("python3") {
         return;
@@ -247,6 +252,7 @@ fn a_server_that_is_not_hearths_router_gets_the_prefix_in_the_key_and_a_long_key
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn each_of_three_regions_gets_a_delete_once_even_if_a_router_lists_itself() {
     if crate::lacks("python3") {
         return;
@@ -286,6 +292,7 @@ fn each_of_three_regions_gets_a_delete_once_even_if_a_router_lists_itself() {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn with_the_manuals_file_for_purges_a_marker_arrives_and_the_own_region_answers() {
     if crate::lacks("python3") {
         return;

@@ -473,6 +473,7 @@ fn play(seed: u64) {
 }
 
 #[test]
+#[ignore = "needs memcached and etcd"]
 fn no_stale_value_is_read_under_random_faults() {
     if crate::lacks("memcached") || crate::lacks("etcd") {
         return;

@@ -100,6 +100,7 @@ fn expect_whole_lists(name: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_name_has_the_address_that_getent_finds() {
     const ZONE: Zone = &[
         ("shop_cache", &[2]),
@@ -148,6 +149,7 @@ fn a_name_has_the_address_that_getent_finds() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_list_of_servers_is_whole_although_the_name_server_cuts_answers() {
     if !is_inside("", "nameserver 127.0.0.1\nnameserver 127.0.0.2") {
         return;
@@ -162,6 +164,7 @@ fn a_list_of_servers_is_whole_although_the_name_server_cuts_answers() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn the_coordinator_is_reached_while_name_servers_are_down() {
     // Nothing listens at the first address.
     const ZONE: Zone = &[("etcd.test", &[9, 1])];
@@ -204,6 +207,7 @@ fn with_a_slow_name(test: impl FnOnce(u16, u16)) {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
     with_a_slow_name(|old, new| {
         let router = router(&format!("a=old:{old}"));
@@ -213,6 +217,7 @@ fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn wait_covers_an_edit_whose_look_up_is_slow() {
     with_a_slow_name(|old, new| {
         let folder = TempDir::new().expect("a scratch folder");

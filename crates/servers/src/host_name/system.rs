@@ -75,6 +75,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
+    #[ignore = "needs getent"]
     fn getent_finds_what_the_library_finds() {
         let (of_getent, of_library) = (ask_getent("localhost").unwrap(), ask_system("localhost").unwrap());
         assert!(!of_getent.is_empty() && of_getent.iter().all(|it| of_library.contains(it)));
