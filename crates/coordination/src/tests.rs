@@ -412,6 +412,7 @@ fn free_address() -> SocketAddr {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
     let folder = tempfile::tempdir().unwrap();
     let (client, peer) = (free_address(), free_address());

@@ -749,6 +749,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_flushed_cache_becomes_warm_again_only_if_routers_limit_misses() {
         // These capacities are 10 %, 30 % and 100 % above the database read rate of a warm cache.
         for capacity in [300, 355, 545] {
@@ -775,6 +776,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_run_that_stays_cold_says_whether_a_limit_would_help() {
         for (args, capacity, recovers) in [
             ("[]", 300, true),

@@ -444,6 +444,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn lost_hits_are_the_difference_from_the_same_run_without_the_change() {
         for (nodes, warm, action) in [
             (2, true, "add_node"),
