@@ -34,6 +34,7 @@ fn throttle(world: &World) {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_that_answers_after_most_of_the_timeout_loses_no_hit() {
     for (delay_ms, pause_ms) in [(500, 2000), (800, 2000), (300, 1), (600, 1)] {
         in_cluster(cluster(1, 1), async move |world| {
@@ -66,6 +67,7 @@ fn a_server_that_answers_after_most_of_the_timeout_loses_no_hit() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn gets_that_arrive_while_the_router_is_paused_hit() {
     let misses = |rule, cluster: Cluster, pause| {
         in_cluster_without(rule, cluster, async move |world| {
@@ -88,6 +90,7 @@ fn gets_that_arrive_while_the_router_is_paused_hit() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_reply_that_takes_several_timeouts_to_arrive_is_delivered() {
     for copies in [1, 2] {
         in_cluster(cluster(1, copies), async |world| {
@@ -107,6 +110,7 @@ fn a_reply_that_takes_several_timeouts_to_arrive_is_delivered() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_client_that_asks_for_too_much_leaves_the_others_their_hits() {
     in_cluster(cluster(1, 1), async |world| {
         let mut talk = store_pages(&world, 30, 2000).await;
@@ -131,6 +135,7 @@ fn a_client_that_asks_for_too_much_leaves_the_others_their_hits() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send() {
     in_cluster(cluster(1, 1), async |world| {
         store_pages(&world, 90, 2000).await;
@@ -161,6 +166,7 @@ fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send()
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_change_over_a_slow_link_copies_every_item_and_leaves_the_clients_their_hits() {
     for gets_a_second in [0, 3] {
         in_cluster(cluster(1, 1), async move |world| {

@@ -69,6 +69,7 @@ fn round_trips(cluster: Cluster, prefix: &'static str) -> String {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn requests_take_the_round_trips_that_the_manual_names() {
     let with_rules = |cluster| Cluster {
         extra: Extra::Rows,
@@ -90,6 +91,7 @@ fn requests_take_the_round_trips_that_the_manual_names() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn writes_are_quick_again_within_three_seconds_when_a_copy_is_dead_or_slow() {
     let delays = [30, 150, 600].map(|millis| Link::Slow(Duration::from_millis(millis)));
     for (routers, link) in [1, 2].into_iter().flat_map(|routers| {
@@ -118,6 +120,7 @@ fn writes_are_quick_again_within_three_seconds_when_a_copy_is_dead_or_slow() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_copy_that_comes_and_goes_stops_delaying_writes() {
     for away in [Link::Holds, Link::Refuses] {
         in_cluster(cluster(2, 2), async move |world| {
@@ -138,6 +141,7 @@ fn a_copy_that_comes_and_goes_stops_delaying_writes() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_slow_copy_is_read_again_as_soon_as_another_one_fails() {
     in_cluster(cluster(1, 2), async |world| {
         let mut talk = Talk::with(&world, 0).await;
@@ -156,6 +160,7 @@ fn a_slow_copy_is_read_again_as_soon_as_another_one_fails() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn no_copy_is_set_aside_while_several_are_slow() {
     in_cluster(cluster(1, 3), async |world| {
         let mut talk = Talk::with(&world, 0).await;
@@ -169,6 +174,7 @@ fn no_copy_is_set_aside_while_several_are_slow() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn busy_counters_survive_the_death_of_any_server() {
     for dying in 0..3 {
         in_cluster(cluster(2, 2), async move |world| {
@@ -200,6 +206,7 @@ fn busy_counters_survive_the_death_of_any_server() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn routers_that_reach_their_coordinator_take_deletes_while_all_servers_are_down() {
     in_cluster(cluster(2, 1), async |world| {
         (0..3).for_each(|server| set_links(&world, server, Link::Refuses));

@@ -107,6 +107,7 @@ fn layouts() -> [Cluster; 4] {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_refused_edit_leaves_no_old_value_and_a_refused_refill_or_add_leaves_its_item() {
     for cluster in layouts() {
         for (verb, value, left) in [("set", "new", 0), ("set", "old", 60), ("add", "new", 60)] {
@@ -127,6 +128,7 @@ fn a_refused_edit_leaves_no_old_value_and_a_refused_refill_or_add_leaves_its_ite
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn only_one_store_is_refused_and_the_next_one_is_not_cleaned_up() {
     in_cluster(cluster(1, 1), async |world| {
         fill(&world, "old").await;
@@ -141,6 +143,7 @@ fn only_one_store_is_refused_and_the_next_one_is_not_cleaned_up() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn no_store_is_refused_where_that_gains_no_hit() {
     in_cluster(cluster(1, 1), async |world| {
         let page = "x".repeat(20_000);
@@ -164,6 +167,7 @@ fn no_store_is_refused_where_that_gains_no_hit() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn old_values_go_although_the_overload_lasts_or_the_router_stops() {
     for stops in [false, true] {
         in_cluster(cluster(2, 1), async move |world| {
@@ -188,6 +192,7 @@ fn old_values_go_although_the_overload_lasts_or_the_router_stops() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn stores_whose_errors_no_client_sees_leave_no_old_value_and_close_no_server() {
     for (copies, hides_errors, option) in [(1, true, ""), (2, true, ""), (2, false, " noreply")] {
         let cluster = Cluster {
@@ -222,6 +227,7 @@ fn stores_whose_errors_no_client_sees_leave_no_old_value_and_close_no_server() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_stored_set_ends_the_pending_delete_of_its_key() {
     for copies in [1, 2] {
         in_cluster(cluster(1, copies), async |world| {
@@ -254,6 +260,7 @@ fn set_links_of_first_router(world: &World, link: Link) {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_write_whose_client_has_given_up_does_not_undo_a_later_delete() {
     for (cluster, is_router_paused) in layouts()
         .into_iter()
@@ -299,6 +306,7 @@ fn a_write_whose_client_has_given_up_does_not_undo_a_later_delete() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn with_copies_a_client_that_gives_up_on_a_lock_leaves_it_to_its_holder() {
     in_cluster(cluster(1, 2), async |world| {
         fill(&world, "holder").await;
@@ -318,6 +326,7 @@ fn with_copies_a_client_that_gives_up_on_a_lock_leaves_it_to_its_holder() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_client_that_closes_at_once_has_its_writes_carried_out_and_gets_its_replies() {
     for copies in [1, 2] {
         in_cluster(cluster(1, copies), async |world| {

@@ -111,6 +111,7 @@ fn panic_of(hold: Hold, without: Option<Step>) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_client_goes_on_after_each_hold() {
     assert_eq!(
         Hold::ALL.map(|hold| (hold, panic_of(hold, None))),
@@ -119,6 +120,7 @@ fn a_client_goes_on_after_each_hold() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_audit_notices_each_missing_release() {
     let is_noticed = |hold: &Hold| {
         let panic = panic_of(*hold, Some(Step::Release(*hold)));

@@ -26,6 +26,7 @@ fn needs(plan: &Plan, rule: Rule) -> bool {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_plan_of_each_rule_fails_without_it() {
     let unnoticed = side_by_side(RULES.into_iter(), |(rule, _)| {
         let plan = read(&file_of(rule));

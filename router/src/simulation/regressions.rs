@@ -92,6 +92,7 @@ const fn restart(router: usize) -> What {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_keeps_its_items_when_a_router_with_a_few_deletes_for_it_stops() {
     let away = What::Isolate(Process::Server(0), Link::Refuses);
     keeps_the_promises(
@@ -101,6 +102,7 @@ fn a_server_keeps_its_items_when_a_router_with_a_few_deletes_for_it_stops() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn late_deletes_of_a_single_routers_cleaning_spare_the_keys_that_came_back() {
     let late = What::Late(1, Request::Delete);
     let events = [
@@ -113,6 +115,7 @@ fn late_deletes_of_a_single_routers_cleaning_spare_the_keys_that_came_back() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_connection_that_breaks_within_the_stats_makes_no_server_a_proxy() {
     let cut = What::Cut(0, Process::Server(2), Direction::ToClient, 15);
     keeps_the_promises(
@@ -122,6 +125,7 @@ fn a_connection_that_breaks_within_the_stats_makes_no_server_a_proxy() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_items_of_routers_do_not_keep_a_new_server_waiting() {
     let cut = What::Links(1, Process::Coordinator, Link::Holds, Link::Open);
     for at_ms in [10, 20, 30] {
@@ -133,6 +137,7 @@ fn the_items_of_routers_do_not_keep_a_new_server_waiting() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_paused_router_does_not_keep_a_late_reply_in_its_near_cache() {
     let cluster = Cluster {
         extra: Extra::NearCache,
@@ -145,6 +150,7 @@ fn a_paused_router_does_not_keep_a_late_reply_in_its_near_cache() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_was_stopped_during_a_switch_of_routes_does_not_use_the_former_ones() {
     let switch = What::Routes(Edit::OtherKindOfPool);
     keeps_the_promises(
@@ -154,6 +160,7 @@ fn a_router_that_was_stopped_during_a_switch_of_routes_does_not_use_the_former_o
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_with_old_values_is_not_read_in_the_moment_in_which_it_leaves() {
     let cluster = Cluster {
         extra: Extra::Ejection,
@@ -173,6 +180,7 @@ fn a_server_with_old_values_is_not_read_in_the_moment_in_which_it_leaves() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_has_restarted_notices_a_snapshot() {
     let cluster = Cluster {
         coordinator: Coordinator::Separate,
@@ -184,6 +192,7 @@ fn a_router_that_has_restarted_notices_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_is_replaced_during_a_switch_of_routes_holds_up_nothing() {
     for router in 0..2 {
         let replaced = What::Restart(Process::Router(router), End::Kill, Folder::Empty);
@@ -196,6 +205,7 @@ fn a_router_that_is_replaced_during_a_switch_of_routes_holds_up_nothing() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn an_invalidation_counts_also_if_no_copy_can_be_found() {
     let cluster = Cluster {
         copies: 2,
@@ -210,6 +220,7 @@ fn an_invalidation_counts_also_if_no_copy_can_be_found() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_memcached_that_restarts_soon_with_the_same_process_id_is_refilled() {
     let cluster = Cluster {
         copies: 2,
@@ -221,6 +232,7 @@ fn a_memcached_that_restarts_soon_with_the_same_process_id_is_refilled() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_starts_without_its_coordinator_learns_of_a_switch_of_routes_from_the_servers() {
     let events = [
         (0, 900, restart(1)),
@@ -231,6 +243,7 @@ fn a_router_that_starts_without_its_coordinator_learns_of_a_switch_of_routes_fro
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_reload_costs_no_hits_of_gets_that_go_on_to_another_copy() {
     let cluster = Cluster {
         copies: 2,
@@ -242,6 +255,7 @@ fn a_reload_costs_no_hits_of_gets_that_go_on_to_another_copy() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_keys_of_a_truncated_table_are_not_copied_back_from_a_server_that_is_cleaned_later() {
     let cluster = Cluster {
         copies: 2,
@@ -259,6 +273,7 @@ fn the_keys_of_a_truncated_table_are_not_copied_back_from_a_server_that_is_clean
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_starts_alone_and_without_its_coordinator_finds_out_that_its_records_are_old() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -273,6 +288,7 @@ fn a_router_that_starts_alone_and_without_its_coordinator_finds_out_that_its_rec
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_coordinator_that_reaches_nobody_does_not_take_the_other_routers_for_dead() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -285,6 +301,7 @@ fn a_coordinator_that_reaches_nobody_does_not_take_the_other_routers_for_dead() 
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_single_router_ends_its_deletes_before_it_fills_new_replicas() {
     let slow = Link::Slow(Duration::from_millis(300));
     let slow = What::Links(0, Process::Server(0), slow, Link::Open);
@@ -294,6 +311,7 @@ fn a_single_router_ends_its_deletes_before_it_fills_new_replicas() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn an_add_counts_when_a_change_is_taken_back_to_a_server_that_did_not_answer() {
     let events = [
         (0, 4000, What::Isolate(Process::Server(2), Link::Refuses)),
@@ -304,6 +322,7 @@ fn an_add_counts_when_a_change_is_taken_back_to_a_server_that_did_not_answer() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn an_item_is_copied_although_the_copy_from_another_server_claims_it_and_fails() {
     let cluster = Cluster {
         copies: 2,
@@ -319,6 +338,7 @@ fn an_item_is_copied_although_the_copy_from_another_server_claims_it_and_fails()
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_that_is_down_before_a_router_has_its_records_is_cleaned_when_it_returns() {
     let cluster = Cluster {
         coordinator: Coordinator::Separate,
@@ -339,6 +359,7 @@ fn a_server_that_is_down_before_a_router_has_its_records_is_cleaned_when_it_retu
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_change_waits_for_a_cleaning_that_a_broken_connection_has_interrupted() {
     let cut = What::Cut(0, Process::Server(2), Direction::ToClient, 200);
     let cluster = Cluster {
@@ -355,6 +376,7 @@ fn a_change_waits_for_a_cleaning_that_a_broken_connection_has_interrupted() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_without_records_that_gets_new_routes_holds_up_nothing() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -377,6 +399,7 @@ fn a_router_without_records_that_gets_new_routes_holds_up_nothing() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn changes_go_on_after_the_coordinator_has_returned_with_older_records() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -397,6 +420,7 @@ fn changes_go_on_after_the_coordinator_has_returned_with_older_records() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_coordinating_router_that_starts_empty_and_cut_off_acknowledges_no_delete() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -415,6 +439,7 @@ fn a_coordinating_router_that_starts_empty_and_cut_off_acknowledges_no_delete() 
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_change_does_not_wait_for_servers_that_have_moved() {
     let cluster = Cluster {
         copies: 3,
@@ -429,6 +454,7 @@ fn a_change_does_not_wait_for_servers_that_have_moved() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_missed_a_switch_of_routes_follows_it_after_an_outage_of_the_coordinator() {
     let cluster = Cluster {
         extra: Extra::Rows,
@@ -448,6 +474,7 @@ fn a_router_that_missed_a_switch_of_routes_follows_it_after_an_outage_of_the_coo
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn keys_that_a_stopped_router_had_claimed_are_copied_by_another() {
     for router in 0..2 {
         let other_is_later = What::Links(1 - router, Process::Server(0), Link::Holds, Link::Open);
@@ -462,6 +489,7 @@ fn keys_that_a_stopped_router_had_claimed_are_copied_by_another() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn late_stores_are_dropped_in_every_phase_of_a_change() {
     for copies in [1, 2] {
         let cluster = Cluster {
@@ -474,6 +502,7 @@ fn late_stores_are_dropped_in_every_phase_of_a_change() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
     let cluster = Cluster {
         pool: Pool::Replicated,
@@ -486,6 +515,7 @@ fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn dead_servers_can_be_replaced_after_the_coordinator_has_returned_with_their_addresses() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -502,6 +532,7 @@ fn dead_servers_can_be_replaced_after_the_coordinator_has_returned_with_their_ad
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_full_disk_does_not_release_the_error_of_a_write_that_may_still_arrive() {
     let cluster = Cluster {
         server_kind: ServerKind::Memcached,
@@ -521,6 +552,7 @@ fn a_full_disk_does_not_release_the_error_of_a_write_that_may_still_arrive() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_reaches_nobody_sends_no_gets_that_arrive_later() {
     let events = [
         (
@@ -535,6 +567,7 @@ fn a_router_that_reaches_nobody_sends_no_gets_that_arrive_later() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_delete_by_prefix_covers_a_server_that_the_workers_are_about_to_leave() {
     let cluster = Cluster {
         extra: Extra::Ejection,
@@ -550,6 +583,7 @@ fn a_delete_by_prefix_covers_a_server_that_the_workers_are_about_to_leave() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_has_paused_for_a_switch_of_routes_does_not_take_back_its_offer() {
     let cluster = Cluster {
         latency_max_ms: 0,
@@ -572,6 +606,7 @@ fn a_router_that_has_paused_for_a_switch_of_routes_does_not_take_back_its_offer(
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile() {
     let events = [
         (
@@ -587,6 +622,7 @@ fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile(
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn late_stores_are_dropped_when_a_change_is_taken_back() {
     let cluster = Cluster {
         extra: Extra::Rows,
@@ -602,6 +638,7 @@ fn late_stores_are_dropped_when_a_change_is_taken_back() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_restored_coordinator_does_not_serve_by_routes_that_a_cut_off_router_has_left() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -625,6 +662,7 @@ fn a_restored_coordinator_does_not_serve_by_routes_that_a_cut_off_router_has_lef
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_list_that_waits_for_the_coordinator_outlasts_a_restart_of_its_router() {
     let cluster = Cluster {
         coordinator: Coordinator::Separate,
@@ -640,6 +678,7 @@ fn a_list_that_waits_for_the_coordinator_outlasts_a_restart_of_its_router() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_reload_costs_no_hits_while_the_coordinator_is_away() {
     let away = What::Isolate(Process::Coordinator, Link::Refuses);
     keeps_the_promises(
@@ -649,6 +688,7 @@ fn a_reload_costs_no_hits_while_the_coordinator_is_away() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_does_not_switch_back_before_the_other_has_followed_its_last_switch() {
     let cluster = Cluster {
         latency_max_ms: 0,
@@ -667,6 +707,7 @@ fn a_router_does_not_switch_back_before_the_other_has_followed_its_last_switch()
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn items_are_copied_after_the_coordinator_has_returned_with_older_epochs() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -687,6 +728,7 @@ fn items_are_copied_after_the_coordinator_has_returned_with_older_epochs() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_without_its_coordinator_learns_what_a_dead_router_has_announced_only_there() {
     let cluster = Cluster {
         latency_max_ms: 0,
@@ -711,6 +753,7 @@ fn a_router_without_its_coordinator_learns_what_a_dead_router_has_announced_only
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_restored_coordinator_serves_only_after_its_own_switch_of_routes() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -736,6 +779,7 @@ fn a_restored_coordinator_serves_only_after_its_own_switch_of_routes() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_without_its_coordinator_replaces_a_stuck_connection_within_its_lease() {
     let cluster = Cluster {
         servers: 2,
@@ -763,6 +807,7 @@ fn a_router_without_its_coordinator_replaces_a_stuck_connection_within_its_lease
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_refused_epoch_is_not_tried_again_and_again() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -786,6 +831,7 @@ fn a_refused_epoch_is_not_tried_again_and_again() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
     let (router, cluster) = (Process::Router(1), cluster(Weather::Storm, 2));
     let no_coordinator = What::Links(1, Process::Coordinator, Link::Refuses, Link::Refuses);
@@ -805,6 +851,7 @@ fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_was_cut_off_during_a_change_empties_no_server() {
     let cluster = Cluster {
         servers: 4,
@@ -822,6 +869,7 @@ fn a_router_that_was_cut_off_during_a_change_empties_no_server() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_name_that_moves_during_a_change_does_not_stop_the_copying() {
     let names_ttl = Some(Duration::from_secs(300));
     let moves = What::MoveName(2, OldMachine::Ends);
@@ -835,6 +883,7 @@ fn a_name_that_moves_during_a_change_does_not_stop_the_copying() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_name_of_a_server_that_cannot_join_is_looked_up_again() {
     let names_ttl = Some(Duration::from_secs(300));
     let cluster = Cluster {
@@ -849,6 +898,7 @@ fn the_name_of_a_server_that_cannot_join_is_looked_up_again() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_does_not_join_at_the_machine_that_another_name_still_has() {
     let cluster = Cluster {
         names_ttl: Some(Duration::from_secs(1)),
@@ -867,6 +917,7 @@ fn a_server_does_not_join_at_the_machine_that_another_name_still_has() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn two_running_machines_are_replaced_without_a_miss() {
     let cluster = Cluster {
         names_ttl: Some(Duration::from_secs(1)),
@@ -878,6 +929,7 @@ fn two_running_machines_are_replaced_without_a_miss() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_name_that_moves_while_another_machine_is_renamed_is_followed() {
     let cluster = Cluster {
         names_ttl: Some(Duration::from_secs(1)),
@@ -896,6 +948,7 @@ fn a_name_that_moves_while_another_machine_is_renamed_is_followed() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_leaving_server_is_followed_to_its_new_machine() {
     let cluster = Cluster {
         names_ttl: Some(Duration::from_secs(300)),
@@ -910,6 +963,7 @@ fn a_leaving_server_is_followed_to_its_new_machine() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_machine_that_another_server_has_left_is_emptied_before_it_joins() {
     let cluster = Cluster {
         names_ttl: Some(Duration::from_secs(5)),
@@ -928,6 +982,7 @@ fn a_machine_that_another_server_has_left_is_emptied_before_it_joins() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_change_ends_although_its_pool_with_tags_has_become_another_kind() {
     let cluster = Cluster {
         pool: Pool::Replicated,
@@ -945,6 +1000,7 @@ fn a_change_ends_although_its_pool_with_tags_has_become_another_kind() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_tag_of_a_leaving_server_is_known_until_its_items_have_moved() {
     let with_tags = Cluster {
         has_tags: true,
@@ -981,6 +1037,7 @@ fn the_tag_of_a_leaving_server_is_known_until_its_items_have_moved() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_that_leaves_a_new_cluster_is_known_when_it_returns() {
     let cluster = Cluster {
         copies: 2,
@@ -1001,6 +1058,7 @@ fn a_server_that_leaves_a_new_cluster_is_known_when_it_returns() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_withdrawn_change_finds_the_tag_of_the_server_that_stays() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -1029,6 +1087,7 @@ fn a_withdrawn_change_finds_the_tag_of_the_server_that_stays() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_leaving_server_with_a_tag_is_watched_without_a_busy_loop() {
     let cluster = Cluster {
         copies: 2,
@@ -1065,6 +1124,7 @@ fn named_memcached(routers: usize) -> Cluster {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_memcached_that_another_server_has_left_is_emptied_when_a_name_moves_to_it() {
     let events = [
         (300, 0, list(Some(0))),
@@ -1082,6 +1142,7 @@ fn a_memcached_that_another_server_has_left_is_emptied_when_a_name_moves_to_it()
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_server_that_is_ejected_before_it_was_emptied_is_emptied_when_it_returns() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
@@ -1102,6 +1163,7 @@ fn a_server_that_is_ejected_before_it_was_emptied_is_emptied_when_it_returns() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_file_that_is_edited_twice_without_the_coordinator_may_return_to_an_earlier_list() {
     let file = |without| What::List {
         router: 0,
@@ -1119,6 +1181,7 @@ fn a_file_that_is_edited_twice_without_the_coordinator_may_return_to_an_earlier_
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn the_name_of_a_server_without_requests_is_followed() {
     let cluster = Cluster {
         extra: Extra::Failover,
@@ -1130,6 +1193,7 @@ fn the_name_of_a_server_without_requests_is_followed() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
     let cluster = Cluster {
         workers: 1,
@@ -1191,6 +1255,7 @@ fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_set_that_fails_over_late_does_not_undo_a_later_delete() {
     let cluster = Cluster {
         workers: 2,
@@ -1210,6 +1275,7 @@ fn a_set_that_fails_over_late_does_not_undo_a_later_delete() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() {
     let cluster = Cluster {
         workers: 1,
@@ -1250,6 +1316,7 @@ fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() 
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn names_swap_while_a_server_leaves_and_returns() {
     let cluster = Cluster {
         workers: 1,
@@ -1295,6 +1362,7 @@ fn names_swap_while_a_server_leaves_and_returns() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_leaving_server_that_cannot_be_read_from_the_start_leaves_no_old_value() {
     // It counts as dead, so the change does not wait for its items. Only a storm allows their loss.
     let cluster = Cluster {
@@ -1329,6 +1397,7 @@ fn a_leaving_server_that_cannot_be_read_from_the_start_leaves_no_old_value() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
     let cluster = Cluster {
         workers: 1,
@@ -1366,6 +1435,7 @@ fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn routes_change_on_a_slow_disk_while_no_server_answers() {
     let cluster = Cluster {
         workers: 1,
@@ -1421,6 +1491,7 @@ fn routes_change_on_a_slow_disk_while_no_server_answers() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
     let cluster = Cluster {
         workers: 2,

@@ -13,6 +13,7 @@ use super::script::{SECOND, cluster, in_cluster, in_cluster_without, in_edited_c
 use super::talk::Talk;
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_pipelined_read_never_sees_the_write_behind_it() {
     in_cluster(cluster(1, 2), async |world| {
         // The get of a late server is repeated at another one, when the set could have arrived there.
@@ -29,6 +30,7 @@ fn a_pipelined_read_never_sees_the_write_behind_it() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn requests_that_wait_for_each_other_get_an_error_at_the_deadline() {
     let replies = |rule| {
         let with_rules = Cluster {
@@ -56,6 +58,7 @@ fn requests_that_wait_for_each_other_get_an_error_at_the_deadline() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn no_get_finds_an_item_that_a_write_has_missed_at_the_gutter_during_a_change() {
     let found = |without: Option<&str>| {
         let with_gutter = Cluster {
@@ -96,6 +99,7 @@ fn no_get_finds_an_item_that_a_write_has_missed_at_the_gutter_during_a_change() 
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn no_value_returns_after_a_failed_write_was_answered_as_a_miss() {
     let returning = |rule, copies| {
         let hiding = Cluster {
@@ -139,6 +143,7 @@ fn no_value_returns_after_a_failed_write_was_answered_as_a_miss() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_long_gat_stops_when_its_client_has_gone() {
     in_cluster(cluster(1, 1), async |world| {
         (0..3).for_each(|server| set_links(&world, server, Link::Slow(Duration::from_millis(4))));

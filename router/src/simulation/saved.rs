@@ -39,6 +39,7 @@ fn all_pass(files: &[PathBuf]) {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn saved_plans_keep_the_promises() {
     match env::var_os("PLAN") {
         Some(file) => all_pass(&[Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)]),

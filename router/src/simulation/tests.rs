@@ -12,12 +12,18 @@ use super::plan::{Plan, Weather};
 use super::runner::{Runner, report, side_by_side};
 use super::story::Verdict;
 
-/// The simulation seeds that every ordinary test run uses. About a quarter of them get a route tree.
+/// The simulation seeds that `tests/run` uses. About a quarter of them get a route tree.
 const USUAL_SEEDS: Range<u64> = FIRST_SEED - 50..FIRST_SEED + 50;
+/// The ten of them that `cargo test` uses.
+const LAST_SEEDS: Range<u64> = USUAL_SEEDS.end - 10..USUAL_SEEDS.end;
 
 pub(super) fn seeds() -> Range<u64> {
+    seeds_or(USUAL_SEEDS)
+}
+
+fn seeds_or(default: Range<u64>) -> Range<u64> {
     let Some(seeds) = env::var("SEEDS").ok().filter(|seeds| !seeds.is_empty()) else {
-        return USUAL_SEEDS;
+        return default;
     };
     let number = |text: &str| {
         text.parse::<u64>()
@@ -54,6 +60,17 @@ fn try_seed(runner: &Runner, seed: u64) -> Verdict {
 
 #[test]
 fn seeds_keep_the_promises() {
+    check_seeds(&seeds_or(LAST_SEEDS));
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn ninety_more_seeds_keep_the_promises() {
+    check_seeds(&(USUAL_SEEDS.start..LAST_SEEDS.start));
+}
+
+fn check_seeds(range: &Range<u64>) {
+    let seeds = || range.clone();
     let runner = Runner {
         without: env::var("WITHOUT").ok(),
     };
@@ -88,6 +105,7 @@ fn seeds_keep_the_promises() {
 }
 
 #[test]
+#[ignore = "slow without optimisation"]
 fn a_seed_repeats_exactly() {
     for seed in seeds().step_by(20) {
         let [first, second] = [(); 2].map(|()| Runner::default().run(&Plan::of(seed)));
