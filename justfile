@@ -29,10 +29,15 @@ simulate seeds='':
 simulate-long count='5000':
     tests/simulate {{ count }}
 
+# Fuzz each target of the protocol for some seconds
+[group('checks')]
+fuzz seconds='120':
+    tests/fuzz {{ seconds }}
+
 # Simulate the plan in a file
 [group('checks')]
 simulate-plan file:
-    PLAN={{ file }} cargo test -p hearth -p router --lib saved_plans_keep_the_promises -- --nocapture
+    PLAN={{ file }} cargo test -p hearth -p router --lib saved_plans_keep_the_promises -- --ignored --nocapture
 
 # Find the first seed that fails without each rule
 [group('checks')]
@@ -76,7 +81,7 @@ schema:
 [group('generators')]
 reference:
     cargo build --workspace --bins
-    HEARTH_WRITE_REFERENCE=1 HEARTH_BIN_DIR="${CARGO_TARGET_DIR:-$PWD/target}/debug" cargo test -p tests --test it reference::the_page
+    HEARTH_WRITE_REFERENCE=1 HEARTH_BIN_DIR="${CARGO_TARGET_DIR:-$PWD/target}/debug" cargo test -p tests --test it reference::the_page -- --include-ignored
 
 # Build the packages, the image and the chart, for example `just release --only chart`
 [group('generators')]

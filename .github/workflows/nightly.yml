@@ -1,4 +1,4 @@
-name: Fresh seeds
+name: Nightly
 
 on:
   schedule:
@@ -15,12 +15,42 @@ jobs:
     container:
       image: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: tests/simulate 20000
-      - uses: actions/upload-artifact@v4
+      # A seed takes about 1 s of CPU time, so these take about 45 minutes on two cores, after the build.
+      - run: tests/simulate 5000
+      - uses: actions/upload-artifact@v6
         if: failure()
         with:
           name: failed-plans
           path: target/failed-plans/
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cargo install --locked cargo-deny
+      - run: cargo deny check advisories
+
+  fuzz:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cargo install --locked cargo-fuzz
+      - run: tests/fuzz 300
+      - uses: actions/upload-artifact@v6
+        if: failure()
+        with:
+          name: failed-inputs
+          path: protocol/fuzz/artifacts/
