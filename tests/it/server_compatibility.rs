@@ -214,7 +214,8 @@ fn a_firewall_that_forgets_idle_connections_costs_no_hit_and_no_server() {
     let server = Process::start(Program::CacheNode, &["-m", "64"]);
     let firewall = FaultProxy::start(server.addr());
     let addr = firewall.addr().to_string();
-    let router = Process::start(Program::Router, &["--sharded", &addr, "--threads", "1"]);
+    let args = ["--sharded", &addr, "--threads", "1", "--server-timeout", "1s"];
+    let router = Process::start(Program::Router, &args);
     let mut client = Client::connect(router.addr());
     client.set("k", "value");
     for _ in 0..4 {
