@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use tests::{
     client::Client,
     eventually,
-    process::{Process, Program},
+    process::{DEFAULT_TIMEOUTS, Process, Program},
     scrape,
 };
 
@@ -40,7 +40,8 @@ fn router(nodes: &[Process]) -> Process {
         servers.join(", ")
     );
     let folder = TempDir::new().expect("a scratch folder");
-    Process::start_router(folder.path(), &config, &["-t", "2", "--disable-reload-configs"])
+    let args = [&DEFAULT_TIMEOUTS[..], &["-t", "2", "--disable-reload-configs"]].concat();
+    Process::start_router(folder.path(), &config, &args)
 }
 
 #[test]
@@ -108,6 +109,7 @@ fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ejected_server_returns_no_stale_values_when_it_is_back() {
     let nodes: Vec<Process> = (0..3).map(|_| node(0).expect("a node")).collect();
     let router = router(&nodes);

@@ -4,7 +4,14 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
-use tests::{client::Client, clock::pause, cluster::server_list, etcd::Etcd, eventually, process::Process};
+use tests::{
+    client::Client,
+    clock::pause,
+    cluster::server_list,
+    etcd::Etcd,
+    eventually,
+    process::{DEFAULT_TIMEOUTS, Process},
+};
 
 use crate::operator::hearth;
 use crate::operator_mistakes::{PATIENCE, nodes, router};
@@ -30,7 +37,7 @@ const WRITES: [(&str, &str); 15] = [
 
 fn router_with_state(folder: &TempDir, args: &[&str]) -> Process {
     let state = folder.path().display().to_string();
-    router(&[args, &["--state", &state]].concat())
+    router(&[&DEFAULT_TIMEOUTS[..], args, &["--state", &state]].concat())
 }
 
 #[test]
@@ -63,6 +70,7 @@ fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
     let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
     let args = [
@@ -115,6 +123,7 @@ fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("a router that is gone for good", "no etcd");

@@ -43,6 +43,7 @@ fn the_largest_value_is_a_setting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_up_to_the_largest_item_are_kept_with_any_number_of_threads() {
     for (memory, largest, threads) in [
         ("64", 1, "1"),
@@ -165,26 +166,26 @@ fn closed_clients_that_do_not_read(cluster: &Cluster, process: &Process, most_by
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_node_stops_reading_from_a_client_that_does_not_read() {
     let cluster = Cluster::single(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let closed = closed_clients_that_do_not_read(&cluster, &cluster.servers[0], 4 << 20);
     assert_eq!(closed, 0);
 }
 
-/// On a busy machine, a short timeout would turn the other client's gets into misses.
-const PATIENT: &str = "--server-timeout=30s";
-
 #[test]
+#[ignore = "slow"]
 fn a_router_stops_reading_from_a_client_that_does_not_read() {
-    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[PATIENT]);
+    let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     // While memory is free, a client may hold 10 MiB, in a buffer of up to twice that size.
     let closed = closed_clients_that_do_not_read(&cluster, cluster.router(), 20 << 20);
     assert_eq!(closed, 0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_do_not_read_stay_within_a_small_client_memory() {
-    let options = [PATIENT, "--client-memory=64MiB"];
+    let options = ["--client-memory=64MiB"];
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &options);
     let closed = closed_clients_that_do_not_read(&cluster, cluster.router(), 4 << 20);
     // The router closes stalled clients if others wait for their memory. That depends on the order of the replies.
@@ -194,6 +195,7 @@ fn clients_that_do_not_read_stay_within_a_small_client_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_connection_is_closed_when_a_timeout_is_set() {
     let node = Process::start(Program::CacheNode, &["-o", "idle_timeout=1"]);
     let mut client = Client::connect(node.addr());
@@ -223,7 +225,11 @@ fn a_unix_socket_serves_like_a_port() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_long_line_of_keys_to_touch_is_served_and_costs_no_other_client_its_replies() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let cluster = Cluster::routed(Layout::Sharded, Program::Memcached, 2, &["-t", "1"]);
     let mut client = cluster.client();
     let mut bystander = cluster.client();

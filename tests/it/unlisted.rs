@@ -21,7 +21,6 @@ const PACE: Duration = Duration::from_millis(250);
 
 /// Two routers with the first two of four `memcached -X`.
 fn fleet(args: &[&str]) -> Fleet {
-    let timeouts = ["--server-timeout", "10s", "--connect-timeout", "10s"];
     let plan = Plan {
         layout: Layout::Sharded,
         server: Program::Memcached,
@@ -29,7 +28,7 @@ fn fleet(args: &[&str]) -> Fleet {
         servers: 4,
         routers: 2,
         agreement: Agreement::First,
-        args: timeouts.iter().chain(args).map(|arg| (*arg).to_owned()).collect(),
+        args: args.iter().map(|arg| (*arg).to_owned()).collect(),
     };
     let fleet = Fleet::start(plan, &[0, 1]);
     is_well(&fleet);
@@ -91,17 +90,29 @@ fn replace_both(fleet: &Fleet) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn keys_in_use_move_and_the_change_ends_by_itself() {
+    if crate::lacks("memcached") {
+        return;
+    }
     replace_both(&fleet(&[]));
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn keys_in_use_also_move_in_a_pool_with_copies() {
+    if crate::lacks("memcached") {
+        return;
+    }
     replace_both(&fleet(&["--copies", "2"]));
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn the_dry_run_warns_before_a_server_is_emptied() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let fleet = fleet(&[]);
     let router = fleet.router(0).expect("it runs");
     stored(router, "key");
@@ -115,7 +126,11 @@ fn the_dry_run_warns_before_a_server_is_emptied() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn the_cure_for_a_refill_without_a_key_list_is_not_to_wait() {
+    if crate::lacks("memcached") {
+        return;
+    }
     let mut fleet = fleet(&["--copies", "2"]);
     stored(fleet.router(0).expect("it runs"), "key");
     fleet.kill_server(1);

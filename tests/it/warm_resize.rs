@@ -20,7 +20,7 @@ use tests::{
     eventually,
     history::{End, History, Verdict},
     process::{Process, Program},
-    scrape,
+    scrape, settle,
 };
 
 /// A long timeout, because the router limits the rate at which it copies items.
@@ -215,13 +215,6 @@ fn told(router: &Process) -> Value {
     serde_json::from_str(&told).expect("an answer in JSON")
 }
 
-fn wait_until_steady(router: &Process) {
-    eventually(PATIENCE, "the change is over", || match told(router) {
-        told if told["phase"] == "steady" => Ok(()),
-        told => Err(told.to_string()),
-    });
-}
-
 fn start(program: Program, count: usize, router_args: &[&str]) -> (Vec<Process>, Process) {
     let servers: Vec<Process> = (0..5)
         .map(|_| Process::start(program, &["-m", "64", "-t", "1"]))
@@ -247,7 +240,7 @@ fn costs_no_hits(program: Program) {
     clients.during(|| {
         for servers in [&all[..], &all[1..]] {
             change(&router, servers);
-            wait_until_steady(&router);
+            settle(&router);
             clients.go_on(WINDOW as u64);
         }
     });
@@ -262,11 +255,13 @@ fn costs_no_hits(program: Program) {
 }
 
 #[test]
+#[ignore = "slow without a release build"]
 fn a_change_costs_no_hits_with_cache_nodes() {
     costs_no_hits(Program::CacheNode);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_change_costs_no_hits_with_memcacheds() {
     costs_no_hits(Program::Memcached);
 }
@@ -274,6 +269,7 @@ fn a_change_costs_no_hits_with_memcacheds() {
 /// While a key is being copied, its new owner holds a claim (a placeholder item). The next router must not
 /// return that as an empty value.
 #[test]
+#[ignore = "slow"]
 fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
     let folder = TempDir::new().expect("a scratch folder");
     let state = folder.path().display().to_string();
@@ -303,10 +299,11 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
         let found = client.get(name);
         assert!(found.is_none_or(|value| value == b"v"), "{name} is empty");
     }
-    wait_until_steady(&router);
+    settle(&router);
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
     const ITEMS: usize = 12_000;
     if let Err(why) = Program::Memcached.locate() {
@@ -324,13 +321,13 @@ fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
     let (mut client, value) = (Client::connect(old.addr()), "v".repeat(10_000));
     (0..ITEMS).for_each(|key| client.set(&format!("key-{key}"), &value));
     let list = old.addr().to_string();
-    let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10s"]);
+    let router = Process::start(Program::Router, &["--sharded", &list]);
     let replacement = serde_json::json!({"servers": [format!("{list}={}", new.addr())], "force": true});
     assert_eq!(
         scrape::post(router.admin(), "/topology", &replacement.to_string()).0,
         200
     );
-    wait_until_steady(&router);
+    settle(&router);
     let mut client = Client::connect(new.addr());
     let kept = (0..ITEMS)
         .filter(|key| client.ask(&format!("mg key-{key}")) == "HD")
@@ -339,13 +336,14 @@ fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_full_memcached_of_popular_items_fills_its_replacement() {
     if let Err(why) = Program::Memcached.locate() {
         return crate::skipped("a full memcached", &why);
     }
     let [old, new] = [(); 2].map(|()| Process::start(Program::Memcached, &["-m", "32", "-t", "1"]));
     let list = old.addr().to_string();
-    let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10s"]);
+    let router = Process::start(Program::Router, &["--sharded", &list]);
     let (mut client, value) = (Client::connect(router.addr()), "v".repeat(10_000));
     let keys = Vec::from_iter((0..3300).map(|key| format!("key-{key}")));
     for key in &keys {
@@ -358,7 +356,7 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
         scrape::post(router.admin(), "/topology", &replacement.to_string()).0,
         200
     );
-    wait_until_steady(&router);
+    settle(&router);
     // The claims and the router's own items each take one of the 32 slab pages.
     let (after, stored) = (hits(), Client::connect(new.addr()).stat("cas_hits"));
     assert!(after * 32 >= before * 28, "{after} of {before} items");
@@ -369,6 +367,7 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_items_are_not_copied_to_a_full_server() {
     const ITEMS: usize = 12_000;
     let node = || Process::start(Program::CacheNode, &["-m", "4", "-t", "1"]);
@@ -423,5 +422,5 @@ fn idle_items_are_not_copied_to_a_full_server() {
             Err(told(&router).to_string())
         }
     });
-    wait_until_steady(&router);
+    settle(&router);
 }

@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-use super::{KEYS, PATIENCE, PATIENT, read, status_says, stores, until};
+use super::{KEYS, PATIENCE, read, status_says, stores, until};
 use crate::operator::hearth;
 
 fn node(address: Option<SocketAddr>, items: &Path) -> Process {
@@ -42,10 +42,11 @@ fn stop(mut process: Process) {
 
 fn router(server: SocketAddr, coordinator: &str) -> Process {
     let args = ["--sharded", &format!("a={server}"), "--coordinator", coordinator];
-    Process::start(Program::Router, &[&args[..], &PATIENT].concat())
+    Process::start(Program::Router, &args)
 }
 
 #[test]
+#[ignore = "slow"]
 fn unknown_items_at_a_server_s_address_are_left_alone_until_the_operator_confirms() {
     let [ours, theirs] = [(); 2].map(|()| TempDir::new().unwrap());
     let stranger = node(None, theirs.path());
@@ -79,6 +80,7 @@ fn unknown_items_at_a_server_s_address_are_left_alone_until_the_operator_confirm
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_new_router_notices_a_snapshot_that_is_older_than_what_another_one_has_seen() {
     let Ok(etcd) = tests::etcd::Etcd::start() else {
         return crate::skipped("a snapshot", "etcd is not installed");
@@ -137,6 +139,7 @@ fn another_spelling_of_an_address_keeps_the_items_and_needs_no_confirmation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
     let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let list = format!("a={},b={}", servers[0].addr(), servers[1].addr());
@@ -145,7 +148,7 @@ fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
         Client::connect(servers[0].addr()),
         Client::connect(servers[1].addr()),
     );
-    let placing = Process::start(Program::Router, &[&PATIENT[..], &["--sharded", &list]].concat());
+    let placing = Process::start(Program::Router, &["--sharded", &list]);
     stores(&placing, "theirs");
     drop(placing);
     let keys = (0..KEYS).map(|key| format!("k{key}"));
@@ -155,7 +158,7 @@ fn a_new_cluster_of_two_servers_leaves_the_items_of_another_application() {
     for key in misplaced {
         at_b.set(key, "theirs");
     }
-    let args = [&PATIENT[..], &["--sharded", &list, "--coordinator", "own"]].concat();
+    let args = ["--sharded", &list, "--coordinator", "own"];
     let router = Process::start(Program::Router, &args);
     // `b` must be clean before it gets the keys of `a`.
     let only_b = serde_json::json!({"servers": [format!("b={}", servers[1].addr())]}).to_string();

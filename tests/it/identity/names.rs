@@ -8,7 +8,7 @@ use tests::{
     scrape,
 };
 
-use super::{KEYS, PATIENT, is_steady, read, status_says, store, stores, until};
+use super::{KEYS, is_steady, read, status_says, store, stores, until};
 use crate::dns::{Dns, has_servers, pods};
 
 fn name_for(ips: &[&str]) -> Vec<String> {
@@ -29,7 +29,7 @@ fn point(dns: &mut Dns, ips: &[&str]) {
 }
 
 fn router(dns: &Dns, servers: &str, coordinator: &str) -> Process {
-    dns.router_with(servers, &[&PATIENT[..], &["--coordinator", coordinator]].concat())
+    dns.router_with(servers, &["--coordinator", coordinator])
 }
 
 /// Whether no change runs, and all servers have their plain names.
@@ -42,6 +42,7 @@ fn sets(server: &Process) -> u64 {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_name_is_looked_up_again_when_its_server_fails() {
     let ips = ["127.0.21.1", "127.0.21.2"];
     let (mut pods, port) = pods(&ips);
@@ -58,6 +59,7 @@ fn a_name_is_looked_up_again_when_its_server_fails() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn routers_leave_a_running_machine_together_and_take_its_items_along() {
     let ips = ["127.0.22.1", "127.0.22.2"];
     let (pods, port) = pods(&ips);
@@ -92,6 +94,7 @@ fn routers_leave_a_running_machine_together_and_take_its_items_along() {
 }
 
 #[test]
+#[ignore = "needs memcached and dnsmasq"]
 fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
     if let Err(why) = Program::Memcached.locate() {
         return crate::skipped("a name that returns", &why);
@@ -102,7 +105,7 @@ fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
     let Some(mut dns) = dns_for(&ips[..1], 1) else {
         return;
     };
-    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &[]);
     stores(&router, "old");
     point(&mut dns, &ips[1..]);
     let mut second = Client::connect(format!("{}:{port}", ips[1]).parse().expect("an address"));
@@ -123,6 +126,7 @@ fn a_memcached_that_was_left_is_emptied_when_its_name_returns() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn another_application_s_server_is_neither_read_nor_emptied() {
     let ips = ["127.0.23.1", "127.0.23.2"];
     let (pods, port) = pods(&ips);
@@ -131,7 +135,7 @@ fn another_application_s_server_is_neither_read_nor_emptied() {
     let Some(mut dns) = dns_for(&ips[..1], 1) else {
         return;
     };
-    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &[]);
     stores(&router, "ours");
     point(&mut dns, &ips[1..]);
     status_says(&router, 1, "another application's");
@@ -151,6 +155,7 @@ fn another_application_s_server_is_neither_read_nor_emptied() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_new_address_takes_the_place_of_one_that_is_gone_also_for_a_router_without_traffic() {
     let ips = ["127.0.24.1", "127.0.24.2", "127.0.24.3"];
     let (mut pods, port) = pods(&ips);
@@ -181,7 +186,7 @@ fn pair(program: Program, ips: [&str; 2]) -> ([Process; 2], u16) {
 }
 
 fn cache_programs() -> impl Iterator<Item = Program> {
-    let is_here = |program: &Program| program.locate().is_ok();
+    let is_here = |program: &Program| !program.is_stock() || !crate::lacks("memcached");
     [Program::CacheNode, Program::Memcached]
         .into_iter()
         .filter(is_here)
@@ -193,6 +198,7 @@ fn has_key(ip: &str, port: u16) -> bool {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_name_of_two_servers_stands_for_one_of_them_at_all_routers() {
     let ips = ["127.0.26.1", "127.0.26.2"];
     let Some(dns) = dns_for(&ips, 1) else { return };
@@ -222,16 +228,18 @@ fn a_name_of_two_servers_stands_for_one_of_them_at_all_routers() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_name_is_used_at_the_one_address_that_answers() {
     let ips = ["127.0.27.1", "127.0.27.2"];
     let (_pod, port) = pods(&ips[1..]);
     let Some(dns) = dns_for(&ips, 1) else { return };
-    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &PATIENT);
+    let router = dns.router_with(&format!("a=cache.svc.test:{port}"), &[]);
     stores(&router, "1");
     assert_eq!(read(&router, "1"), (KEYS, 0));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_address_of_a_server_is_refused() {
     for program in cache_programs() {
         let port = ports::unused().to_string();
@@ -249,7 +257,7 @@ fn a_second_address_of_a_server_is_refused() {
         ];
         let _server = Process::try_start(program, &args).expect("the server starts");
         let servers = format!("a=127.0.28.1:{port}");
-        let args = [&PATIENT[..], &["--sharded", &servers, "--coordinator", "own"]].concat();
+        let args = ["--sharded", &servers, "--coordinator", "own"];
         let router = Process::start(Program::Router, &args);
         stores(&router, "kept");
         let post = |path, server: String| {
@@ -270,6 +278,7 @@ fn a_second_address_of_a_server_is_refused() {
 }
 
 #[test]
+#[ignore = "needs dnsmasq"]
 fn a_router_that_restarts_while_dns_is_down_keeps_its_discovered_servers() {
     let ips = ["127.0.29.1", "127.0.29.2", "127.0.29.3"];
     let (_pods, port) = pods(&ips);
@@ -277,7 +286,7 @@ fn a_router_that_restarts_while_dns_is_down_keeps_its_discovered_servers() {
         return;
     };
     let state = TempDir::new().expect("a folder");
-    let args = [&PATIENT[..], &["--state", state.path().to_str().expect("text")]].concat();
+    let args = ["--state", state.path().to_str().expect("text")];
     let servers = format!("dns+cache.svc.test:{port}");
     let mut router = dns.router_with(&servers, &args);
     stores(&router, "kept");

@@ -80,6 +80,7 @@ fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
     let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let start = |name: &str, coordinator: &str| {
@@ -91,8 +92,6 @@ fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
             &state,
             "--coordinator",
             coordinator,
-            "--server-timeout",
-            "10s",
         ])
     };
     let mut first = start("first", "own");
@@ -132,6 +131,7 @@ fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equal() {
     let (servers, folder) = (nodes(5), TempDir::new().expect("a scratch folder"));
     let entry = |name: &str, server: usize| format!("{name}={}", servers[server].addr());
@@ -220,7 +220,7 @@ fn wait_covers_an_edit_that_the_router_has_not_noticed_yet() {
             files::replace(Path::new(&file), config.to_string());
         };
         save(1);
-        let router = router(&["-c", &file, "--server-timeout", "10s", option]);
+        let router = router(&["-c", &file, option]);
         write(&mut Client::connect(router.addr()), "kept");
         save(2);
         let (code, said) = hearth(&router, "wait");

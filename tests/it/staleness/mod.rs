@@ -84,7 +84,10 @@ fn plan(seed: u64) -> Plan {
     };
     // Items on such servers cannot be copied, so they are read from the old server until this timeout. Keep
     // it short.
-    let args = args.iter().chain(&["--migration-timeout", "3s"]);
+    let args = args
+        .iter()
+        .chain(&["--migration-timeout", "3s"])
+        .chain(&tests::process::SHORT_TIMEOUTS);
     Plan {
         layout,
         server,
@@ -470,9 +473,10 @@ fn play(seed: u64) {
 }
 
 #[test]
+#[ignore = "needs memcached and etcd"]
 fn no_stale_value_is_read_under_random_faults() {
-    if let Err(reason) = Program::Memcached.locate() {
-        return crate::skipped("seeds of faults", &reason);
+    if crate::lacks("memcached") || crate::lacks("etcd") {
+        return;
     }
     let first = setting("HEARTH_STALENESS_FIRST", 1);
     for seed in first..first + setting("HEARTH_STALENESS_SEEDS", KINDS) {
