@@ -209,7 +209,7 @@ pub(crate) struct Uncleaned {
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
     /// This router's name and addresses, and its part in a cluster.
-    pub terms: ::control::Terms,
+    pub control_settings: ::control::Settings,
     /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,

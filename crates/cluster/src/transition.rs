@@ -166,7 +166,7 @@ pub type Ring = ResizeRecord;
 /// The inputs for deciding whether a resize phase is finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// All routers apply the phase to new requests.
+    /// Applied: all routers use the phase for new requests.
     pub heard: bool,
     /// All routers apply the phase, and their earlier requests and leases have ended.
     pub confirmed: bool,

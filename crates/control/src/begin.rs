@@ -7,14 +7,14 @@ use std::time::Duration;
 use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
 use coordination::records::internal::SCATTERED;
 use coordination::records::internal::{Cause, FeatureLevel};
-use coordination::records::{PoolRecord, Seen, Want};
+use coordination::records::{DesiredState, PoolRecord, Seen};
 
 use crate::change::{FENCES_MAX, differs, has_copies};
 use crate::decision::{Cleaning, Items, Outcome};
 use crate::observed::Move;
 use crate::round::Round;
 use crate::vetting::{self, Probes};
-use crate::{cleaning, copies, wishes};
+use crate::{cleaning, copies, desired_state};
 
 /// The delay before an aborted server list change is retried, for a single router and for a cluster.
 const REST_ALONE: Duration = Duration::from_secs(1);
@@ -32,11 +32,12 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if view.unconfirmed(seen.revision).next().is_some() && !view.wants.contains_key(pool) {
         return;
     }
-    let want = view.wants.get(pool);
-    if let Some(want) = want.filter(|want| want.record.back || !differs(&want.record, record)) {
-        return fulfil(round, pool, seen, want);
+    let desired = view.wants.get(pool);
+    if let Some(desired) = desired.filter(|desired| desired.record.back || !differs(&desired.record, record))
+    {
+        return fulfil(round, pool, seen, desired);
     }
-    if want.is_none() && round.is_unused(pool) {
+    if desired.is_none() && round.is_unused(pool) {
         return;
     }
     if view.unconfirmed(seen.revision).next().is_some() {
@@ -45,16 +46,18 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if let Some(newer) = cleaning::after_rollback(round, pool, record) {
         return round.write(("ring", pool), seen.revision, &newer);
     }
-    let want = want.map(|want| &want.record);
-    if let Some(renamed) = want.and_then(|want| renamed(record, want)) {
+    let desired = desired.map(|desired| &desired.record);
+    if let Some(renamed) = desired.and_then(|desired| renamed(record, desired)) {
         return round.write(("ring", pool), seen.revision, &renamed);
     }
-    if want.is_some_and(|want| want.force) && !record.unproven.is_empty() {
+    if desired.is_some_and(|desired| desired.force) && !record.unproven.is_empty() {
         let mut proven = record.clone();
         proven.ring.unproven.clear();
         return round.write(("ring", pool), seen.revision, &proven);
     }
-    let wanted = want.map(|want| addresses(&want.servers)).unwrap_or_default();
+    let wanted = desired
+        .map(|desired| addresses(&desired.servers))
+        .unwrap_or_default();
     let mut cleaner = record.ring.clone();
     let (mut is_busy, mut is_proving) = (false, false);
     for address in addresses(&record.new).difference(&wanted) {
@@ -72,13 +75,13 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
             Some(_) => {}
         }
     }
-    let fence = want.and_then(|want| prepare(round, pool, record, want, &mut cleaner));
+    let fence = desired.and_then(|desired| prepare(round, pool, record, desired, &mut cleaner));
     // Once a server has left, none of its items belongs there. It would seem to be another cluster's when it returns.
     match fence.filter(|_| !is_proving) {
         Some(fence) => round.write(("ring", pool), seen.revision, &fence),
         // Record all cleaned servers in one write, because each write of the pool's record has to reach every
         // router.
-        None if !is_busy && want.is_none() && cleaner != record.ring => {
+        None if !is_busy && desired.is_none() && cleaner != record.ring => {
             round.write(("ring", pool), seen.revision, &record.with(cleaner));
         }
         None => {}
@@ -86,28 +89,28 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
 }
 
 /// Removes a request for a server list that is already in use, or a rollback request that came too late.
-fn fulfil(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, want: &Seen<Want>) {
-    let mut next = wishes::granted(seen.record.clone(), &want.record);
+fn fulfil(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, desired: &Seen<DesiredState>) {
+    let mut next = desired_state::granted(seen.record.clone(), &desired.record);
     next.withdrawn = 0;
-    if !want.record.back {
-        next.spread = want.record.spread_after(&seen.record);
+    if !desired.record.back {
+        next.spread = desired.record.spread_after(&seen.record);
     }
-    if want.record.force && !want.record.back {
+    if desired.record.force && !desired.record.back {
         next.ring.unproven.clear();
     }
     match next == seen.record {
-        true => round.delete(("want", pool), want.revision),
+        true => round.delete(("want", pool), desired.revision),
         false => round.write(("ring", pool), seen.revision, &next),
     }
 }
 
-/// Returns the pool's record with its server addresses spelled as in the request `want`. `None` if no spelling
+/// Returns the pool's record with its server addresses spelled as in the request `desired`. `None` if no spelling
 /// changes.
-fn renamed(record: &PoolRecord, want: &Want) -> Option<PoolRecord> {
+fn renamed(record: &PoolRecord, desired: &DesiredState) -> Option<PoolRecord> {
     let mut next = record.clone();
     let mut has_unclean = false;
     for server in &mut next.ring.new {
-        let Some(address) = want.renames.get(&server.address) else {
+        let Some(address) = desired.renames.get(&server.address) else {
             continue;
         };
         has_unclean |= record.unclean.contains(&server.address);
@@ -158,17 +161,17 @@ fn prepare(
     round: &mut Round<'_>,
     pool: &str,
     record: &PoolRecord,
-    want: &Want,
+    desired: &DesiredState,
     cleaner: &mut ResizeRecord,
 ) -> Option<PoolRecord> {
     let change = Move {
         pool: pool.to_owned(),
         old: record.new.clone(),
-        new: want.servers.clone(),
+        new: desired.servers.clone(),
     };
     let probes = vetting::probe(round, &change)?;
-    let is_vetted = match want.force {
-        false => vetting::is_harmless(round, &change, &probes, &want.leaving),
+    let is_vetted = match desired.force {
+        false => vetting::is_harmless(round, &change, &probes, &desired.leaving),
         true => !round.deployment.has_peers || vetting::joining_servers_answer(round, &change, &probes),
     };
     if !is_vetted {
@@ -176,7 +179,7 @@ fn prepare(
     }
     let (members, mut notes) = (addresses(&record.new), BTreeSet::new());
     let mut are_clean = true;
-    for server in &want.servers {
+    for server in &desired.servers {
         let order = |of| Cleaning {
             pool: pool.to_owned(),
             address: server.address.clone(),
@@ -194,26 +197,26 @@ fn prepare(
         let mut orders = Vec::from_iter(recorded);
         orders.extend(is_doubted.then(|| order(Items::Doubted)));
         if !is_known {
-            match stranger(round, server, want, &probes) {
+            match stranger(round, server, desired, &probes) {
                 Stranger::Stays(note) => notes.extend(note),
                 Stranger::IsEmptied => orders.push(order(Items::All)),
                 Stranger::Waits => are_clean = false,
             }
         }
         for order in orders {
-            let may_stay_down = members.contains(&server.address) || want.force;
+            let may_stay_down = members.contains(&server.address) || desired.force;
             let timer = format!("clean/{}/{}", server.address, record.epoch);
             let is_down = probes.is_silent(&server.address) || round.has_lasted(timer, CLEANING_FAILS_MAX);
             are_clean &= is_cleaned(round, &server.name, order, may_stay_down && is_down);
         }
         *cleaner = cleaner.cleaned(&server.address);
     }
-    let is_understood = !has_copies(record, want) || copies::are_understood(round);
+    let is_understood = !has_copies(record, desired) || copies::are_understood(round);
     if !(may_begin(round, pool, record) && are_clean && is_understood) {
         return None;
     }
     round.decision.notes.extend(notes);
-    Some(fence(round, &record.with(cleaner.clone()), want, &probes))
+    Some(fence(round, &record.with(cleaner.clone()), desired, &probes))
 }
 
 fn is_cleaned(round: &mut Round<'_>, server: &str, order: Cleaning, may_stay_down: bool) -> bool {
@@ -239,13 +242,13 @@ enum Stranger {
     Waits,
 }
 
-fn stranger(round: &mut Round<'_>, server: &Server, want: &Want, probes: &Probes<'_>) -> Stranger {
+fn stranger(round: &mut Round<'_>, server: &Server, desired: &DesiredState, probes: &Probes<'_>) -> Stranger {
     if round.deployment.may_share_servers && round.seen.met.contains(&server.address) {
         return Stranger::Stays(None);
     }
     match probes.of(&server.address) {
         Some(Outcome::Items { count: 0, are_saved }) if *are_saved => Stranger::IsEmptied,
-        Some(Outcome::Items { count: 1.., .. }) if want.force => Stranger::IsEmptied,
+        Some(Outcome::Items { count: 1.., .. }) if desired.force => Stranger::IsEmptied,
         Some(Outcome::Items {
             count: count @ 1.., ..
         }) if round.deployment.may_share_servers => {
@@ -297,30 +300,30 @@ fn may_begin(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> bool {
         && changes(round) < changes_max
 }
 
-fn fence(round: &Round<'_>, record: &PoolRecord, want: &Want, probes: &Probes<'_>) -> PoolRecord {
-    let hash = want.hash.clone().unwrap_or_else(|| record.hash.clone());
-    let mut ring = record.fence(hash, want.servers.clone(), want.from.clone());
-    ring.found.clone_from(&want.found);
+fn fence(round: &Round<'_>, record: &PoolRecord, desired: &DesiredState, probes: &Probes<'_>) -> PoolRecord {
+    let hash = desired.hash.clone().unwrap_or_else(|| record.hash.clone());
+    let mut ring = record.fence(hash, desired.servers.clone(), desired.from.clone());
+    ring.found.clone_from(&desired.found);
     // Skip copying items if the change was aborted too often, or if a server is a proxy. Two proxies may lead
     // to the same backend, so an item's source and target could be the same.
-    let is_stuck = record.withdrawn >= FENCES_MAX && !has_copies(record, want);
-    ring.cold = want.cold || is_stuck || probes.have_proxy() || ring.hash == SCATTERED;
+    let is_stuck = record.withdrawn >= FENCES_MAX && !has_copies(record, desired);
+    ring.cold = desired.cold || is_stuck || probes.have_proxy() || ring.hash == SCATTERED;
     if changes(round) > 0 {
         ring.format = FORMAT_OF_SEVERAL;
     }
     let old = addresses(&record.new).into_iter();
     let next = PoolRecord {
         old_hash: (ring.hash != record.hash).then(|| record.hash.clone()),
-        spread: want.spread_after(record),
+        spread: desired.spread_after(record),
         old_spread: record.spread.clone(),
         // Record the configured number of copies as handled now, so that the change does not start again if
         // an operator aborts it.
-        configured_copies: match want.from == wishes::CONFIGURATION {
-            true => Some(want.spread_after(record).copies).filter(|copies| *copies > 1),
+        configured_copies: match desired.from == desired_state::CONFIGURATION {
+            true => Some(desired.spread_after(record).copies).filter(|copies| *copies > 1),
             false => record.configured_copies,
         },
         silent: old.filter(|address| probes.is_silent(address)).collect(),
         ..record.with(ring)
     };
-    wishes::granted(next, want)
+    desired_state::granted(next, desired)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, Server, addresses};
 use coordination::records::internal::Cause;
 use coordination::records::internal::SCATTERED;
-use coordination::records::{PoolRecord, Seen, Want};
+use coordination::records::{DesiredState, PoolRecord, Seen};
 
 use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
@@ -27,17 +27,17 @@ const FAILING_MAX: Duration = Duration::from_secs(10);
 const STAYS_OPEN: Duration = Duration::from_secs(60);
 const GO_ON_COLD: &str = r#"To go on without these items, send the same list with "how": "cold""#;
 
-/// Whether the request `want` would change the pool's key placement: its servers, hash scheme, copies or
+/// Whether the request `desired` would change the pool's key placement: its servers, hash scheme, copies or
 /// zones.
-pub fn differs(want: &Want, record: &PoolRecord) -> bool {
-    want.servers != record.new
-        || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
-        || !want.spread_after(record).places_like(&record.spread)
+pub fn differs(desired: &DesiredState, record: &PoolRecord) -> bool {
+    desired.servers != record.new
+        || desired.hash.as_ref().is_some_and(|hash| *hash != record.hash)
+        || !desired.spread_after(record).places_like(&record.spread)
 }
 
-/// Whether the pool stores each key on several servers, now or once the request `want` takes effect.
-pub(crate) fn has_copies(record: &PoolRecord, want: &Want) -> bool {
-    record.has_copies() || want.spread_after(record).copies > 1
+/// Whether the pool stores each key on several servers, now or once the request `desired` takes effect.
+pub(crate) fn has_copies(record: &PoolRecord, desired: &DesiredState) -> bool {
+    record.has_copies() || desired.spread_after(record).copies > 1
 }
 
 /// The progress of copying items to their new servers during a server list change.
@@ -55,8 +55,8 @@ enum Copied {
 /// to date on which servers hold all their copies.
 pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, is_watched: bool) {
     let (record, view) = (&seen.record, round.view);
-    let want = view.wants.get(pool).map(|want| &want.record);
-    if want.is_some_and(|want| want.back && want.servers == record.old)
+    let desired = view.wants.get(pool).map(|desired| &desired.record);
+    if desired.is_some_and(|desired| desired.back && desired.servers == record.old)
         && let Some(back) = record.taken_back()
     {
         return enter(round, pool, seen, back, (record.withdrawn, Copied::NotYet));
@@ -68,7 +68,7 @@ pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, 
     let are_listed = !round.has_unlisted_router();
     let confirmed = are_listed && view.unconfirmed(seen.revision).next().is_none();
     let copied = match record.phase {
-        Phase::Pull => copy(round, pool, record, want, confirmed && is_watched),
+        Phase::Pull => copy(round, pool, record, desired, confirmed && is_watched),
         _ => Copied::NotYet,
     };
     let is_patient = record.has_copies() && record.withdrawn >= FENCES_MAX;
@@ -160,7 +160,7 @@ fn copy(
     round: &mut Round<'_>,
     pool: &str,
     record: &PoolRecord,
-    want: Option<&Want>,
+    desired: Option<&DesiredState>,
     may_begin: bool,
 ) -> Copied {
     let timer = |what: &str| format!("{what}/{pool}/{}", record.epoch);
@@ -170,8 +170,8 @@ fn copy(
     let is_stranded =
         had_copies(record) && Copies::of(record, |_| true).full > 0 && !survives(record, &targets.silent);
     let may_give_up = is_needed.is_empty() && !is_stranded;
-    let is_late = round.has_lasted(timer("pull"), round.terms.copy_timeout) && may_give_up;
-    if is_late || want.is_some_and(|want| want.cold) || record.hash == SCATTERED {
+    let is_late = round.has_lasted(timer("pull"), round.settings.copy_timeout) && may_give_up;
+    if is_late || desired.is_some_and(|desired| desired.cold) || record.hash == SCATTERED {
         return cut_short(record);
     }
     if !may_begin {
@@ -183,7 +183,7 @@ fn copy(
     if record.is_replicated() && targets.filling.is_empty() && may_give_up {
         return Copied::All;
     }
-    let is_awaited = want.is_some_and(|want| differs(want, record));
+    let is_awaited = desired.is_some_and(|desired| differs(desired, record));
     let (mut done, mut is_over, mut is_busy) = (BTreeSet::new(), true, false);
     let mut yields = false;
     let began = round.since(timer("pull"));

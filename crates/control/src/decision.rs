@@ -31,8 +31,8 @@ pub enum Action {
     /// Create a pool's record in the coordination store, unless one of the server `addresses` belongs to
     /// another cluster.
     Found { swap: Swap, addresses: Vec<String> },
-    /// Write this pool's requested server list to the coordination store. If `swap` is `None`, drop the
-    /// request instead.
+    /// Desired state: write this pool's requested server list to the coordination store. If `swap` is `None`,
+    /// drop the request instead.
     Want { pool: String, swap: Option<Swap> },
     /// Write one pool's record with all its servers marked as possibly stale. `None` means that all pools are
     /// marked, so clear `Observed::is_suspicious`.

@@ -36,8 +36,8 @@ mod routes;
 
 mod change;
 
+mod desired_state;
 pub mod requests;
-mod wishes;
 
 mod begin;
 
@@ -51,7 +51,9 @@ pub use copies::Copies;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
 pub use deployment::Mode;
 pub use member::{LEAVE_MAX, next, next_with_machines};
-pub use observed::{Expected, Move, Observed, Offer, Pool, Terms};
+#[doc(hidden)]
+pub use observed::Settings as Terms;
+pub use observed::{Expected, Move, Observed, Offer, Pool, Settings};
 pub use round::Timers;
 
 /// Items that only cross the crates of Hearth. They promise nothing.

@@ -14,20 +14,26 @@ use coordination::records::{OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
-use crate::observed::{Announced, Expected, Observed, Terms};
+pub use crate::desired_state::LEAVE_MAX;
+use crate::observed::{Announced, Expected, Observed, Settings};
 use crate::round::{Round, Timers};
-pub use crate::wishes::LEAVE_MAX;
-use crate::{begin, change, cleaning, copies, routes, wishes};
+use crate::{begin, change, cleaning, copies, desired_state, routes};
 
 /// Decides what the router does next. Without a live coordinator session, it only deletes the stale items that
 /// it tracks itself.
-pub fn next(terms: &Terms, view: &View, seen: &Observed, timers: &mut Timers, now: Instant) -> Decision {
-    next_with_machines(terms, view, seen, &BTreeMap::new(), timers, now)
+pub fn next(
+    settings: &Settings,
+    view: &View,
+    seen: &Observed,
+    timers: &mut Timers,
+    now: Instant,
+) -> Decision {
+    next_with_machines(settings, view, seen, &BTreeMap::new(), timers, now)
 }
 
 /// Like [`next`]. The router also publishes the IP address that it uses for each `HOST:PORT` in `machines`.
 pub fn next_with_machines(
-    terms: &Terms,
+    settings: &Settings,
     view: &View,
     seen: &Observed,
     machines: &BTreeMap<String, IpAddr>,
@@ -38,19 +44,19 @@ pub fn next_with_machines(
         machines: machines.clone(),
         ..Announced::default()
     };
-    decide(terms, view, seen, &announced, timers, now).0
+    decide(settings, view, seen, &announced, timers, now).0
 }
 
 /// Like [`next_with_machines`], with the cause of each delay. The router's record gets all that is `announced`.
 pub fn decide(
-    terms: &Terms,
+    settings: &Settings,
     view: &View,
     seen: &Observed,
     announced: &Announced,
     timers: &mut Timers,
     now: Instant,
 ) -> (Decision, Causes) {
-    let mut round = Round::new(terms, view, seen, announced, timers, now);
+    let mut round = Round::new(settings, view, seen, announced, timers, now);
     for doubt in &seen.doubts {
         cleaning::need(&mut round, doubt.clone());
     }
@@ -61,18 +67,18 @@ pub fn decide(
 }
 
 fn take_part(round: &mut Round<'_>, session: SessionId) {
-    let (terms, view, seen) = (round.terms, round.view, round.seen);
+    let (settings, view, seen) = (round.settings, round.view, round.seen);
     if !view.alive.contains(&session) {
-        let swap = round.swap(("alive", &session.0.to_string()), 0, &terms.name);
+        let swap = round.swap(("alive", &session.0.to_string()), 0, &settings.name);
         let session = Some(session);
         return round.act(Action::Write(Swap { session, ..swap }));
     }
-    let own = view.routers.get(&terms.id);
+    let own = view.routers.get(&settings.id);
     let Some(own) = own.filter(|own| own.record.session == session) else {
         // The router registers before it routes by the pool records, so that the other routers wait for it in
         // every change.
         let says = Router::from(statement(round, session));
-        return round.write(("router", &terms.id), own.map_or(0, |own| own.revision), &says);
+        return round.write(("router", &settings.id), own.map_or(0, |own| own.revision), &says);
     };
     if let Some(swap) = newer_record(round) {
         return round.act(Action::Write(swap));
@@ -82,7 +88,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         // Publish the routes even before this router serves. Otherwise it and the others could wait for each other.
         let says = Router::from(statement(round, session));
         if says.routes != own.record.routes {
-            return round.write(("router", &terms.id), own.revision, &says);
+            return round.write(("router", &settings.id), own.revision, &says);
         }
         if seen.followed.is_empty() && !have_expected_routers_joined(round) {
             return;
@@ -104,13 +110,13 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
         if standing == Standing::Reporting {
             round.act(Action::Distrust(distrust(round)));
         }
-        wishes::submit(round);
+        desired_state::submit(round);
         copies::mend(round);
     }
     let before = round.decision.action.take();
     if may_change_servers {
         if !round.deployment.configuration_is_desired_state {
-            wishes::discover(round);
+            desired_state::discover(round);
         }
         routes::offer(round);
     } else if !(seen.wants.is_empty() && view.wants.is_empty()) {
@@ -122,7 +128,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     }
     let own_delays = round.decision.delays.clone();
     if may_change_servers {
-        let is_leader = view.leader() == Some(&terms.id);
+        let is_leader = view.leader() == Some(&settings.id);
         expel(round, is_leader);
         if is_leader {
             lead(round);
@@ -138,7 +144,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     }
     let says = Router::from(says);
     if says != own.record {
-        round.write(("router", &terms.id), own.revision, &says);
+        round.write(("router", &settings.id), own.revision, &says);
     }
     round.decision.action = round.decision.action.take().or(after);
 }
@@ -189,14 +195,14 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
     let discovered = pools().filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
     let copies = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
     RouterState {
-        name: round.terms.name.clone(),
+        name: round.settings.name.clone(),
         level: FeatureLevel::CURRENT,
         session,
         applied_revision: seen.heard,
         confirmed_revision: seen.confirmed_revision(),
-        on_partition: round.terms.on_partition,
+        on_partition: round.settings.on_partition,
         routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),
-        addresses: round.terms.addresses,
+        addresses: round.settings.addresses,
         copies: copies.collect(),
         discovered: discovered.collect(),
         machines: announced.machines.clone(),
@@ -213,7 +219,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
 /// If the store has lost everything, an outdated list would bring back servers that left long ago. So a router that
 /// is not sure first gives the others the time to write the list that they know.
 fn found_missing_records(round: &mut Round<'_>) -> bool {
-    let (terms, seen) = (round.terms, round.seen);
+    let (settings, seen) = (round.settings, round.seen);
     let mut is_complete = true;
     for (name, pool) in seen
         .pools
@@ -223,7 +229,8 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
         is_complete = false;
         let followed = seen.followed.get(name);
         let is_sure = followed.is_some() && seen.knew_until.is_some_and(|until| round.now < until);
-        let others_may_know = terms.on_partition == OnPartition::Miss || seen.used_by_others.contains(name);
+        let others_may_know =
+            settings.on_partition == OnPartition::Miss || seen.used_by_others.contains(name);
         let is_cautious =
             round.deployment.has_coordinator && !is_sure && seen.is_joining() && others_may_know;
         if is_cautious && !round.has_lasted(format!("missing/{name}"), SESSION_TTL) {
@@ -237,7 +244,7 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
         let record = match followed {
             Some(followed) if !round.deployment.has_coordinator => followed.clone(),
             Some(followed) => followed.with(followed.distrusted()),
-            None => pool.first_record(terms),
+            None => pool.first_record(settings),
         };
         let swap = round.swap(("ring", name), 0, &record);
         let addresses = record.new.iter().map(|server| server.address.clone()).collect();
@@ -248,8 +255,8 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
 
 /// Removes the record of an earlier process of this router, so that no change waits for it.
 fn remove_predecessor(round: &mut Round<'_>) {
-    let terms = round.terms;
-    let is_predecessor = |id: &String| *id != terms.id && id.starts_with(&terms.router);
+    let settings = round.settings;
+    let is_predecessor = |id: &String| *id != settings.id && id.starts_with(&settings.router);
     if let Some((id, ended)) = round.view.routers.iter().find(|(id, _)| is_predecessor(id)) {
         round.delete(("router", id), ended.revision);
     }
@@ -267,22 +274,22 @@ fn lead(round: &mut Round<'_>) {
             lead_pool(round, pool, seen);
         }
     }
-    for (pool, want) in &round.view.wants {
+    for (pool, desired) in &round.view.wants {
         if !round.deployment.has_peers && !round.view.rings.contains_key(pool) {
-            round.delete(("want", pool), want.revision);
+            round.delete(("want", pool), desired.revision);
         }
     }
 }
 
 fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
-    wishes::drop_late(round, pool, &seen.record);
+    desired_state::drop_late(round, pool, &seen.record);
     let has_copies = seen.record.has_copies() && round.seen.pools.contains_key(pool);
     let is_watched = has_copies && copies::are_all_current(round) && copies::watch(round, pool, seen);
     if seen.record.phase != Phase::Steady {
         return change::go_on(round, pool, seen, is_watched || !has_copies);
     }
     if !round.deployment.configuration_is_desired_state {
-        wishes::follow_configured_copies(round, pool, seen);
+        desired_state::follow_configured_copies(round, pool, seen);
     }
     if is_watched {
         copies::refill(round, pool, seen);
@@ -307,7 +314,7 @@ fn expel(round: &mut Round<'_>, is_leader: bool) {
         // A router whose partition policy is `miss` stopped serving before its session ended, so there is no
         // need to wait for it.
         let patience = if goes_on && !is_given_up {
-            round.terms.lost_router_after
+            round.settings.lost_router_after
         } else {
             Duration::ZERO
         };

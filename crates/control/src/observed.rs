@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use cluster::Spread;
 use cluster::transition::{ResizeRecord, Server};
 use coordination::records::internal::Standing;
-use coordination::records::{Addresses, OnPartition, PoolRecord, REPLICATED, Routes, Want, fingerprint};
+use coordination::records::{
+    Addresses, DesiredState, OnPartition, PoolRecord, REPLICATED, Routes, fingerprint,
+};
 use coordination::store::{Revision, SessionId};
 
 use crate::decision::{Cleaning, Job, Outcome};
@@ -16,7 +18,7 @@ use crate::deployment::{Deployment, Mode};
 
 /// The settings of a router, which never change.
 #[derive(Debug, Clone)]
-pub struct Terms {
+pub struct Settings {
     pub mode: Mode,
     /// The unique id of this router process. It begins with the value of the field `router`.
     pub id: String,
@@ -52,11 +54,11 @@ pub struct Pool {
 
 impl Pool {
     /// Builds the first record of a new pool. In a cluster, it marks all servers as possibly stale.
-    pub fn first_record(&self, terms: &Terms) -> PoolRecord {
+    pub fn first_record(&self, settings: &Settings) -> PoolRecord {
         let (hash, servers) = (self.hash.clone(), self.servers.clone());
-        let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
+        let mut ring = ResizeRecord::first(settings.first_epoch, hash, servers, settings.name.clone());
         ring.found = self.found();
-        if !Deployment::of(terms.mode).records_list_clean_ups || self.hash == REPLICATED {
+        if !Deployment::of(settings.mode).records_list_clean_ups || self.hash == REPLICATED {
             ring.unclean.clear();
             ring.unproven.clear();
         }
@@ -135,9 +137,9 @@ pub struct Observed {
     pub knew_until: Option<Instant>,
     /// No change begins before this time, because routers may follow records that the store has lost.
     pub rests_until: Option<Instant>,
-    /// The server lists, by pool, that were requested at this router and are not yet written to the
-    /// coordination store.
-    pub wants: BTreeMap<String, Want>,
+    /// Desired state: the server lists, by pool, that were requested at this router and are not yet written to
+    /// the coordination store.
+    pub wants: BTreeMap<String, DesiredState>,
     /// Cleaning up: whether the router routed requests by outdated pool records, and is still deleting the stale
     /// values that this caused.
     pub is_astray: bool,
@@ -146,7 +148,7 @@ pub struct Observed {
     pub is_suspicious: bool,
     pub routes: Routes,
     pub offer: Option<Offer>,
-    /// Cleanups of the stale items that this router tracks itself. They run without the coordinator.
+    /// Pending clean-ups of the stale items that this router tracks itself. They run without the coordinator.
     pub doubts: Vec<Cleaning>,
     /// For each pool, the servers on which this router must delete stale items before the requested server list
     /// can take effect.

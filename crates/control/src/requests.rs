@@ -1,7 +1,7 @@
 //! Decides what an operator's request does to the lists of servers that this router has queued for the record.
 //!
 //! ```text
-//!          List                 wishes::submit               the leader begins
+//!          List                 desired_state::submit               the leader begins
 //! none ───────────▶ queued ───────────────────────▶ stored ───────────────────▶ running ──▶ settling
 //!                     ▲ Force: the same list, forced   │                           │         Abort is refused
 //!                     ├────────────────────────────────┘                           │
@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::transition::Phase;
-use coordination::records::{PoolRecord, View, Want};
+use coordination::records::{DesiredState, PoolRecord, View};
 
 use crate::change::differs;
 use crate::deployment::{Deployment, Mode};
@@ -24,7 +24,7 @@ pub const ABORT: &str = "POST /change/abort";
 #[non_exhaustive]
 pub enum Request {
     /// Replaces the queued list of a pool.
-    List(String, Box<Want>),
+    List(String, Box<DesiredState>),
     /// Skips the checks of all waiting lists.
     Force,
     /// Cancels the waiting changes. If there are none, it takes the running ones back.
@@ -57,16 +57,19 @@ pub struct Requests<'r> {
     seen: &'r mut Observed,
 }
 
-/// Whether a pool already has all that `want` asks for.
-pub fn is_in_force(want: &Want, record: &PoolRecord) -> bool {
-    !differs(want, record) && want.spread_after(record) == record.spread
+/// Whether a pool already has all that `desired` asks for.
+pub fn is_in_force(desired: &DesiredState, record: &PoolRecord) -> bool {
+    !differs(desired, record) && desired.spread_after(record) == record.spread
 }
 
+#[doc(hidden)]
+pub use open_request as open_want;
+
 /// The latest requested list of a pool, if that request is still open.
-pub fn open_want<'w>(view: &'w View, seen: &'w Observed, pool: &str) -> Option<&'w Want> {
+pub fn open_request<'w>(view: &'w View, seen: &'w Observed, pool: &str) -> Option<&'w DesiredState> {
     seen.wants
         .get(pool)
-        .or_else(|| view.wants.get(pool).map(|want| &want.record))
+        .or_else(|| view.wants.get(pool).map(|desired| &desired.record))
 }
 
 impl<'r> Requests<'r> {
@@ -79,17 +82,17 @@ impl<'r> Requests<'r> {
     }
 
     /// Queues the lists that follow from `request`, and returns them by pool.
-    pub fn submit(&mut self, request: Request) -> Result<BTreeMap<String, Want>, Refusal> {
+    pub fn submit(&mut self, request: Request) -> Result<BTreeMap<String, DesiredState>, Refusal> {
         let queued = match request {
-            Request::List(pool, mut want) => {
+            Request::List(pool, mut desired) => {
                 // This edit of the file replaces one that never reached the store, so it starts where that one did.
                 let replaced = self.seen.wants.get(&pool).and_then(|queued| queued.edit.as_ref());
-                if let (Some((first, between)), Some((before, _))) = (replaced, &mut want.edit)
+                if let (Some((first, between)), Some((before, _))) = (replaced, &mut desired.edit)
                     && before == between
                 {
                     before.clone_from(first);
                 }
-                BTreeMap::from_iter(self.is_needed(&pool, &want).then_some((pool, *want)))
+                BTreeMap::from_iter(self.is_needed(&pool, &desired).then_some((pool, *desired)))
             }
             Request::Force => self.forced(),
             Request::Abort => self.ways_back()?,
@@ -99,30 +102,36 @@ impl<'r> Requests<'r> {
     }
 
     /// In a cluster, even the list in use is needed: it replaces one that is on its way from another router.
-    fn is_needed(&self, pool: &str, want: &Want) -> bool {
+    fn is_needed(&self, pool: &str, desired: &DesiredState) -> bool {
         let is_in_use = self
             .seen
             .followed
             .get(pool)
-            .is_some_and(|record| is_in_force(want, record));
-        self.deployment.has_peers || !is_in_use || open_want(self.view, self.seen, pool).is_some()
+            .is_some_and(|record| is_in_force(desired, record));
+        self.deployment.has_peers || !is_in_use || open_request(self.view, self.seen, pool).is_some()
     }
 
-    fn forced(&self) -> BTreeMap<String, Want> {
+    fn forced(&self) -> BTreeMap<String, DesiredState> {
         let pools = BTreeSet::from_iter(self.view.wants.keys().chain(self.seen.wants.keys()));
         let forced = pools.into_iter().filter_map(|pool| {
-            let want = open_want(self.view, self.seen, pool)?.clone();
-            Some((pool.clone(), Want { force: true, ..want }))
+            let desired = open_request(self.view, self.seen, pool)?.clone();
+            Some((
+                pool.clone(),
+                DesiredState {
+                    force: true,
+                    ..desired
+                },
+            ))
         });
         forced.collect()
     }
 
-    fn ways_back(&self) -> Result<BTreeMap<String, Want>, Refusal> {
+    fn ways_back(&self) -> Result<BTreeMap<String, DesiredState>, Refusal> {
         let records = || self.seen.followed.iter();
         let back = |(pool, record): (&String, &PoolRecord)| (pool.clone(), self.way_back(record));
         let waiting = records().filter(|(pool, record)| {
-            let want = open_want(self.view, self.seen, pool);
-            record.phase == Phase::Steady && want.is_some_and(|want| differs(want, record))
+            let desired = open_request(self.view, self.seen, pool);
+            record.phase == Phase::Steady && desired.is_some_and(|desired| differs(desired, record))
         });
         let waiting = BTreeMap::from_iter(waiting.map(back));
         if !waiting.is_empty() || self.seen.offer.is_some() {
@@ -142,7 +151,7 @@ impl<'r> Requests<'r> {
     }
 
     /// The request for the list that a pool had before its waiting or running change.
-    fn way_back(&self, record: &PoolRecord) -> Want {
+    fn way_back(&self, record: &PoolRecord) -> DesiredState {
         let is_running = record.phase != Phase::Steady;
         let (hash, servers, spread) = if is_running {
             (
@@ -153,12 +162,12 @@ impl<'r> Requests<'r> {
         } else {
             (&record.hash, &record.new, &record.spread)
         };
-        Want {
+        DesiredState {
             back: is_running,
             hash: (self.deployment.configuration_is_desired_state).then(|| hash.clone()),
             spread: Some(spread.clone()),
             unix_ms: self.seen.unix_ms,
-            ..Want::nothing_but(servers.clone(), ABORT)
+            ..DesiredState::nothing_but(servers.clone(), ABORT)
         }
     }
 }
@@ -167,7 +176,7 @@ impl<'r> Requests<'r> {
 mod tests {
     use cluster::Weight;
     use cluster::transition::{ResizeRecord, Server};
-    use coordination::records::{View, Want};
+    use coordination::records::{DesiredState, View};
 
     use super::{Refusal, Request, Requests};
     use crate::{Mode, Observed};
@@ -188,7 +197,12 @@ mod tests {
         let pull = steady
             .fence(String::new(), servers("ab"), String::new())
             .advanced();
-        let list = |names| Request::List("p".to_owned(), Box::new(Want::nothing_but(servers(names), "")));
+        let list = |names| {
+            Request::List(
+                "p".to_owned(),
+                Box::new(DesiredState::nothing_but(servers(names), "")),
+            )
+        };
         // The result has the servers, `force` and `back`.
         for (what, record, waiting, request, expected) in [
             (
@@ -234,15 +248,16 @@ mod tests {
             let mut seen = Observed::default();
             seen.followed.insert("p".to_owned(), record.clone().into());
             seen.wants
-                .extend(waiting.map(|names| ("p".to_owned(), Want::nothing_but(servers(names), ""))));
+                .extend(waiting.map(|names| ("p".to_owned(), DesiredState::nothing_but(servers(names), ""))));
             let queued = Requests::new(Mode::Alone, &View::default(), &mut seen).submit(request);
             let found = queued.map(|mut queued| queued.remove("p"));
-            if let Ok(Some(want)) = &found {
-                assert_eq!(seen.wants["p"], *want, "{what}");
+            if let Ok(Some(desired)) = &found {
+                assert_eq!(seen.wants["p"], *desired, "{what}");
             }
-            let found = found.map(|want| want.map(|want| (want.servers, want.force, want.back)));
+            let found =
+                found.map(|desired| desired.map(|desired| (desired.servers, desired.force, desired.back)));
             let expected =
-                expected.map(|want| want.map(|(names, force, back)| (servers(names), force, back)));
+                expected.map(|desired| desired.map(|(names, force, back)| (servers(names), force, back)));
             assert_eq!(found, expected, "{what}");
         }
     }

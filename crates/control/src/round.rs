@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::decision::{Action, Decision, Job, Outcome};
 use crate::deployment::Deployment;
-use crate::observed::{Announced, Observed, Terms};
+use crate::observed::{Announced, Observed, Settings};
 
 /// The time at which each named condition was first seen, for timeouts. If these times are lost, the router
 /// only waits longer.
@@ -32,7 +32,7 @@ impl Timers {
 }
 
 pub(crate) struct Round<'r> {
-    pub terms: &'r Terms,
+    pub settings: &'r Settings,
     pub deployment: Deployment,
     pub view: &'r View,
     pub seen: &'r Observed,
@@ -46,7 +46,7 @@ pub(crate) struct Round<'r> {
 
 impl<'r> Round<'r> {
     pub(crate) fn new(
-        terms: &'r Terms,
+        settings: &'r Settings,
         view: &'r View,
         seen: &'r Observed,
         announced: &'r Announced,
@@ -54,8 +54,8 @@ impl<'r> Round<'r> {
         now: Instant,
     ) -> Self {
         Self {
-            terms,
-            deployment: Deployment::of(terms.mode),
+            settings,
+            deployment: Deployment::of(settings.mode),
             view,
             seen,
             announced,
@@ -80,7 +80,7 @@ impl<'r> Round<'r> {
         record: &impl Serialize,
     ) -> Swap {
         Swap {
-            key: format!("{}{kind}/{name}", self.terms.prefix),
+            key: format!("{}{kind}/{name}", self.settings.prefix),
             expected,
             value: Some(serde_json::to_string(record).expect("records have nothing that JSON has not")),
             session: None,

@@ -37,10 +37,10 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         .routers
         .iter()
         .filter_map(|(id, router)| Some((id, &router.record, router.record.routes.as_ref()?)))
-        .filter(|(id, _, routes)| own.switch_with(routes) || **id == round.terms.id)
+        .filter(|(id, _, routes)| own.switch_with(routes) || **id == round.settings.id)
         .collect();
     let first = group.iter().find(|(_, router, _)| view.is_alive(router));
-    let leads = first.is_some_and(|(id, ..)| **id == round.terms.id);
+    let leads = first.is_some_and(|(id, ..)| **id == round.settings.id);
     let is_vetted = is_vetted(round, offer);
     if let Some(switch) = switch {
         // The timer must run during an attempt too. Otherwise the next attempt would begin at once.
@@ -74,7 +74,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         return round.act(Action::SwitchRoutes);
     }
     let behind = group.iter().filter(|(id, router, routes)| {
-        **id != round.terms.id && (!own.offer_like(routes) || !view.is_alive(router))
+        **id != round.settings.id && (!own.offer_like(routes) || !view.is_alive(router))
     });
     let behind: Vec<&str> = behind.map(|(_, router, _)| router.name.as_str()).collect();
     if !behind.is_empty() {

@@ -23,7 +23,7 @@ use coordination::records::{OnPartition, PoolRecord, View};
 use coordination::store::{MARGIN, Revision, SESSION_TTL};
 
 use crate::deployment::{Deployment, Mode};
-use crate::observed::{Observed, Terms};
+use crate::observed::{Observed, Settings};
 
 /// How long a router checks the cache servers for signs of a newer server list, before it serves without its
 /// coordinator. It does so after its start, after a suspension, and when its network returns.
@@ -165,21 +165,21 @@ impl Serving {
         std::mem::replace(&mut self.pausing, pausing) != pausing
     }
 
-    pub fn decide(&mut self, terms: &Terms, seen: &Observed, others: Others, now: Instant) {
+    pub fn decide(&mut self, settings: &Settings, seen: &Observed, others: Others, now: Instant) {
         let in_touch_until = in_touch_until(seen, now);
         self.is_overtaken |= in_touch_until.is_some() && self.pausing.is_none() && others.one_uses_offer;
         self.is_overtaken &= seen.offer.is_some();
         let has_all_records = seen.pools.keys().all(|pool| seen.followed.contains_key(pool));
         // The other routers change servers without this one only after its session has expired and
         // `--router-dead-after` has passed. During a complete network outage, the deadline no longer moves.
-        let horizon = self.cut_off_at.unwrap_or(now + SESSION_TTL) + terms.lost_router_after / 2;
+        let horizon = self.cut_off_at.unwrap_or(now + SESSION_TTL) + settings.lost_router_after / 2;
         self.state = match in_touch_until {
-            _ if !Deployment::of(terms.mode).has_coordinator => {
+            _ if !Deployment::of(settings.mode).has_coordinator => {
                 self.pausing.map_or(State::InTouch(None), |_| State::Paused)
             }
             Some(until) => {
                 self.looks_until = None;
-                match terms.on_partition {
+                match settings.on_partition {
                     _ if self.is_overtaken || others.absent_one_is_ahead => State::Outdated,
                     _ if self.pausing.is_some() || !has_all_records => State::Paused,
                     OnPartition::Serve => State::InTouch(Some(horizon)),
@@ -187,7 +187,7 @@ impl Serving {
                 }
             }
             None if host::without(host::Rule::ServeOnlyByTheRecord) => State::InTouch(None),
-            None => self.without_session(terms, has_all_records, others, (now, horizon)),
+            None => self.without_session(settings, has_all_records, others, (now, horizon)),
         };
         if matches!(self.state, State::WithoutCoordinator(_)) {
             self.served_blind.get_or_insert_with(|| seen.followed.clone());
@@ -203,7 +203,7 @@ impl Serving {
 
     fn without_session(
         &mut self,
-        terms: &Terms,
+        settings: &Settings,
         has_all_records: bool,
         others: Others,
         (now, horizon): (Instant, Instant),
@@ -226,7 +226,7 @@ impl Serving {
             State::Outdated
         } else if !self.has_records || !has_all_records {
             State::Starting
-        } else if terms.on_partition == OnPartition::Miss || self.pausing.is_some() {
+        } else if settings.on_partition == OnPartition::Miss || self.pausing.is_some() {
             State::Refusing
         } else if self.cut_off_at.is_some() {
             State::CutOff(rest)

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use cluster::Weight;
 use cluster::transition::{Phase, Server};
-use control::{Action, Job, Mode, Observed, Outcome, Pool, Terms, Timers};
+use control::{Action, Job, Mode, Observed, Outcome, Pool, Settings, Timers};
 use coordination::own::table::Table;
 use coordination::reading::{News, Reading, SMALL_MAX};
-use coordination::records::{OnPartition, View, Want};
+use coordination::records::{DesiredState, OnPartition, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 use host::clock;
 
@@ -40,7 +40,7 @@ enum Event {
 }
 
 struct Router {
-    terms: Terms,
+    settings: Settings,
     seen: Observed,
     timers: Timers,
     running: BTreeSet<Job>,
@@ -87,7 +87,7 @@ impl Fleet {
         };
         for number in 0..size {
             let id = format!("r{number:04}-");
-            let terms = Terms {
+            let settings = Settings {
                 mode: Mode::Cluster,
                 id: id.clone(),
                 router: id.clone(),
@@ -111,7 +111,7 @@ impl Fleet {
                 ..Observed::default()
             };
             fleet.routers.push(Router {
-                terms,
+                settings,
                 seen,
                 timers: Timers::default(),
                 running: BTreeSet::new(),
@@ -225,7 +225,7 @@ impl Fleet {
     fn act(&mut self, at: usize, view: &Arc<View>) {
         let now = self.now;
         let router = &mut self.routers[at];
-        let decision = control::next(&router.terms, view, &router.seen, &mut router.timers, now);
+        let decision = control::next(&router.settings, view, &router.seen, &mut router.timers, now);
         router
             .seen
             .outcomes
@@ -250,7 +250,7 @@ impl Fleet {
             }
             Some(action) => panic!("{action:?}"),
             None => {
-                let is_led = view.leader().is_some_and(|leader| leader != router.terms.id);
+                let is_led = view.leader().is_some_and(|leader| leader != router.settings.id);
                 router.waits = Some(if is_led { "ring/" } else { "" }.to_owned());
                 let until = decision
                     .wake
@@ -300,10 +300,10 @@ impl Fleet {
     }
 
     fn change_to(&mut self, count: usize) -> Duration {
-        self.routers[7]
-            .seen
-            .wants
-            .insert("main".to_owned(), Want::nothing_but(servers(count), "test"));
+        self.routers[7].seen.wants.insert(
+            "main".to_owned(),
+            DesiredState::nothing_but(servers(count), "test"),
+        );
         self.routers[7].reading.note_change(News::Anything);
         self.look(7);
         self.until(|view| {

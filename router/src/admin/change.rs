@@ -158,7 +158,7 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         unwritten: progress.unwritten.clone(),
         differing_lists: shared.server_lists.differing(&shared.config.load()),
         more: more! {
-            "process": shared.terms.id,
+            "process": shared.control_settings.id,
             "epoch": shared.config.load().epoch,
             "cleaning": progress.cleaning,
             "unclean": progress.unclean,

@@ -114,7 +114,7 @@ fn own_router(admin: &Admin, pool: &str) -> Option<String> {
     let others = peers::others(admin).into_iter().filter(|other| other.has_session);
     let routers = others
         .map(|other| other.record.addresses)
-        .chain([admin.shared.terms.addresses]);
+        .chain([admin.shared.control_settings.addresses]);
     let own = Vec::from_iter(routers.flat_map(|router| [router.clients, router.tls]).flatten());
     let config = admin.shared.config.load();
     let mut listed = config
@@ -145,13 +145,13 @@ pub(super) async fn of_cluster(
         )),
     );
     let own = build!(Router {
-        name: shared.terms.name.clone(),
+        name: shared.control_settings.name.clone(),
         contact: Contact::Answers,
         report: Some(report(&admin, &recorder)),
     });
     let others = others.iter().zip(answers).enumerate();
     let others = others.map(|(place, (other, answer))| {
-        let is_expected = place < ASKED_MAX && is_in_reach(other, &shared.terms.name);
+        let is_expected = place < ASKED_MAX && is_in_reach(other, &shared.control_settings.name);
         router(
             other,
             answer,

@@ -37,7 +37,7 @@ pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
         let others = peers::others(&admin).into_iter();
         others.filter(|other| other.record.name == router || host_of(&other.record.name) == router)
     };
-    let own = &admin.shared.terms.name;
+    let own = &admin.shared.control_settings.name;
     if named().next().is_none() {
         let why = match router == *own || router == host_of(own) {
             true => format!(

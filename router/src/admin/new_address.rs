@@ -62,7 +62,7 @@ pub(super) async fn check(admin: &Admin, before: &PoolView, after: &PoolView) ->
 
 /// The name of the router of this cluster that listens at one of the `addresses` of `server`.
 async fn router_at(admin: &Admin, server: &Server, addresses: &BTreeSet<SocketAddr>) -> Option<String> {
-    let own = &admin.shared.terms;
+    let own = &admin.shared.control_settings;
     let others = peers::others(admin).into_iter().filter(|other| other.has_session);
     let mut routers = Vec::from_iter(others.map(|other| (other.record.name, other.record.addresses)));
     routers.push((own.name.clone(), own.addresses));

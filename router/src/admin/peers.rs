@@ -27,7 +27,7 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
     let Some(cluster) = &admin.shared.cluster else {
         return Vec::new();
     };
-    let (view, own) = (cluster.asked_view(), &admin.shared.terms.router);
+    let (view, own) = (cluster.asked_view(), &admin.shared.control_settings.router);
     let others = view
         .routers
         .iter()

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use cluster::transition::Phase;
 use control::{Job, Observed, Offer};
 
+use super::command::Answer;
 use super::job_table::has_failed;
 use super::layout::Placement;
-use super::order::Answer;
 
 /// A request that waits until a pool's new server list is in use.
 struct Waiter {
@@ -115,7 +115,7 @@ impl AdminRequests {
 mod tests {
     use cluster::transition::{ResizeRecord, Server};
     use control::{Cleaning, Items, Outcome};
-    use coordination::records::{PoolRecord, Want};
+    use coordination::records::{DesiredState, PoolRecord};
     use tokio::sync::oneshot;
 
     use super::*;
@@ -158,7 +158,8 @@ mod tests {
         ] {
             let mut seen = Observed::default();
             seen.followed.insert("p".to_owned(), record(address, phase));
-            let unstored = is_unstored.then(|| ("p".to_owned(), Want::nothing_but(Vec::new(), "test")));
+            let unstored =
+                is_unstored.then(|| ("p".to_owned(), DesiredState::nothing_but(Vec::new(), "test")));
             seen.wants.extend(unstored);
             let placement = Placement::after(&record("new:1", Phase::Steady));
             let answer = answer_to(Some(placement), &seen, Situation { is_delayed, ..CALM });

@@ -11,9 +11,9 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::command::{Answer, Command, Latest, ListChange};
 use super::driver::{Driver, report_failure, resolve};
 use super::error::ChangeError;
-use super::order::{Answer, Latest, ListChange, Order};
 use super::watched_file::ConfigFile;
 use super::workers::Workers;
 use crate::route::config::definition::Definition;
@@ -24,7 +24,7 @@ use crate::upstream::connection::AdminState;
 use crate::worker::WorkerHandle;
 
 /// Capacity of the command queue to the control loop. When it is full, callers wait.
-const ORDERS_MAX: usize = 64;
+const COMMANDS_MAX: usize = 64;
 /// How often a starting router checks whether it knows the pending deletes of the other routers.
 const INFORMED_POLL: Duration = Duration::from_millis(10);
 /// How long a starting router waits for its coordinator, before it reports that it has started.
@@ -38,7 +38,7 @@ const LOAD_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct Control {
     shared: Arc<Shared>,
-    orders: mpsc::Sender<Order>,
+    commands: mpsc::Sender<Command>,
     file: Option<Arc<ConfigFile>>,
     pub workers: Workers,
     editing: Arc<Mutex<()>>,
@@ -55,14 +55,14 @@ impl Control {
         file: Option<ConfigFile>,
         ended: watch::Receiver<bool>,
     ) -> (Self, impl Future<Output = ()> + use<>) {
-        let (orders, ordered) = mpsc::channel(ORDERS_MAX);
+        let (commands, received) = mpsc::channel(COMMANDS_MAX);
         let workers = Workers(workers);
-        let work = driver.run(workers.clone(), ordered, ended);
+        let work = driver.run(workers.clone(), received, ended);
         let file = file.map(Arc::new);
         (
             Self {
                 shared,
-                orders,
+                commands,
                 file,
                 workers,
                 editing: Arc::default(),
@@ -72,10 +72,10 @@ impl Control {
         )
     }
 
-    async fn order<T>(&self, order: impl FnOnce(Answer<T>) -> Order) -> Result<T, ChangeError> {
+    async fn send<T>(&self, command: impl FnOnce(Answer<T>) -> Command) -> Result<T, ChangeError> {
         let (answer, answered) = oneshot::channel();
         // If the control loop has ended, the reply channel is dropped, and the next line reports that.
-        let _ = self.orders.send(order(answer)).await;
+        let _ = self.commands.send(command(answer)).await;
         answered.await.unwrap_or(Err(ChangeError::Ending))
     }
 
@@ -135,7 +135,7 @@ impl Control {
         file: Option<PathBuf>,
     ) -> Result<(), ChangeError> {
         self.resolve_names(&definition).await;
-        self.order(|answer| Order::Load(definition, file, answer)).await
+        self.send(|answer| Command::Load(definition, file, answer)).await
     }
 
     /// Requests a new server list for a pool. Returns true once the list is in use, or false if the change is
@@ -147,34 +147,34 @@ impl Control {
             .load()
             .with_servers(&change.pool, change.list.clone())?;
         self.resolve_names(&definition).await;
-        self.order(|answer| Order::Change(change, answer)).await
+        self.send(|answer| Command::Change(change, answer)).await
     }
 
     /// Returns the newest requested servers. The next caller waits until the guard is dropped, so that its edit
     /// builds on this one.
     pub(crate) async fn begin_edit(&self) -> Result<(Latest, MutexGuard<'_, ()>), ChangeError> {
         let turn = self.editing.lock().await;
-        Ok((self.order(Order::Latest).await?, turn))
+        Ok((self.send(Command::Latest).await?, turn))
     }
 
     /// Requests a new server list for a pool, and does not wait until it is in use.
     pub(crate) async fn request(&self, change: ListChange) -> Result<(), ChangeError> {
-        self.order(|answer| Order::Request(change, answer)).await
+        self.send(|answer| Command::Request(change, answer)).await
     }
 
     /// Forces the waiting changes of servers, skipping the safety checks that delay them.
     pub(crate) async fn force(&self) -> Result<(), ChangeError> {
-        self.order(Order::Force).await
+        self.send(Command::Force).await
     }
 
     /// Cancels the waiting or running changes of servers. Returns the reason if that is not possible.
     pub(crate) async fn abort(&self) -> Result<Option<&'static str>, ChangeError> {
-        self.order(Order::Abort).await
+        self.send(Command::Abort).await
     }
 
     /// Requests the removal of the server called `name` from all its pools.
     pub(crate) async fn leave(&self, name: String) -> Result<(), ChangeError> {
-        self.order(|answer| Order::Leave(name, answer)).await
+        self.send(|answer| Command::Leave(name, answer)).await
     }
 
     /// Drains or undrains the server called `name`, or ends its TKO.

@@ -17,8 +17,8 @@ use servers::tls::Tls;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
+use super::clean_ups::StaleKeys;
 use super::copy_keys::holds_claims;
-use super::doubts::StaleKeys;
 use super::machines::{Candidate, Comparison, Past};
 use super::same_server::{PROBE_MIN, Stats, expect_no_member, stats_of};
 use crate::server_lists::other_routers;
@@ -222,11 +222,11 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
         .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
 }
 
-/// Deletes the possibly stale keys that `doubt` describes from the server.
-pub(super) async fn clean(shared: &Shared, server: &Server, doubt: StaleKeys, order: SweepOrder) -> Outcome {
-    let (name, emptied) = (&server.name, doubt.keeps_nothing());
+/// Deletes the possibly stale keys that `stale` describes from the server.
+pub(super) async fn clean(shared: &Shared, server: &Server, stale: StaleKeys, order: SweepOrder) -> Outcome {
+    let (name, emptied) = (&server.name, stale.keeps_nothing());
     let is_awaited = order.pace == Pace::Hurry;
-    let swept = shared.invalidations.sweep(server, Arc::new(doubt), order).await;
+    let swept = shared.invalidations.sweep(server, Arc::new(stale), order).await;
     if is_awaited && matches!(swept, Swept::Proxy | Swept::Refused(_)) {
         let (unix, is_proxy) = (clock::unix().as_secs(), swept == Swept::Proxy);
         let config = shared.config.load();
@@ -275,10 +275,10 @@ pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> Swe
 pub(super) async fn expect_its_own(
     shared: &Shared,
     server: &Server,
-    doubt: &StaleKeys,
+    stale: &StaleKeys,
 ) -> Result<(), Outcome> {
     let name = &server.name;
-    match survey(shared, server, doubt).await {
+    match survey(shared, server, stale).await {
         Ok((foreign, all)) if foreign * 5 > all * 2 => Err(Outcome::Items {
             count: foreign,
             are_saved: false,
@@ -293,7 +293,7 @@ pub(super) async fn expect_its_own(
 }
 
 /// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
-async fn survey(shared: &Shared, server: &Server, doubt: &StaleKeys) -> Result<(u64, u64), InspectError> {
+async fn survey(shared: &Shared, server: &Server, stale: &StaleKeys) -> Result<(u64, u64), InspectError> {
     let tls = &shared.settings.tls;
     if shared.invalidations.is_proxy(server).await? {
         return Ok((0, 0));
@@ -303,7 +303,7 @@ async fn survey(shared: &Shared, server: &Server, doubt: &StaleKeys) -> Result<(
     while let Some(line) = list.next().await? {
         if let Some(key) = listed_key(&line).filter(|key| !invalidation::is_routers_item(key)) {
             all += 1;
-            foreign += u64::from(doubt.is_due(&key) && shared.settings.own_keys.have(&key));
+            foreign += u64::from(stale.is_due(&key) && shared.settings.own_keys.have(&key));
         }
     }
     Ok((foreign, all))

@@ -4,18 +4,18 @@
 //! without a coordinator keeps its records in a store of its own, and works like any other.
 //!
 //! ```text
-//! file, admin API ─▶ handle ─▶ orders ─┐             ┌─▶ store of records (coordination::link)
+//! file, admin API ─▶ handle ─▶ command ┐             ┌─▶ store of records (coordination::link)
 //! discovery, ejection ─────────────────┴─▶ driver ───┼─▶ jobs: probe, clean, copy_keys
 //!                                            ▲       └─▶ follow: builder ─▶ saved ─▶ workers
 //!                                    control::next
 //! ```
 
+mod command;
 mod copy_limit;
 mod delayed_flush;
 mod entries;
 mod error;
 mod layout;
-mod order;
 mod refills;
 mod regained;
 mod renames;
@@ -24,8 +24,8 @@ mod sources;
 mod watched_file;
 mod workers;
 
+mod clean_ups;
 mod copy_keys;
-mod doubts;
 mod machines;
 mod other_routers;
 
@@ -41,12 +41,12 @@ mod driver;
 
 mod handle;
 
+pub(crate) use command::{KeyMigration, Latest, ListChange};
 pub(crate) use copy_keys::{expected_seconds, holds_claims, own_hits};
 pub(crate) use copy_limit::CopyLimit;
 pub(crate) use driver::{Driver, Place};
 pub(crate) use error::ChangeError;
 pub(crate) use handle::Control;
-pub(crate) use order::{KeyMigration, Latest, ListChange};
 pub(crate) use same_server::expect_no_member;
 pub(crate) use saved::Saved;
 pub(crate) use watched_file::ConfigFile;

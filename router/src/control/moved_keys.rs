@@ -3,11 +3,11 @@
 //!
 //! ```text
 //!          keys move away              earlier requests have ended            the job is done
-//! clean ───────────────────▶ in doubt ─────────────────────────────▶ quiet ───────────────────▶ clean
+//! clean ───────────────────▶ stale ────────────────────────────────▶ quiet ───────────────────▶ clean
 //!                               ▲                                      │
 //!                               └──────── more keys move away ─────────┘
 //! ```
-//! Keys in doubt that clients can ask for again are *held*: they are not read. A hold that is no longer needed lasts
+//! Stale keys that clients can ask for again are *held*: they are not read. A hold that is no longer needed lasts
 //! until the requests of earlier configurations have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +15,9 @@ use std::time::Instant;
 
 use control::{Cleaning, Items};
 
-use super::doubts::{Doubts, Shares, StaleKeys};
+use super::clean_ups::{PendingCleanUps, Shares, StaleKeys};
 
-/// A server in use that has keys in doubt.
+/// A server in use that has stale keys.
 struct Watched<Hold> {
     version: u64,
     /// Since when no request can write these keys to the server any more.
@@ -27,7 +27,7 @@ struct Watched<Hold> {
 
 /// `Hold` is a guard that blocks reads until it is dropped.
 pub(super) struct MovedKeys<Hold> {
-    doubts: Doubts,
+    clean_ups: PendingCleanUps,
     watched: BTreeMap<String, Watched<Hold>>,
     former_holds: Vec<(String, Hold)>,
     /// The servers that may hold old values because this router served with outdated lists.
@@ -37,9 +37,9 @@ pub(super) struct MovedKeys<Hold> {
 }
 
 impl<Hold> MovedKeys<Hold> {
-    pub(super) const fn new(doubts: Doubts) -> Self {
+    pub(super) const fn new(clean_ups: PendingCleanUps) -> Self {
         Self {
-            doubts,
+            clean_ups,
             watched: BTreeMap::new(),
             former_holds: Vec::new(),
             astray: BTreeSet::new(),
@@ -47,32 +47,32 @@ impl<Hold> MovedKeys<Hold> {
         }
     }
 
-    pub(super) const fn doubts(&self) -> &Doubts {
-        &self.doubts
+    pub(super) const fn clean_ups(&self) -> &PendingCleanUps {
+        &self.clean_ups
     }
 
-    pub(super) fn doubt(&mut self, doubt: StaleKeys) {
-        self.doubts.add(doubt);
+    pub(super) fn mark_stale(&mut self, stale: StaleKeys) {
+        self.clean_ups.add(stale);
     }
 
-    /// Like [`Self::doubt`], for keys that this router has stored by an outdated list.
-    pub(super) fn doubt_astray(&mut self, address: String, doubt: StaleKeys) {
-        self.doubts.add(doubt);
+    /// Like [`Self::mark_stale`], for keys that this router has stored by an outdated list.
+    pub(super) fn mark_misplaced(&mut self, address: String, stale: StaleKeys) {
+        self.clean_ups.add(stale);
         self.astray.insert(address);
     }
 
     pub(super) fn rename(&mut self, renames: &BTreeMap<String, String>) {
-        self.doubts.rename(renames);
+        self.clean_ups.rename(renames);
     }
 
     /// Notes which keys each server has from now on. The cluster's record tracks the pools that `are_recorded`.
     pub(super) fn placed(&mut self, shares: Shares, are_recorded: impl Fn(&str) -> bool) {
-        self.left.extend(self.doubts.advance(shares, are_recorded));
+        self.left.extend(self.clean_ups.advance(shares, are_recorded));
     }
 
-    /// Notes that a job has deleted the keys that were in doubt at `version`.
+    /// Notes that a job has deleted the keys that were stale at `version`.
     pub(super) fn cleaned(&mut self, address: &str, version: u64) {
-        self.doubts.settle(address, version);
+        self.clean_ups.settle(address, version);
     }
 
     /// Stops holding up changes for a server that cannot be cleaned. Returns whether it did hold them up.
@@ -83,18 +83,18 @@ impl<Hold> MovedKeys<Hold> {
     /// Makes the holds that should exist. Returns whether a cleaning waits for earlier requests to end.
     pub(super) fn hold(&mut self, hold: impl Fn(&str, &StaleKeys) -> Hold) -> bool {
         let mut earlier = std::mem::take(&mut self.watched);
-        for (address, doubt, is_due) in self.doubts.in_use() {
+        for (address, stale, is_due) in self.clean_ups.in_use() {
             let known = earlier
                 .get_mut(address)
-                .filter(|known| known.version == doubt.version);
+                .filter(|known| known.version == stale.version);
             let is_held = is_due && !host::without(host::Rule::MovedKeysAreHeld);
             let (quiet_since, known) = known.map_or((None, None), |known| {
                 (known.quiet_since, known.hold.take_if(|_| is_held))
             });
             let watched = Watched {
-                version: doubt.version,
+                version: stale.version,
                 quiet_since,
-                hold: is_held.then(|| known.unwrap_or_else(|| hold(address, doubt))),
+                hold: is_held.then(|| known.unwrap_or_else(|| hold(address, stale))),
             };
             self.watched.insert(address.clone(), watched);
         }
@@ -103,7 +103,7 @@ impl<Hold> MovedKeys<Hold> {
             .filter_map(|(address, watched)| Some((address, watched.hold?)));
         self.former_holds.extend(holds);
         self.former_holds
-            .retain(|(address, _)| self.doubts.get(address).is_some());
+            .retain(|(address, _)| self.clean_ups.get(address).is_some());
         self.astray.retain(|address| self.watched.contains_key(address));
         self.watched.values().any(|watched| watched.quiet_since.is_none())
     }
@@ -115,7 +115,7 @@ impl<Hold> MovedKeys<Hold> {
             watched.quiet_since.get_or_insert(now);
         }
         let mut left = std::mem::take(&mut self.left);
-        left.retain(|address| self.doubts.shares.at(address).is_empty());
+        left.retain(|address| self.clean_ups.shares.at(address).is_empty());
         left
     }
 
@@ -143,7 +143,7 @@ impl<Hold> MovedKeys<Hold> {
         self.watched.get(address)?.quiet_since
     }
 
-    /// The addresses of the servers in use that have keys in doubt.
+    /// The addresses of the servers in use that have stale keys.
     pub(super) fn unclean(&self) -> impl Iterator<Item = &String> {
         self.watched.keys()
     }
@@ -155,13 +155,13 @@ mod tests {
 
     use serde_json::json;
 
-    use super::{Doubts, MovedKeys, Shares};
+    use super::{MovedKeys, PendingCleanUps, Shares};
     use crate::route::tree::Config;
 
     #[test]
     fn keys_that_move_back_are_held_until_they_are_deleted() {
         let (guard, now) = (Rc::new(()), servers::clock::now());
-        let mut moved = MovedKeys::new(Doubts::default());
+        let mut moved = MovedKeys::new(PendingCleanUps::default());
         let place = |moved: &mut MovedKeys<Rc<()>>, servers: &[&str]| {
             let route = json!({"type": "PoolRoute", "pool": "p", "hash": "rendezvous"});
             let config = Config::for_tests(json!({"pools": {"p": {"servers": servers}}, "route": route}));

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use coordination::records::{Shape, Want};
+use coordination::records::{DesiredState, Shape};
 use host::disk::{Disk, Files, Survives};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
 
-use super::doubts::Doubts;
+use super::clean_ups::PendingCleanUps;
 use super::entries::Table;
 use super::layout::Records;
 use super::machines::Machines;
@@ -52,8 +52,9 @@ pub(super) struct SavedRecord {
     pub pools: Records,
     /// The outstanding requests for new server lists, by pool. A router with a coordinator saves only those that
     /// the coordinator has not got yet.
-    pub wants: BTreeMap<String, Want>,
-    pub doubts: Doubts,
+    pub wants: BTreeMap<String, DesiredState>,
+    #[serde(rename = "doubts")]
+    pub clean_ups: PendingCleanUps,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub machines: Machines,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
 use cache_node::embedded::Handle;
-use control::{Mode, Terms};
+use control::Mode;
 use coordination::etcd::Etcd;
 use coordination::own::Own;
 use coordination::records::Addresses;
@@ -100,13 +100,13 @@ impl Checked {
         } else {
             Mode::Alone
         };
-        let terms = terms(options, mode, &ledger, name, addresses);
+        let control_settings = control_settings(options, mode, &ledger, name, addresses);
         let membership = coordinator.clone().map(|store| Membership {
             store,
-            prefix: terms.prefix.clone(),
-            process: terms.id.clone(),
-            on_partition: terms.on_partition,
-            lost_router_after: terms.lost_router_after,
+            prefix: control_settings.prefix.clone(),
+            process: control_settings.id.clone(),
+            on_partition: control_settings.on_partition,
+            lost_router_after: control_settings.lost_router_after,
         });
         let cluster = coordinator.as_ref().map(|_| Cluster {
             name: options.cluster.clone(),
@@ -123,7 +123,7 @@ impl Checked {
         config.epoch = 0;
         let shared = Arc::new(Shared {
             settings: self.settings,
-            terms: terms.clone(),
+            control_settings: control_settings.clone(),
             live: self.live,
             registry: Arc::default(),
             pool_sums: Mutex::default(),
@@ -143,7 +143,7 @@ impl Checked {
             database: self.database,
         });
         let place = Place {
-            terms,
+            settings: control_settings,
             store: coordinator.unwrap_or_else(|| Arc::new(Own::open(None))),
             disk,
             folder: options.spool.clone(),
@@ -158,13 +158,19 @@ impl Checked {
     }
 }
 
-fn terms(options: &Options, mode: Mode, ledger: &Ledger, name: String, addresses: Addresses) -> Terms {
+fn control_settings(
+    options: &Options,
+    mode: Mode,
+    ledger: &Ledger,
+    name: String,
+    addresses: Addresses,
+) -> control::Settings {
     // Without a state folder, the router gets a new ID at each start.
     let router = match ledger.router_id.as_str() {
         "" => format!("{:016x}-", host::random::u64()),
         kept => format!("{kept}-"),
     };
-    Terms {
+    control::Settings {
         mode,
         id: format!("{router}{:08x}", host::random::u64() >> 32),
         router,

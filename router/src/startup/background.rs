@@ -145,7 +145,9 @@ async fn compare_lists(shared: Arc<Shared>) {
     loop {
         let config = shared.config.load_full();
         let view = (shared.cluster.as_ref()).map(|cluster| Arc::clone(&cluster.view.lock()));
-        let cluster = view.as_deref().map(|view| (shared.terms.id.as_str(), view));
+        let cluster = view
+            .as_deref()
+            .map(|view| (shared.control_settings.id.as_str(), view));
         (shared
             .server_lists
             .compare(&config, &shared.settings.tls, cluster))

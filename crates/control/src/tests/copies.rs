@@ -12,7 +12,7 @@ fn with_two_copies(servers: &str) -> Cluster {
         copies: 2,
         ..Spread::default()
     };
-    cluster.want(0, servers, |want| want.spread = Some(spread));
+    cluster.desired(0, servers, |desired| desired.spread = Some(spread));
     cluster.run(3);
     assert_eq!(copies(&cluster), (2, 2), "{:?}", cluster.story);
     cluster.story.clear();
@@ -52,7 +52,7 @@ fn a_server_is_not_full_while_a_source_of_its_keys_is_silent() {
 fn a_full_server_stays_until_another_one_has_its_items() {
     let mut cluster = with_two_copies("a b");
     cluster.restarts.insert("b".to_owned(), 1);
-    cluster.want(0, "b c", |_| {});
+    cluster.desired(0, "b c", |_| {});
     cluster.run(5);
     let place = |event: &str| cluster.story.iter().position(|told| told == event);
     let (copied, left) = (place("copy a"), place("settle: a b -> b c"));
@@ -68,7 +68,7 @@ fn copies_are_not_lowered_while_a_server_is_down() {
     let mut cluster = with_two_copies("a b");
     cluster.silent.insert("b".to_owned());
     cluster.run(2);
-    cluster.want(0, "a b", |want| want.spread = Some(Spread::default()));
+    cluster.desired(0, "a b", |desired| desired.spread = Some(Spread::default()));
     cluster.run(1900);
     assert!(cluster.waits_for("only full copy", false), "{:?}", cluster.story);
     cluster.silent.clear();

@@ -11,11 +11,11 @@ use cluster::transition::{Phase, ResizeRecord, Server};
 use cluster::{Spread, Weight};
 use coordination::contents::Run;
 use coordination::own::table::Table;
-use coordination::records::{OnPartition, PoolShape, Shape, View, Want};
+use coordination::records::{DesiredState, OnPartition, PoolShape, Shape, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 
 use crate::change::FENCES_MAX;
-use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Terms, Timers, next};
+use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Settings, Timers, next};
 
 const PREFIX: &str = "/hearth/test/";
 const STEP: Duration = Duration::from_millis(250);
@@ -52,7 +52,7 @@ fn shape(kind: &str) -> Shape {
 }
 
 struct Router {
-    terms: Terms,
+    settings: Settings,
     seen: Observed,
     timers: Timers,
     is_running: bool,
@@ -116,7 +116,7 @@ impl Cluster {
         };
         seen.routes.shape = shape("sharded");
         self.routers.push(Router {
-            terms: Terms {
+            settings: Settings {
                 mode,
                 id: format!("{name}-1"),
                 router: format!("{name}-"),
@@ -145,11 +145,11 @@ impl Cluster {
         describe(&self.view().rings["main"].record)
     }
 
-    fn want(&mut self, router: usize, list: &str, adjust: impl FnOnce(&mut Want)) {
-        let mut want = Want::nothing_but(servers(list), "test");
-        want.unix_ms = self.unix_ms;
-        adjust(&mut want);
-        self.routers[router].seen.wants.insert("main".to_owned(), want);
+    fn desired(&mut self, router: usize, list: &str, adjust: impl FnOnce(&mut DesiredState)) {
+        let mut desired = DesiredState::nothing_but(servers(list), "test");
+        desired.unix_ms = self.unix_ms;
+        adjust(&mut desired);
+        self.routers[router].seen.wants.insert("main".to_owned(), desired);
     }
 
     fn waits_for(&self, words: &str, needs_force: bool) -> bool {
@@ -190,7 +190,7 @@ impl Cluster {
             .get(&seen.routes.shape.fingerprint())
             .filter(|_| !router.is_stuck);
         seen.routes.paused = switch.map_or(0, |switch| switch.revision);
-        let decision = next(&router.terms, &view, seen, &mut router.timers, now);
+        let decision = next(&router.settings, &view, seen, &mut router.timers, now);
         router.delays = decision
             .delays
             .into_iter()
@@ -269,7 +269,7 @@ impl Cluster {
                 None
             }
             Action::SwitchRoutes => {
-                self.story.push(format!("{} switches", router.terms.name));
+                self.story.push(format!("{} switches", router.settings.name));
                 (router.seen.routes.shape, router.seen.routes.offers) = (shape("replicated"), None);
                 router.seen.offer = None;
                 None
@@ -308,7 +308,7 @@ fn a_server_is_added_in_the_same_phases_by_one_router_and_by_three() {
         (3, Mode::Cluster, &["clean a", "clean b"]),
     ] {
         let mut cluster = Cluster::of(routers, mode, "a b");
-        cluster.want(routers - 1, "a b c", |_| {});
+        cluster.desired(routers - 1, "a b c", |_| {});
         cluster.run(1);
         assert_eq!(cluster.story, [&phases[..], afterwards].concat(), "{mode:?}");
         assert!(cluster.view().wants.is_empty() && cluster.view().rings["main"].record.unclean.is_empty());
@@ -322,14 +322,14 @@ fn a_server_of_a_new_pool_leaves_only_after_its_first_check() {
     let mut record = seen.record;
     (record.ring.unclean, record.ring.unproven) = (["b".to_owned()].into(), ["b".to_owned()].into());
     let unchecked = Swap {
-        key: format!("{}ring/main", cluster.routers[0].terms.prefix),
+        key: format!("{}ring/main", cluster.routers[0].settings.prefix),
         expected: seen.revision,
         value: serde_json::to_string(&record).ok(),
         session: None,
     };
     cluster.store.swap(unchecked).unwrap();
     cluster.slow = Some("b");
-    cluster.want(0, "a c", |_| {});
+    cluster.desired(0, "a c", |_| {});
     cluster.run(1);
     assert_eq!(cluster.ring(), "steady: a b c");
     cluster.slow = None;
@@ -342,11 +342,11 @@ fn a_server_of_a_new_pool_leaves_only_after_its_first_check() {
 fn the_same_list_twice_empties_a_new_server_once() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.full.insert("c".to_owned());
-    cluster.want(0, "a b c", |_| {});
+    cluster.desired(0, "a b c", |_| {});
     cluster.run(5);
     assert!(cluster.waits_for("c has 1 items", true) && cluster.story.is_empty());
     for router in [0, 1, 0] {
-        cluster.want(router, "a b c", |want| want.force = true);
+        cluster.desired(router, "a b c", |desired| desired.force = true);
         cluster.step(router);
     }
     cluster.run(5);
@@ -360,15 +360,15 @@ fn the_same_list_twice_empties_a_new_server_once() {
 fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.silent.insert("c".to_owned());
-    cluster.want(0, "a b c", |_| {});
+    cluster.desired(0, "a b c", |_| {});
     cluster.run(3);
     assert!(cluster.waits_for("c does not answer", false));
-    cluster.want(1, "a b", |_| {});
+    cluster.desired(1, "a b", |_| {});
     cluster.run(1);
     cluster.silent.clear();
     // Simulate a server list request that arrives late: it was made before the previous one, at a router that
     // could not reach the coordination store.
-    cluster.want(0, "a b d", |want| want.unix_ms -= 10_000);
+    cluster.desired(0, "a b d", |desired| desired.unix_ms -= 10_000);
     cluster.run(5);
     assert_eq!(cluster.story, [""; 0]);
 }
@@ -377,10 +377,10 @@ fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
 fn a_list_loses_to_a_newer_one_if_its_router_did_not_reach_the_store() {
     for (was_cut_off, in_the_end) in [(true, "steady: a b c"), (false, "steady: a b d")] {
         let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
-        cluster.want(1, "a b c", |_| {});
+        cluster.desired(1, "a b c", |_| {});
         cluster.run(1);
         // The earlier time shows either a wait, or a clock that is behind.
-        cluster.want(0, "a b d", |want| want.unix_ms -= 1500);
+        cluster.desired(0, "a b d", |desired| desired.unix_ms -= 1500);
         cluster.routers[0].seen.unreached_unix_ms = if was_cut_off { cluster.unix_ms } else { 0 };
         cluster.run(5);
         assert_eq!(cluster.ring(), in_the_end);
@@ -390,10 +390,10 @@ fn a_list_loses_to_a_newer_one_if_its_router_did_not_reach_the_store() {
 #[test]
 fn a_list_that_the_network_delivers_late_does_not_undo_a_newer_one() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
-    let mut late = Want::nothing_but(servers("a b d"), "test");
+    let mut late = DesiredState::nothing_but(servers("a b d"), "test");
     late.unix_ms = cluster.unix_ms;
     cluster.run(1);
-    cluster.want(1, "a b c", |_| {});
+    cluster.desired(1, "a b c", |_| {});
     cluster.run(5);
     let swap = Swap {
         key: format!("{PREFIX}want/main"),
@@ -411,10 +411,10 @@ fn a_repeated_list_wins_over_one_that_was_requested_in_between() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.silent.insert("c".to_owned());
     for _ in 0..2 {
-        cluster.want(0, "a b c", |_| {});
+        cluster.desired(0, "a b c", |_| {});
         cluster.run(5);
     }
-    cluster.want(1, "a b d", |want| want.unix_ms -= 7000);
+    cluster.desired(1, "a b d", |desired| desired.unix_ms -= 7000);
     cluster.silent.clear();
     cluster.run(3);
     assert_eq!(cluster.ring(), "steady: a b c");
@@ -431,7 +431,7 @@ fn a_file_that_reaches_a_router_late_does_not_undo_a_later_edit() {
         (1, "a b c d", edit("v2", "v3"), "a b c d"),
         (1, "a b c", edit("v3", "v2"), "a b c"),
     ] {
-        cluster.want(router, list, |want| want.edit = edit);
+        cluster.desired(router, list, |desired| desired.edit = edit);
         cluster.run(1);
         assert_eq!(cluster.ring(), format!("steady: {then}"));
     }
@@ -441,17 +441,17 @@ fn a_file_that_reaches_a_router_late_does_not_undo_a_later_edit() {
 fn a_file_may_return_to_a_list_although_the_edit_in_between_was_never_made() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     let edit = |before: &str, after: &str| Some((before.to_owned(), after.to_owned()));
-    cluster.want(0, "a b c", |want| want.edit = edit("0", "1"));
+    cluster.desired(0, "a b c", |desired| desired.edit = edit("0", "1"));
     cluster.run(4);
     cluster.routers[1].is_running = false;
     cluster.run(8);
-    cluster.want(0, "a b c d", |want| want.edit = edit("1", "2"));
+    cluster.desired(0, "a b c d", |desired| desired.edit = edit("1", "2"));
     cluster.run(1);
-    cluster.want(0, "a b c e", |_| {});
+    cluster.desired(0, "a b c e", |_| {});
     cluster.run(1);
     cluster.routers[1].is_running = true;
     cluster.run(10);
-    cluster.want(0, "a b c", |want| want.edit = edit("2", "1"));
+    cluster.desired(0, "a b c", |desired| desired.edit = edit("2", "1"));
     cluster.run(10);
     assert_eq!(cluster.count("steady: a b c"), 2, "{:?}", cluster.story);
 }
@@ -460,7 +460,7 @@ fn a_file_may_return_to_a_list_although_the_edit_in_between_was_never_made() {
 fn servers_that_leave_together_pass_the_guard() {
     let set = |names: &str| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b c d e f");
-    cluster.want(0, "a b c", |_| {});
+    cluster.desired(0, "a b c", |_| {});
     cluster.run(2);
     assert!(cluster.waits_for("would go at once", true));
     for router in &mut cluster.routers {
@@ -470,10 +470,10 @@ fn servers_that_leave_together_pass_the_guard() {
     assert_eq!(cluster.ring(), "steady: a b c", "discovery says that they stop");
 
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b c d e f");
-    cluster.want(0, "a b c", |want| want.leaving = set("d"));
-    cluster.want(1, "a", |want| want.leaving = set("b c"));
+    cluster.desired(0, "a b c", |desired| desired.leaving = set("d"));
+    cluster.desired(1, "a", |desired| desired.leaving = set("b c"));
     cluster.run(2);
-    cluster.want(0, "a", |want| want.leaving = set("e"));
+    cluster.desired(0, "a", |desired| desired.leaving = set("e"));
     cluster.run(10);
     assert_eq!(cluster.ring(), "steady: a", "they asked at different routers");
 }
@@ -491,7 +491,7 @@ fn a_new_router_takes_the_list_of_the_routers_that_served_before_the_store_chang
     assert!(cluster.view().rings.is_empty() && cluster.waits_for("r0, r1 serves clients", false));
 
     cluster.routers[0].is_running = true;
-    cluster.want(0, "a b c d", |_| {});
+    cluster.desired(0, "a b c d", |_| {});
     cluster.run(60);
     assert_eq!(cluster.ring(), "steady: a b c", "no change begins without r1");
     cluster.routers[1].is_running = true;
@@ -511,7 +511,7 @@ fn the_guard_protects_only_servers_that_answer_and_have_not_asked_to_leave() {
         let set = |names: &str| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
         let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
         cluster.silent = set(silent);
-        cluster.want(0, "x2 y2", |want| want.leaving = set(leaving));
+        cluster.desired(0, "x2 y2", |desired| desired.leaving = set(leaving));
         cluster.run(2);
         assert_eq!(
             cluster.waits_for("would go at once", true),
@@ -530,7 +530,7 @@ fn the_guard_protects_only_servers_that_answer_and_have_not_asked_to_leave() {
 fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() {
     for (returns, copies) in [(true, 1), (false, 0)] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a b");
-        cluster.want(0, "a", |_| {});
+        cluster.desired(0, "a", |_| {});
         while cluster.count("pull: a b -> a") == 0 {
             cluster.step(0);
         }
@@ -540,7 +540,7 @@ fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() 
         assert!(cluster.waits_for("items are still to be copied", false));
         match returns {
             true => cluster.silent.clear(),
-            false => cluster.want(0, "a c", |_| {}),
+            false => cluster.desired(0, "a c", |_| {}),
         }
         cluster.run(2);
         assert_eq!((cluster.count("steady: a"), cluster.count("copy b")), (1, copies));
@@ -551,8 +551,8 @@ fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() 
 fn a_replaced_server_is_given_up_only_if_it_is_the_one_that_fails() {
     for (old_fails, after_a_minute) in [(true, "steady: a"), (false, "pull: a -> a")] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a");
-        cluster.want(0, "a", |want| {
-            (want.servers[0].address, want.force) = ("new".to_owned(), true);
+        cluster.desired(0, "a", |desired| {
+            (desired.servers[0].address, desired.force) = ("new".to_owned(), true);
         });
         while cluster.count("pull: a -> a") == 0 {
             cluster.step(0);
@@ -574,7 +574,7 @@ fn a_source_that_missed_its_probe_gets_a_second_try() {
     for (returns, copies) in [(true, 1), (false, 0)] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
         cluster.silent.insert("c".to_owned());
-        cluster.want(0, "a b", |_| {});
+        cluster.desired(0, "a b", |_| {});
         cluster.run(1);
         cluster.silent.retain(|_| !returns);
         cluster.run(1);
@@ -589,7 +589,7 @@ fn a_source_that_missed_its_probe_gets_a_second_try() {
 fn a_source_that_has_returned_is_not_given_up_because_a_new_server_fails() {
     let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
     cluster.silent.insert("c".to_owned());
-    cluster.want(0, "a b", |_| {});
+    cluster.desired(0, "a b", |_| {});
     cluster.run(1);
     cluster.silent.clear();
     cluster.failing_target = Some("a");
@@ -619,7 +619,7 @@ fn the_servers_of_a_pool_that_no_router_has_are_left_alone() {
 fn a_change_that_requests_hold_up_goes_on_without_copies_in_the_end() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.routers[1].is_stuck = true;
-    cluster.want(0, "a b c", |_| {});
+    cluster.desired(0, "a b c", |_| {});
     cluster.run(30);
     assert_eq!(cluster.count("fence: a b -> a b c"), FENCES_MAX as usize);
     assert_eq!(
@@ -635,7 +635,7 @@ fn a_change_that_requests_hold_up_goes_on_without_copies_in_the_end() {
 fn a_server_that_was_about_to_join_is_no_stranger_at_the_next_try() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.routers[1].is_stuck = true;
-    cluster.want(0, "a b c", |_| {});
+    cluster.desired(0, "a b c", |_| {});
     cluster.run(1);
     assert_eq!(cluster.count("fence: a b -> a b c"), 1);
     cluster.full.insert("c".to_owned());
@@ -660,7 +660,7 @@ fn no_change_begins_while_a_router_serves_without_the_coordinator() {
     cluster.routers[1].is_running = false;
     cluster.routers[0].seen.out_of_touch.insert("r1-1".to_owned());
     cluster.run(10);
-    cluster.want(0, "a b c", |_| {});
+    cluster.desired(0, "a b c", |_| {});
     cluster.run(200);
     assert!(cluster.waits_for("the router r1 does not reach", false) && cluster.story.is_empty());
     cluster.routers[0].seen.out_of_touch.clear();
@@ -684,7 +684,7 @@ fn a_list_that_the_store_has_lost_comes_from_a_router_that_used_it() {
     );
     assert!(cluster.waits_for("has no servers for the pool main", false));
     cluster.run(3);
-    cluster.want(0, "a b", |_| {});
+    cluster.desired(0, "a b", |_| {});
     cluster.run(1);
     cluster.store = Table::new(1_000_000);
     cluster.add_router(Mode::Cluster, OnPartition::Miss, "a");

@@ -23,7 +23,7 @@ fn serves_after(on_partition: OnPartition, steps: &[Step]) -> bool {
     let mut cluster = Cluster::of(1, Mode::Cluster, "a b");
     let (mut now, mut router) = (cluster.now, cluster.routers.remove(0));
     let (session, _) = router.seen.session.take().unwrap();
-    router.terms.on_partition = on_partition;
+    router.settings.on_partition = on_partition;
     let mut serving = Serving::new(Mode::Cluster, now);
     serving.on(Event::GotRecords, now);
     let mut others = Others {
@@ -39,10 +39,10 @@ fn serves_after(on_partition: OnPartition, steps: &[Step]) -> bool {
             Step::SignsVanish => others.one_is_ahead = false,
             Step::Wait(seconds) => (0..*seconds).for_each(|_| {
                 now += Duration::from_secs(1);
-                serving.decide(&router.terms, &router.seen, others, now);
+                serving.decide(&router.settings, &router.seen, others, now);
             }),
         }
-        serving.decide(&router.terms, &router.seen, others, now);
+        serving.decide(&router.settings, &router.seen, others, now);
     }
     matches!(serving.gate(), Gate::OpenUntil(until) if now < until)
 }

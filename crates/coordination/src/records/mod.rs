@@ -24,8 +24,12 @@ use super::contents::Contents;
 use super::store::{Revision, SessionId, Snapshot};
 use router_state::{FeatureLevel, Standing};
 
+#[doc(hidden)]
+pub use DesiredState as Want;
+
+/// The servers that a pool should have next. The record is deleted when the pool has them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Want {
+pub struct DesiredState {
     pub servers: Vec<Server>,
     /// Whether to force the change: servers that are new to the cluster are flushed, and many servers may be
     /// removed at once.
@@ -289,7 +293,7 @@ pub struct Switch {
     pub is_decided: bool,
 }
 
-impl Want {
+impl DesiredState {
     /// A plain request for `servers`, with no flags set.
     pub fn nothing_but(servers: Vec<Server>, from: &str) -> Self {
         Self {
@@ -412,7 +416,8 @@ pub struct View {
     /// Whether only the pools' server lists are current at `revision`, and the other records are older.
     pub is_partial: bool,
     pub rings: BTreeMap<String, Seen<PoolRecord>>,
-    pub wants: BTreeMap<String, Seen<Want>>,
+    /// Desired state: the servers that were requested for each pool, and that it does not have yet.
+    pub wants: BTreeMap<String, Seen<DesiredState>>,
     /// The route switches in progress, by the fingerprint of the routes that each one replaces.
     pub switches: BTreeMap<String, Seen<Switch>>,
     pub routers: BTreeMap<String, Seen<Router>>,

@@ -43,7 +43,7 @@ impl Report {
     pub(crate) fn of(admin: &Admin, recorder: &Recorder) -> Self {
         let shared = &admin.shared;
         Self {
-            process: shared.terms.id.clone(),
+            process: shared.control_settings.id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_seconds: shared.settings.started.elapsed().as_secs(),
             clients: shared.registry.sum(|worker| worker.connections_open.get()),
@@ -84,7 +84,12 @@ pub(crate) async fn cluster(
     let records = others
         .iter()
         .map(|other| (&other.record.name, &other.record.addresses, other.has_session));
-    let records = std::iter::once((&shared.terms.name, &shared.terms.addresses, true)).chain(records);
+    let records = std::iter::once((
+        &shared.control_settings.name,
+        &shared.control_settings.addresses,
+        true,
+    ))
+    .chain(records);
     let routers = records
         .zip(&reports)
         .map(|((name, addresses, has_session), report)| {
@@ -147,7 +152,7 @@ pub(crate) async fn own_history(
         return pages::history(wanted, &recorder.history());
     };
     let mut view = json!(recorder.history().view(range));
-    view["process"] = json!(admin.shared.terms.id);
+    view["process"] = json!(admin.shared.control_settings.id);
     Mask(sees, &admin.shared).events(&mut view["marks"]);
     pages::json(StatusCode::OK, &view)
 }
@@ -181,7 +186,7 @@ pub(crate) async fn own_misses(
     Extension(sees): Extension<Sees>,
 ) -> Response {
     let mut misses = json!(recorder.misses(&admin.shared));
-    misses["process"] = json!(admin.shared.terms.id);
+    misses["process"] = json!(admin.shared.control_settings.id);
     Mask(sees, &admin.shared).events(&mut misses["events"]);
     pages::json(StatusCode::OK, &misses)
 }

@@ -48,7 +48,7 @@ impl AllHits {
             return self.sum;
         }
         let view = shared.cluster.as_ref().map(|cluster| cluster.view.lock().clone());
-        let (view, own) = (view.unwrap_or_default(), &shared.terms.id);
+        let (view, own) = (view.unwrap_or_default(), &shared.control_settings.id);
         let others = view.routers.iter().filter(|(process, _)| *process != own);
         let others = others.filter_map(|(process, seen)| Some((process, seen.record.addresses.admin?)));
         let answers = others.take(ASKED_MAX).map(async |(process, address)| {

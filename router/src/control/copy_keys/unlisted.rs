@@ -19,7 +19,7 @@ use crate::shared::Shared;
 /// Whether the server has no items but the routers' own. There is then nothing to copy.
 pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<bool> {
     let mut connection = open(server, &shared.settings.tls).await?;
-    let names = lasting_names(&shared.terms.prefix);
+    let names = lasting_names(&shared.control_settings.prefix);
     // These items come and go, so only those count that are there before and after the server's count.
     let before = present(&mut connection, &names).await?;
     let items = connection.stats().await?.remove("curr_items");

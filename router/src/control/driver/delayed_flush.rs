@@ -16,7 +16,7 @@ impl Driver {
     pub(super) fn learn_flushes_of_others(&mut self) {
         let alive = (self.view.routers.iter()).filter(|(_, seen)| self.view.is_alive(&seen.record));
         let due = alive.map(|(id, seen)| (id.as_str(), RouterState::from(&seen.record).flush_due_unix));
-        self.flush.on_routers(&self.place.terms.id, &due.collect());
+        self.flush.on_routers(&self.place.settings.id, &due.collect());
     }
 
     /// Flushes the servers if it is time. Returns when to call this again.

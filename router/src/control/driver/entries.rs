@@ -73,7 +73,7 @@ impl Driver {
     /// Chooses between the `action` of the crate `control` and a write of the entries. Settings and machines come
     /// first, because a list must not be stored or followed without them.
     pub(super) fn with_entries(&mut self, action: Option<Action>) -> Option<Action> {
-        let (terms, unix_ms) = (&self.place.terms, self.seen.unix_ms);
+        let (settings, unix_ms) = (&self.place.settings, self.seen.unix_ms);
         let mut known = self.seen.followed.iter();
         let is_behind = known.any(|(pool, own)| {
             self.view
@@ -81,7 +81,7 @@ impl Driver {
                 .get(pool)
                 .is_none_or(|ring| ring.record.epoch < own.epoch)
         });
-        if !self.view.routers.contains_key(&terms.id) || is_behind && action.is_some() {
+        if !self.view.routers.contains_key(&settings.id) || is_behind && action.is_some() {
             return action;
         }
         let serves = !self.seen.is_joining();
@@ -93,7 +93,7 @@ impl Driver {
             } else {
                 Default::default()
             },
-            leads: serves && !is_behind && !self.view.is_partial && self.view.leader() == Some(&terms.id),
+            leads: serves && !is_behind && !self.view.is_partial && self.view.leader() == Some(&settings.id),
             unix_ms,
         };
         if serves && !is_behind {
@@ -101,7 +101,7 @@ impl Driver {
         }
         match self.entries.next_write(news) {
             Some(write) if write.is_urgent || action.is_none() => Some(Action::Write(Swap {
-                key: format!("{}{ENTRIES}", terms.prefix),
+                key: format!("{}{ENTRIES}", settings.prefix),
                 expected: write.expected,
                 value: Some(serde_json::to_string(&write.table).expect("all keys of its maps are text")),
                 session: None,
@@ -118,7 +118,7 @@ impl Driver {
             return;
         }
         for address in self.shared.invalidations.strangers() {
-            if !self.is_unwanted(&address) {
+            if !self.is_removed(&address) {
                 self.shared
                     .invalidations
                     .adopt_stranger(&Address::written(&address));

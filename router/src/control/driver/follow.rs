@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
 use control::{Job, Move, Offer};
-use coordination::records::{PoolRecord, Want};
+use coordination::records::{DesiredState, PoolRecord};
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
 use servers::clock;
@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use super::state::Driver;
 use crate::args::OwnZone;
 use crate::control::builder::expect_same_hashes;
-use crate::control::doubts::{Share, Shares, StaleKeys};
+use crate::control::clean_ups::{Share, Shares, StaleKeys};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement, REPLICATED, Records, SCATTERED, special_kind};
 use crate::control::saved::{Saved, SavedRecord};
@@ -114,7 +114,7 @@ impl Driver {
                 .get(pool)
                 .is_some_and(|known| (known.epoch..=known.epoch + 1).contains(&record.epoch))
         };
-        let has_news = has_other_machines || !self.told_by_others.is_empty();
+        let has_news = has_other_machines || !self.bypassed_by_others.is_empty();
         if self.serving.has_records() && !has_news && records.iter().all(is_same) {
             self.file.is_unsaved |= before != records;
             self.seen.followed = records;
@@ -130,12 +130,12 @@ impl Driver {
             self.hold_discovered();
         }
         if self.seen.is_joining() {
-            self.doubt_scattered();
+            self.mark_scattered();
         }
         if let Some(served) = self.serving.followed() {
-            self.doubt_what_became_old(&served);
+            self.mark_what_became_old(&served);
         } else if !self.seen.is_joining() && self.deployment.has_coordinator {
-            self.doubt_outdated_lists(&before);
+            self.mark_outdated_lists(&before);
         }
         Ok(())
     }
@@ -144,7 +144,7 @@ impl Driver {
     /// had them from a coordinator that was restored, so its writes went to the wrong servers.
     ///
     /// No change passes a router that is in touch, so nothing else lets the epoch jump with another placement.
-    fn doubt_outdated_lists(&mut self, served: &Records) {
+    fn mark_outdated_lists(&mut self, served: &Records) {
         for (pool, was) in served.iter().filter(|(_, was)| was.phase == Phase::Steady) {
             let has_jumped = |now: &&PoolRecord| {
                 now.epoch >= was.epoch + EPOCHS_OF_A_CHANGE && Placement::after(now) != Placement::after(was)
@@ -154,29 +154,32 @@ impl Driver {
                     pool,
                     "another router knew a newer list of servers than the coordinator: deleting values that may be old"
                 );
-                self.doubt_all_but(pool, Some(was), &now);
-                self.watch_doubts();
+                self.mark_all_but(pool, Some(was), &now);
+                self.hold_stale_keys();
                 if was.wanted_unix_ms > now.wanted_unix_ms {
                     // The restored record happened to have the list of a later request, which counted as done.
-                    self.seen.wants.entry(pool.clone()).or_insert_with(|| Want {
-                        spread: Some(was.spread.clone()),
-                        unix_ms: was.wanted_unix_ms,
-                        ..Want::nothing_but(was.new.clone(), &was.cause)
-                    });
+                    self.seen
+                        .wants
+                        .entry(pool.clone())
+                        .or_insert_with(|| DesiredState {
+                            spread: Some(was.spread.clone()),
+                            unix_ms: was.wanted_unix_ms,
+                            ..DesiredState::nothing_but(was.new.clone(), &was.cause)
+                        });
                 }
             }
         }
     }
 
     /// Marks the keys on the servers of `now` as possibly stale, except those that `was` placed there too.
-    fn doubt_all_but(&mut self, pool: &str, was: Option<&PoolRecord>, now: &PoolRecord) {
+    fn mark_all_but(&mut self, pool: &str, was: Option<&PoolRecord>, now: &PoolRecord) {
         let placed = was.and_then(|was| self.builder.find(&self.base(), pool, &Placement::after(was)));
         let ring = placed.and_then(|placed| placed.view.ring().cloned());
         let owners = was.map(|was| addresses(&was.new)).unwrap_or_default();
         for address in &addresses(&now.new) | &addresses(&now.old) {
             let kept = ring.clone().filter(|_| owners.contains(&address));
-            let doubt = StaleKeys::new(&address, vec![Share::Any], Vec::from_iter(kept.map(Share::Of)));
-            self.moved.doubt_astray(address, doubt);
+            let stale = StaleKeys::new(&address, vec![Share::Any], Vec::from_iter(kept.map(Share::Of)));
+            self.moved.mark_misplaced(address, stale);
         }
     }
 
@@ -211,14 +214,14 @@ impl Driver {
         {
             if let Some(address) = renames.get(&status.replica.address.to_string()) {
                 self.moved
-                    .doubt(StaleKeys::new(address, vec![Share::Any], Vec::new()));
+                    .mark_stale(StaleKeys::new(address, vec![Share::Any], Vec::new()));
             }
         }
     }
 
     /// Marks keys as possibly stale if the servers changed while this router was cut off and used the old pool
     /// records `served`. Its writes may have gone to the wrong servers.
-    fn doubt_what_became_old(&mut self, served: &Records) {
+    fn mark_what_became_old(&mut self, served: &Records) {
         for (pool, was) in served {
             let Some(now) = self.seen.followed.get(pool).cloned() else {
                 continue;
@@ -237,9 +240,9 @@ impl Driver {
             // If this router missed several changes of servers, any key may have moved away and back, so all
             // keys count as possibly stale.
             let is_one_change = steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady;
-            self.doubt_all_but(pool, is_one_change.then_some(was), &now);
+            self.mark_all_but(pool, is_one_change.then_some(was), &now);
         }
-        self.watch_doubts();
+        self.hold_stale_keys();
     }
 
     /// Switches the workers to this router's own new routes, which have been waiting for other routers or for
@@ -318,7 +321,7 @@ impl Driver {
                 && is_special(&records)
                 && !is_special(&self.seen.followed)
             {
-                self.doubt_unclean(&config, pool, record);
+                self.mark_unclean(&config, pool, record);
             }
         }
         self.take_note(serves, &config, layout, records);
@@ -355,25 +358,25 @@ impl Driver {
             let mut ended = self.seen.followed.clone();
             ended.retain(|pool, _| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
             for (pool, record) in ended {
-                self.doubt_unclean(config, &pool, &record);
+                self.mark_unclean(config, &pool, &record);
             }
-            self.doubt_regained(config);
+            self.mark_regained(config);
             let is_changing = self.builder.all_moving().next().is_some() || !self.view.wants.is_empty();
             // After an edit while the router was down, only an earlier configuration has the tags of the list in force.
             let is_edited = self.seen.followed.iter().any(|(pool, record)| {
                 (self.own.layout.pools.get(pool)).is_some_and(|own| own.hash != record.hash)
             });
             let earlier_matter =
-                is_changing || is_edited || !self.seen.wants.is_empty() || !self.moved.doubts().is_empty();
+                is_changing || is_edited || !self.seen.wants.is_empty() || !self.moved.clean_ups().is_empty();
             self.builder.remember(config);
             self.builder.used(config, earlier_matter);
             self.file.is_unsaved = true;
         }
         self.is_confirming = true;
         if serves {
-            self.doubt_old_copies(&config.definition);
+            self.mark_old_copies(&config.definition);
         }
-        self.watch_doubts();
+        self.hold_stale_keys();
         // The workers read the former servers until they have switched, so a delete by pattern must still cover them.
         let former = self.shared.invalidations.servers();
         self.tell_ledger(config, if serves { &former } else { &[] });
@@ -399,7 +402,7 @@ impl Driver {
     /// because the leading router no longer will.
     ///
     /// Every key that such a server does not own in the record counts as stale.
-    fn doubt_unclean(&mut self, config: &Config, pool: &str, record: &PoolRecord) {
+    fn mark_unclean(&mut self, config: &Config, pool: &str, record: &PoolRecord) {
         let placed = self
             .builder
             .find(&config.definition, pool, &Placement::after(record));
@@ -407,19 +410,20 @@ impl Driver {
         for address in &record.unclean {
             let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
             let keeps = Vec::from_iter(owner.map(Share::Of));
-            self.moved.doubt(StaleKeys::new(address, vec![Share::Any], keeps));
+            self.moved
+                .mark_stale(StaleKeys::new(address, vec![Share::Any], keeps));
         }
     }
 
     /// Creates a record for each pool that can have one, and drops the records of other pools. A router without a
     /// coordinator can do this without consulting the store.
     fn found_own_records(&mut self) {
-        let (records, terms) = (&mut self.seen.followed, &self.place.terms);
+        let (records, settings) = (&mut self.seen.followed, &self.place.settings);
         records.retain(|pool, _| self.layout.pools.contains_key(pool));
         for (name, pool) in &self.layout.pools {
             records
                 .entry(name.clone())
-                .or_insert_with(|| pool.first_record(terms));
+                .or_insert_with(|| pool.first_record(settings));
         }
     }
 
@@ -443,11 +447,11 @@ impl Driver {
         );
         self.shared.config.store(config);
         self.shared.status.lock().apply_error = None;
-        self.want_names();
+        self.watch_names();
         self.show_records();
     }
 
-    pub(super) fn want_names(&self) {
+    pub(super) fn watch_names(&self) {
         let used = &self.shared.config.load().queries | &self.own.config.queries;
         let mut wanted = &used | &self.names_of_next_change;
         let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
@@ -606,10 +610,10 @@ impl Driver {
     }
 
     /// Blocks reads of possibly stale keys on servers that own those keys again, until the keys are deleted.
-    pub(super) fn watch_doubts(&mut self) {
+    pub(super) fn hold_stale_keys(&mut self) {
         let ledger = &self.shared.invalidations;
-        let hold = |address: &str, doubt: &StaleKeys| {
-            ledger.hold(&Address::written(address), Arc::new(doubt.clone()))
+        let hold = |address: &str, stale: &StaleKeys| {
+            ledger.hold(&Address::written(address), Arc::new(stale.clone()))
         };
         self.is_confirming |= self.moved.hold(hold);
         self.seen.is_suspicious |= self.seen.is_astray && !self.moved.is_astray();
@@ -621,9 +625,9 @@ impl Driver {
     pub(super) fn withheld(&self) -> Vec<String> {
         let held = self
             .moved
-            .doubts()
+            .clean_ups()
             .in_use()
-            .filter(|(_, doubt, is_due)| *is_due && doubt.keeps_nothing());
+            .filter(|(_, stale, is_due)| *is_due && stale.keeps_nothing());
         held.map(|(address, ..)| self.name_of(address)).collect()
     }
 
@@ -670,8 +674,8 @@ impl Driver {
             if self.shared.invalidations.awaits_flush(&server) {
                 // It may also hold keys that it has never owned, and own them when it returns.
                 self.moved
-                    .doubt(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
-                self.watch_doubts();
+                    .mark_stale(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
+                self.hold_stale_keys();
             }
             self.shared.invalidations.dismiss(&server);
         }
@@ -703,9 +707,9 @@ impl Driver {
             abandoned: self.seen.routes.abandoned.clone(),
             pools: self.seen.followed.clone(),
             wants: pools
-                .filter_map(|pool| Some((pool.clone(), self.open_want(pool)?.clone())))
+                .filter_map(|pool| Some((pool.clone(), self.open_request(pool)?.clone())))
                 .collect(),
-            doubts: self.moved.doubts().clone(),
+            clean_ups: self.moved.clean_ups().clone(),
             machines: BTreeMap::clone(&self.builder.machines),
             left_machines: self.hosts.in_use.left().clone(),
             entries: self.entries.known().clone(),

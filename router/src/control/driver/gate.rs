@@ -27,7 +27,7 @@ impl Driver {
     }
 
     /// Stores what the ledger knows of the other routers.
-    pub(super) fn hear_peers(&mut self, peers: Peers) {
+    pub(super) fn learn_peers(&mut self, peers: Peers) {
         let event = if peers.is_cut_off {
             Event::NetworkLost
         } else {
@@ -44,7 +44,7 @@ impl Driver {
         self.shared.invalidations.set_lacks_records(lacks_records);
         let others = self.others();
         self.serving
-            .decide(&self.place.terms, &self.seen, others, clock::now());
+            .decide(&self.place.settings, &self.seen, others, clock::now());
         self.shared.gate.set(self.serving.gate());
     }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use cluster::transition::addresses;
 use control::{Decision, Job, Pool};
-use coordination::records::Want;
+use coordination::records::DesiredState;
 use discovery::table::Query;
 use invalidation::Scope;
 use servers::health::ServerState;
@@ -23,7 +23,7 @@ use crate::control::same_server::one_machine;
 impl Driver {
     pub(super) fn facts(&self) -> Facts<'_> {
         Facts {
-            terms: &self.place.terms,
+            settings: &self.place.settings,
             view: &self.view,
             seen: &self.seen,
             layout: &self.layout,
@@ -86,8 +86,8 @@ impl Driver {
     pub(super) fn expect_own_machine(&self, pool: &str, server: &Server) -> Result<(), String> {
         let (address, config) = (server.address.to_string(), self.shared.config.load());
         let wanted = self
-            .open_want(pool)
-            .map(|want| addresses(&want.servers))
+            .open_request(pool)
+            .map(|desired| addresses(&desired.servers))
             .unwrap_or_default();
         let members = || {
             config
@@ -123,8 +123,8 @@ impl Driver {
                     pool,
                     "the new machine of a server does not answer, and its name no longer leads there"
                 );
-                let want = self.want_addresses(&pool, &BTreeMap::new());
-                self.request(&pool, want);
+                let desired = self.desired_addresses(&pool, &BTreeMap::new());
+                self.request(&pool, desired);
             }
         }
         let (config, used) = (self.shared.config.load_full(), &self.builder.machines);
@@ -189,14 +189,14 @@ impl Driver {
             }));
         }
         for NewAddresses { pool, new, empties } in replacements {
-            let mut want = self.want_addresses(&pool, &new);
-            (want.force, want.leaving) = (empties, new.keys().cloned().collect());
+            let mut desired = self.desired_addresses(&pool, &new);
+            (desired.force, desired.leaving) = (empties, new.keys().cloned().collect());
             info!(
                 pool,
                 ?new,
                 "the names of running servers have new addresses: copying their items"
             );
-            self.request(&pool, want);
+            self.request(&pool, desired);
         }
     }
 
@@ -218,7 +218,7 @@ impl Driver {
     }
 
     /// The request for the servers that `pool` has, with the addresses that `new` gives them.
-    fn want_addresses(&mut self, pool: &str, new: &BTreeMap<String, String>) -> Want {
+    fn desired_addresses(&mut self, pool: &str, new: &BTreeMap<String, String>) -> DesiredState {
         let record = &self.seen.followed[pool];
         let mut servers = record.new.clone();
         for server in &mut servers {
@@ -230,9 +230,9 @@ impl Driver {
             spread: record.spread.clone(),
             is_discovered: false,
         };
-        Want {
+        DesiredState {
             renames: BTreeMap::new(),
-            ..self.want_of(pool, &wanted, machines::CAUSE)
+            ..self.desired_state_of(pool, &wanted, machines::CAUSE)
         }
     }
 
@@ -245,14 +245,16 @@ impl Driver {
             .flat_map(|pool| addresses(&pool.servers))
             .collect();
         for renames in machines::renames(&self.facts(), &written) {
-            let want = match self.open_want(&renames.pool) {
+            let desired = match self.open_request(&renames.pool) {
                 Some(_) => machines::amended(&self.facts(), &renames, &written),
-                None => (!renames.new.is_empty()).then(|| Want {
+                None => (!renames.new.is_empty()).then(|| DesiredState {
                     renames: renames.new.clone(),
-                    ..self.want_addresses(&renames.pool, &renames.new)
+                    ..self.desired_addresses(&renames.pool, &renames.new)
                 }),
             };
-            self.seen.wants.extend(want.map(|want| (renames.pool, want)));
+            self.seen
+                .wants
+                .extend(desired.map(|desired| (renames.pool, desired)));
         }
     }
 }

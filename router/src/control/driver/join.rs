@@ -42,7 +42,7 @@ impl Driver {
             .flat_map(|routes| routes.abandoned.clone())
             .collect::<Vec<_>>();
         self.seen.routes.abandon(left, &identity);
-        self.hear_of_bypassed_keys();
+        self.learn_bypassed_keys();
         Ok(())
     }
 }

@@ -19,9 +19,9 @@ mod join;
 mod progress;
 mod work;
 
+mod commands;
 mod entries;
 mod hosts;
-mod orders;
 mod sources;
 
 mod start;
@@ -39,7 +39,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
 use tracing::debug;
 
-use super::order::Order;
+use super::command::Command;
 use super::workers::Workers;
 pub(super) use follow::resolve;
 use state::Written;
@@ -61,15 +61,15 @@ impl Driver {
     pub(super) async fn run(
         mut self,
         workers: Workers,
-        mut orders: mpsc::Receiver<Order>,
+        mut commands: mpsc::Receiver<Command>,
         mut ended: watch::Receiver<bool>,
     ) {
         self.workers = workers;
-        let (store, terms) = (Arc::clone(&self.place.store), self.place.terms.clone());
+        let (store, settings) = (Arc::clone(&self.place.store), self.place.settings.clone());
         let (requests, requested) = mpsc::unbounded_channel();
         let (reads_all, reads) = watch::channel(false);
         let (reporter, mut reports) = mpsc::channel(1);
-        let link = Link::new(Arc::clone(&store), terms.prefix.clone(), terms.id.clone());
+        let link = Link::new(Arc::clone(&store), settings.prefix.clone(), settings.id.clone());
         let (entries, ledger) = (link.entries(), Arc::clone(&self.shared.invalidations));
         let link = host::spawn(link.run(requested, reads, reporter));
         let (mut names, mut peers) = (self.shared.names.changes(), self.shared.invalidations.peers());
@@ -77,7 +77,7 @@ impl Driver {
         let shared = Arc::clone(&self.shared);
         self.names_changed();
         loop {
-            self.hear_peers(peers.borrow_and_update().clone());
+            self.learn_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
             let needs_all =
                 self.seen.offer.is_some() || self.hosts.is_moving() || !ledger.strangers().is_empty();
@@ -103,7 +103,7 @@ impl Driver {
                 }
                 Some(Ok(found)) = self.tasks.comparisons.join_next() => self.hosts.inquiry.learn(found, clock::now()),
                 Some(Ok(found)) = self.tasks.narrowings.join_next() => self.hosts.inquiry.several.learn(found, clock::now()),
-                Some(order) = orders.recv(), if is_free => self.obey(order).await,
+                Some(command) = commands.recv(), if is_free => self.handle(command).await,
                 Ok(()) = names.changed(), if is_free => self.names_changed(),
                 Ok(()) = peers.changed() => {}
                 () = cluster.is_asked_about.notified() => drop(requests.send(Request::Read)),
@@ -114,7 +114,7 @@ impl Driver {
         self.tasks.jobs.abort_all();
         // If deregistering fails, the other routers wait for `--router-dead-after` before they continue without
         // this one.
-        let _ = timeout(LEAVE_MAX, link::leave(&*store, &terms.prefix, &terms.id)).await;
+        let _ = timeout(LEAVE_MAX, link::leave(&*store, &settings.prefix, &settings.id)).await;
     }
 
     /// Runs one iteration of the control loop: decides on the next step and executes it. Returns when to run
@@ -141,7 +141,7 @@ impl Driver {
             flush_due_unix: self.flush.due_unix(),
         };
         let (mut decision, causes) = control::internal::decide(
-            &self.place.terms,
+            &self.place.settings,
             &view,
             &self.seen,
             &announced,
@@ -211,8 +211,8 @@ impl Driver {
                 pool,
                 swap: Some(swap),
             } => {
-                let want = Box::new(self.seen.wants[&pool].clone());
-                return write(swap, Vec::new(), Written::Want(pool, want));
+                let desired = Box::new(self.seen.wants[&pool].clone());
+                return write(swap, Vec::new(), Written::DesiredState(pool, desired));
             }
             Action::Refill { pool, address, swap } => {
                 return write(swap, Vec::new(), Written::Refill(pool, address));
@@ -229,7 +229,7 @@ impl Driver {
 
     fn learn(&mut self, Report { session, view, wrote }: Report) {
         match wrote.and_then(|is_made| self.written.take().filter(|_| is_made)) {
-            Some(Written::Want(pool, want)) if self.seen.wants.get(&pool) == Some(&*want) => {
+            Some(Written::DesiredState(pool, desired)) if self.seen.wants.get(&pool) == Some(&*desired) => {
                 self.seen.wants.remove(&pool);
                 self.file.is_unsaved = true;
             }
@@ -258,9 +258,9 @@ impl Driver {
                 return self.set_trouble(Some(error.to_string()));
             }
         };
-        let was_listed = self.view.routers.contains_key(&self.place.terms.id);
+        let was_listed = self.view.routers.contains_key(&self.place.settings.id);
         let is_forgotten =
-            !view.routers.contains_key(&self.place.terms.id) || view.revision < self.seen.heard;
+            !view.routers.contains_key(&self.place.settings.id) || view.revision < self.seen.heard;
         if is_forgotten {
             (self.seen.heard, self.seen.confirmed) = (0, 0);
             self.serving.on(Event::Unlisted, clock::now());
@@ -300,7 +300,7 @@ impl Driver {
         }
         self.observe_early_routers();
         self.observe_copying();
-        self.observe_doubts();
+        self.observe_clean_ups();
         self.observe_gaps();
         self.observe_pods();
     }

@@ -49,8 +49,8 @@ impl Driver {
     /// The write that gives such a pool the list in use, if the store still has a record from an earlier time. The
     /// switch would otherwise bring back servers that have missed writes since.
     pub(super) fn renew_earlier_record(&self) -> Option<Action> {
-        let (view, terms) = (&self.view, &self.place.terms);
-        if !self.deployment.has_peers || self.seen.offer.is_none() || view.leader() != Some(&terms.id) {
+        let (view, settings) = (&self.view, &self.place.settings);
+        if !self.deployment.has_peers || self.seen.offer.is_none() || view.leader() != Some(&settings.id) {
             return None;
         }
         let is_unused = |pool: &str| {
@@ -78,12 +78,12 @@ impl Driver {
                 servers,
                 ..pool.clone()
             }
-            .first_record(terms);
+            .first_record(settings);
             record.ring.epoch = earlier.record.epoch + 1;
             let left = &(&earlier.record.unclean | &addresses(&earlier.record.new)) - &addresses(&record.new);
             record.ring.unclean.extend(left);
             Some(Action::Write(Swap {
-                key: format!("{}ring/{name}", terms.prefix),
+                key: format!("{}ring/{name}", settings.prefix),
                 expected: earlier.revision,
                 value: serde_json::to_string(&record).ok(),
                 session: None,

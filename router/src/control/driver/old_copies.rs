@@ -6,7 +6,7 @@ use coordination::records::internal::FeatureLevel;
 use tracing::warn;
 
 use super::state::Driver;
-use crate::control::doubts::{Share, StaleKeys};
+use crate::control::clean_ups::{Share, StaleKeys};
 use crate::control::layout::Placement;
 use crate::route::config::definition::Definition;
 
@@ -26,14 +26,14 @@ impl Driver {
             self.file.is_unsaved |= self.refills.on_early_router();
         } else if self.refills.has_old_copies()
             && !self.seen.is_joining()
-            && self.doubt_old_copies(&self.base())
+            && self.mark_old_copies(&self.base())
         {
-            self.watch_doubts();
+            self.hold_stale_keys();
         }
     }
 
-    /// Puts all copies but the first in doubt, if they may be old and a pool uses them. Returns whether it did.
-    pub(super) fn doubt_old_copies(&mut self, base: &Definition) -> bool {
+    /// Marks all copies but the first as stale, if they may be old and a pool uses them. Returns whether it did.
+    pub(super) fn mark_old_copies(&mut self, base: &Definition) -> bool {
         if !self.refills.has_old_copies() || !self.routers_without_copies().is_empty() {
             return false;
         }
@@ -57,7 +57,7 @@ impl Driver {
             let keeps = Vec::from_iter(share(&first));
             for address in addresses(&record.new) {
                 self.moved
-                    .doubt(StaleKeys::new(&address, vec![all.clone()], keeps.clone()));
+                    .mark_stale(StaleKeys::new(&address, vec![all.clone()], keeps.clone()));
             }
             self.refills.on_cleaning(addresses(&record.new));
         }

@@ -24,7 +24,7 @@ impl Driver {
             self.seen.expected = Expected::Unknown;
             return;
         };
-        let was_ready = ready.remove(coordination::records::host_of(&self.place.terms.name));
+        let was_ready = ready.remove(coordination::records::host_of(&self.place.settings.name));
         // Kubernetes stops an old router as soon as this one is ready. The preStop hook of an earlier release
         // would end with it, and its server would stop before the items are copied.
         let mut serving = self.view.routers().filter(|router| ready.contains(router.host()));

@@ -142,7 +142,7 @@ impl Driver {
         log_new_delays(&before, &progress);
         if !is_waiting && !self.names_of_next_change.is_empty() {
             self.names_of_next_change.clear();
-            self.want_names();
+            self.watch_names();
         }
         // Only a router without a coordinator reports a change of servers as delayed. With a coordinator, the
         // delays may belong to an earlier admin request.
@@ -205,8 +205,8 @@ impl Driver {
     fn is_unapplied(&self) -> bool {
         let mut records = self.seen.followed.iter();
         let is_behind = records.any(|(pool, record)| {
-            let wanted = self.open_want(pool);
-            record.phase == Phase::Fence || wanted.is_some_and(|want| control::differs(want, record))
+            let wanted = self.open_request(pool);
+            record.phase == Phase::Fence || wanted.is_some_and(|desired| control::differs(desired, record))
         });
         is_behind || !self.seen.wants.is_empty() || self.seen.offer.is_some()
     }
@@ -220,7 +220,7 @@ impl Driver {
             let needs_force = false;
             delays.insert(Delay { why, needs_force });
         }
-        if self.view.leader() != Some(&self.place.terms.id) {
+        if self.view.leader() != Some(&self.place.settings.id) {
             delays.extend(self.view.delays());
             causes.extend(internal::causes(&self.view));
         }

@@ -1,10 +1,10 @@
-//! Puts the keys in doubt that pools [regain by a switch of routes](crate::control::regained).
+//! Marks the keys as stale that pools [regain by a switch of routes](crate::control::regained).
 
 use coordination::records::internal::RouterState;
 use tracing::info;
 
 use super::state::Driver;
-use crate::control::doubts::{Shares, StaleKeys};
+use crate::control::clean_ups::{Shares, StaleKeys};
 use crate::control::regained::{Bypassed, KeysOfPools};
 use crate::route::tree::Config;
 
@@ -13,16 +13,16 @@ const ANNOUNCED_MAX_BYTES: usize = 4096;
 
 impl Driver {
     /// Call this before the workers get `config`.
-    pub(super) fn doubt_regained(&mut self, config: &Config) {
+    pub(super) fn mark_regained(&mut self, config: &Config) {
         let regained = self.history.advance(config);
-        self.doubt_keys(config, &regained);
-        for other in std::mem::take(&mut self.told_by_others) {
+        self.mark_keys(config, &regained);
+        for other in std::mem::take(&mut self.bypassed_by_others) {
             let news = self.history.learn(&other);
-            self.doubt_keys(config, &news);
+            self.mark_keys(config, &news);
         }
     }
 
-    fn doubt_keys(&mut self, config: &Config, regained: &KeysOfPools) {
+    fn mark_keys(&mut self, config: &Config, regained: &KeysOfPools) {
         for (view, keys) in regained
             .iter()
             .filter_map(|(pool, keys)| Some((config.pool(pool)?, keys)))
@@ -40,27 +40,27 @@ impl Driver {
             });
             let others = Shares::of(others, |_| None);
             for address in own.addresses() {
-                let doubt = StaleKeys::regained(address, own.at(address), keys, others.at(address));
-                self.moved.doubt(doubt);
+                let stale = StaleKeys::regained(address, own.at(address), keys, others.at(address));
+                self.moved.mark_stale(stale);
             }
         }
     }
 
     /// Keeps what the routers with the same routes know, for a router that joins them.
-    pub(super) fn hear_of_bypassed_keys(&mut self) {
+    pub(super) fn learn_bypassed_keys(&mut self) {
         let identity = self.layout.identity();
         let serving = coordination::records::internal::serving(&self.view);
         let alike =
             serving.filter(|router| router.routes.as_ref().is_some_and(|routes| routes.is(&identity)));
         let texts = alike.filter_map(|router| RouterState::from(router).bypassed_keys);
         let told = texts.filter_map(|text| serde_json::from_str::<Bypassed>(&text).ok());
-        self.told_by_others = told.filter(|told| *told != self.history.bypassed).collect();
+        self.bypassed_by_others = told.filter(|told| *told != self.history.bypassed).collect();
     }
 
     /// What this router adds to its record at the coordinator.
     pub(super) fn bypassed_keys(&mut self) -> Option<String> {
         let bypassed = &mut self.history.bypassed;
-        if !bypassed.regained.is_empty() && !self.moved.doubts().has_regained_keys() {
+        if !bypassed.regained.is_empty() && !self.moved.clean_ups().has_regained_keys() {
             bypassed.regained.clear();
             self.file.is_unsaved = true;
         }

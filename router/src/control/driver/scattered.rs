@@ -5,7 +5,7 @@ use cluster::transition::{Phase, addresses};
 use coordination::records::PoolRecord;
 
 use super::state::Driver;
-use crate::control::doubts::{Loss, Shares, StaleKeys};
+use crate::control::clean_ups::{Loss, Shares, StaleKeys};
 use crate::control::layout::{Placement, SCATTERED};
 
 impl Driver {
@@ -27,22 +27,22 @@ impl Driver {
                     ..Placement::after(record)
                 },
             )?;
-            Some(Shares::of([&former.view], |_| None).losses(address, &self.moved.doubts().shares))
+            Some(Shares::of([&former.view], |_| None).losses(address, &self.moved.clean_ups().shares))
         });
         losses.flatten().collect()
     }
 
     /// Keeps this router from reading what the cluster has yet to delete.
-    pub(super) fn doubt_scattered(&mut self) {
+    pub(super) fn mark_scattered(&mut self) {
         let mut records = self.seen.followed.clone();
         records.retain(|pool, record| record.hash == SCATTERED && self.layout.record_of(pool).is_some());
         for (pool, record) in &records {
             for address in addresses(&record.new) {
-                if let Some(doubt) =
+                if let Some(stale) =
                     StaleKeys::of_losses(&address, self.recorded_losses(pool, record, &address))
                 {
-                    self.moved.doubt(doubt);
-                    self.watch_doubts();
+                    self.moved.mark_stale(stale);
+                    self.hold_stale_keys();
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use coordination::records::Want;
+use coordination::records::DesiredState;
 use discovery::table::DiscoveredServer;
 use futures_util::future::join_all;
 use servers::clock;
@@ -42,11 +42,11 @@ impl Driver {
                 let leaving = used
                     .servers()
                     .filter(|(_, server)| self.sources.is_leaving(&server.name));
-                let want = Want {
+                let desired = DesiredState {
                     leaving: leaving.map(|(_, server)| server.address.to_string()).collect(),
-                    ..self.want_of(&name, &pool, "discovery")
+                    ..self.desired_state_of(&name, &pool, "discovery")
                 };
-                self.request(&name, want);
+                self.request(&name, desired);
             }
         }
         if self.layout.places_like(&self.own.layout) {
@@ -111,7 +111,7 @@ impl Driver {
         }
         let (config, before) = (self.shared.config.load_full(), self.shared.ejected.load_full());
         let mut pools = BTreeSet::new();
-        for (pool, terms) in config
+        for (pool, settings) in config
             .pools
             .iter()
             .filter_map(|view| Some((&view.pool, view.pool.eject?)))
@@ -124,11 +124,11 @@ impl Driver {
                 let is_failing = self.cannot_be_cleaned(&server.address.to_string());
                 (
                     server.name.as_str(),
-                    if is_failing { seen.failing(terms) } else { seen },
+                    if is_failing { seen.failing(settings) } else { seen },
                 )
             });
             let seen: Vec<_> = seen.collect();
-            self.ejector.update(&pool.name, terms, &seen, clock::now());
+            self.ejector.update(&pool.name, settings, &seen, clock::now());
         }
         self.ejector.keep(&pools);
         let out = self.ejector.ejected();

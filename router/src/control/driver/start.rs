@@ -18,9 +18,9 @@ use tracing::warn;
 use super::state::{Driver, Hosts, Own, Place, StateFile, Tasks};
 use crate::control::admin_requests::AdminRequests;
 use crate::control::builder::Builder;
+use crate::control::clean_ups::{PendingCleanUps, Shares};
 use crate::control::copy_limit::CopyLimit;
 use crate::control::delayed_flush::FlushTimer;
-use crate::control::doubts::{Doubts, Shares};
 use crate::control::entries::Entries;
 use crate::control::error::ChangeError;
 use crate::control::job_table::JobTable;
@@ -63,8 +63,8 @@ impl Driver {
         }
         match saved.record {
             Some(record) if record.cluster == cluster => driver.restore(record),
-            Some(record) => driver.moved = MovedKeys::new(record.doubts),
-            None if !driver.deployment.records_list_clean_ups => driver.doubt_earlier_configurations(),
+            Some(record) => driver.moved = MovedKeys::new(record.clean_ups),
+            None if !driver.deployment.records_list_clean_ups => driver.mark_earlier_configurations(),
             None => {}
         }
         let config = match driver.first_configuration() {
@@ -104,7 +104,7 @@ impl Driver {
     }
 
     fn fresh(shared: Arc<Shared>, place: Place, saved: &Saved) -> Self {
-        let deployment = Deployment::of(place.terms.mode);
+        let deployment = Deployment::of(place.settings.mode);
         let config = Config::clone(&shared.config.load());
         let layout = Layout::of(&config, deployment);
         let earlier = saved.configurations.iter().cloned().map(Definition::from);
@@ -120,7 +120,7 @@ impl Driver {
                 config,
                 layout: layout.clone(),
             },
-            serving: Serving::new(place.terms.mode, clock::now()),
+            serving: Serving::new(place.settings.mode, clock::now()),
             shared,
             place,
             deployment,
@@ -134,9 +134,9 @@ impl Driver {
             rests_until: None,
             is_stale: false,
             is_confirming: false,
-            moved: MovedKeys::new(Doubts::default()),
+            moved: MovedKeys::new(PendingCleanUps::default()),
             history: RouteHistory::default(),
-            told_by_others: Vec::new(),
+            bypassed_by_others: Vec::new(),
             flush: FlushTimer::default(),
             requests: AdminRequests::default(),
             sources: Sources::new(clock::now()),
@@ -186,10 +186,10 @@ impl Driver {
             self.own.config = config;
             self.layout = self.own.layout.clone();
         }
-        (self.moved, self.seen.followed) = (MovedKeys::new(record.doubts), record.pools);
+        (self.moved, self.seen.followed) = (MovedKeys::new(record.clean_ups), record.pools);
         self.set_has_records(true);
         if host::without(host::Rule::RestartRemembersEjections) {
-            self.moved = MovedKeys::new(Doubts::default());
+            self.moved = MovedKeys::new(PendingCleanUps::default());
         }
         if self.deployment.has_coordinator {
             if let Some(before) = self.builder.earlier.last().cloned() {
@@ -233,10 +233,10 @@ impl Driver {
             // Resume the saved record only if its server lists still apply. Otherwise the configured list is
             // used at once, and the keys that move are marked as possibly stale.
             if continues && is_known(&after) && (saved.phase == Phase::Steady || is_known(&before)) {
-                let want = record.wants.get(&pool).filter(|_| is_same_source);
+                let desired = record.wants.get(&pool).filter(|_| is_same_source);
                 self.seen
                     .wants
-                    .extend(want.map(|want| (pool.clone(), want.clone())));
+                    .extend(desired.map(|desired| (pool.clone(), desired.clone())));
                 self.seen.followed.insert(pool, saved);
             }
         }
@@ -265,28 +265,28 @@ impl Driver {
     /// while the router was stopped.
     fn request_own_lists(&mut self) {
         for (name, pool) in self.own.layout.pools.clone() {
-            let mut want = self.want_of(&name, &pool, "start");
+            let mut desired = self.desired_state_of(&name, &pool, "start");
             // Mark the saved servers as leaving on request, so that the safety check against removing many
             // servers does not block the change. The router may have no admin port through which to force it.
             let saved = self.seen.followed.get(&name).into_iter();
-            want.leaving = saved.flat_map(|record| addresses(&record.new)).collect();
-            self.request(&name, want);
+            desired.leaving = saved.flat_map(|record| addresses(&record.new)).collect();
+            self.request(&name, desired);
         }
     }
 
     /// Works out which servers may hold stale keys from a state file of an earlier release, which contains only
     /// past configurations.
-    fn doubt_earlier_configurations(&mut self) {
-        let mut doubts = Doubts::default();
+    fn mark_earlier_configurations(&mut self) {
+        let mut clean_ups = PendingCleanUps::default();
         for config in self
             .builder
             .earlier
             .iter()
             .filter_map(|earlier| self.checked(earlier))
         {
-            doubts.advance(Shares::of(&config.pools, |_| None), |_| false);
+            clean_ups.advance(Shares::of(&config.pools, |_| None), |_| false);
         }
-        self.moved = MovedKeys::new(doubts);
+        self.moved = MovedKeys::new(clean_ups);
     }
 
     fn first_configuration(&mut self) -> Result<Config, ChangeError> {

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use control::internal::Deployment;
 use control::serving::{self, Event, Serving};
-use control::{Job, Observed, Outcome, Terms, Timers};
+use control::{Job, Observed, Outcome, Settings, Timers};
 use coordination::records::internal::FeatureLevel;
-use coordination::records::{View, Want};
+use coordination::records::{DesiredState, View};
 use coordination::store::Store;
 use discovery::table::Query;
 use host::disk::Disk;
@@ -42,7 +42,7 @@ use crate::shared::Shared;
 /// Where a router stores its pool records (server lists and change phases): the record store and the state
 /// folder.
 pub(crate) struct Place {
-    pub terms: Terms,
+    pub settings: Settings,
     pub store: Arc<dyn Store>,
     pub disk: Disk,
     /// The state folder, from `--state`.
@@ -53,7 +53,7 @@ pub(crate) struct Place {
 pub(super) enum Written {
     Record,
     /// A requested server list for a pool.
-    Want(String, Box<Want>),
+    DesiredState(String, Box<DesiredState>),
     /// A request to refill a server with items from the other replicas. Holds the pool's name and the
     /// server's address.
     Refill(String, String),
@@ -128,7 +128,7 @@ pub(crate) struct Driver {
     pub(super) moved: MovedKeys<Hold>,
     pub(super) history: RouteHistory,
     /// What the other routers knew of earlier routes when this one joined them.
-    pub(super) told_by_others: Vec<Bypassed>,
+    pub(super) bypassed_by_others: Vec<Bypassed>,
     pub(super) flush: FlushTimer,
     pub(super) requests: AdminRequests,
     pub(super) sources: Sources,
@@ -183,8 +183,8 @@ impl Driver {
     }
 
     /// The latest requested server list for `pool`, if that request is still outstanding.
-    pub(super) fn open_want(&self, pool: &str) -> Option<&Want> {
-        control::requests::open_want(&self.view, &self.seen, pool)
+    pub(super) fn open_request(&self, pool: &str) -> Option<&DesiredState> {
+        control::requests::open_request(&self.view, &self.seen, pool)
     }
 
     /// Whether names stay at their machines. Routers of earlier releases follow DNS at once, and so does a single

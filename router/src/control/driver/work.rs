@@ -9,7 +9,7 @@ use cluster::Spread;
 use cluster::transition::{Phase, addresses};
 use control::{Cleaning, Copies, Decision, Items, Job, Outcome};
 use coordination::link::{LinkError, expect_free};
-use coordination::records::{PoolRecord, Want};
+use coordination::records::{DesiredState, PoolRecord};
 use invalidation::Gaps;
 use servers::clock;
 use servers::server::Server;
@@ -18,8 +18,8 @@ use tokio::time::sleep_until;
 use tracing::{error, warn};
 
 use super::state::Driver;
+use crate::control::clean_ups::{Share, Shares, StaleKeys};
 use crate::control::copy_keys::{Copying, Need, Source, mend};
-use crate::control::doubts::{Share, Shares, StaleKeys};
 use crate::control::job_table::{self, Attempt};
 use crate::control::jobs;
 use crate::control::layout::{ALL_SERVERS, Placement, SCATTERED};
@@ -39,7 +39,7 @@ type Work = Pin<Box<dyn Future<Output = Outcome>>>;
 impl Driver {
     /// Reports to the crate `control` which servers need stale keys deleted, and which of them must be clean
     /// before a requested server list is used.
-    pub(super) fn observe_doubts(&mut self) {
+    pub(super) fn observe_clean_ups(&mut self) {
         let is_changing = self.builder.all_moving().next().is_some();
         self.seen.doubts = self.moved.jobs(is_changing);
         // While a change of servers waits, keep the set of servers that this router has used before. A
@@ -47,10 +47,10 @@ impl Driver {
         if self.view.wants.is_empty() {
             self.seen.met.clear();
         }
-        self.seen.met.extend(self.moved.doubts().met());
+        self.seen.met.extend(self.moved.clean_ups().met());
         self.seen.doubted.clear();
         let view = Arc::clone(&self.view);
-        for (pool, want) in view.wants.iter().filter(|_| !self.moved.doubts().is_empty()) {
+        for (pool, desired) in view.wants.iter().filter(|_| !self.moved.clean_ups().is_empty()) {
             let Some(record) = view
                 .rings
                 .get(pool)
@@ -59,9 +59,14 @@ impl Driver {
                 continue;
             };
             let placement = Placement {
-                hash: want.record.hash.as_ref().unwrap_or(&record.record.hash).clone(),
-                servers: want.record.servers.clone(),
-                spread: want.record.spread_after(&record.record),
+                hash: desired
+                    .record
+                    .hash
+                    .as_ref()
+                    .unwrap_or(&record.record.hash)
+                    .clone(),
+                servers: desired.record.servers.clone(),
+                spread: desired.record.spread_after(&record.record),
             };
             let placed = self.builder.find(&self.base(), pool, &placement);
             let ring = placed.and_then(|placed| placed.view.ring().cloned());
@@ -69,9 +74,9 @@ impl Driver {
             let mut doubted = addresses(&placement.servers);
             doubted.retain(|address| {
                 self.moved
-                    .doubts()
+                    .clean_ups()
                     .get(address)
-                    .is_some_and(|doubt| doubt.is_due_with(&shares))
+                    .is_some_and(|stale| stale.is_due_with(&shares))
             });
             self.seen.doubted.insert(pool.clone(), doubted);
         }
@@ -95,11 +100,11 @@ impl Driver {
                 .tasks
                 .jobs
                 .spawn_local(host::ordered(async move { (name, work.await) }));
-            let doubt = match job {
-                Job::Clean(cleaning) => self.moved.doubts().get(&cleaning.address),
+            let stale = match job {
+                Job::Clean(cleaning) => self.moved.clean_ups().get(&cleaning.address),
                 _ => None,
             };
-            let version = doubt.map(|doubt| doubt.version);
+            let version = stale.map(|stale| stale.version);
             self.jobs.on_start(
                 job.clone(),
                 Attempt {
@@ -133,8 +138,8 @@ impl Driver {
             record.phase == Phase::Pull
                 && (self.builder.moving(pool).is_none() || self.seen.outcomes.iter().any(lacks_pool))
                 && self
-                    .open_want(pool)
-                    .is_none_or(|want| !want.cold && !control::differs(want, record))
+                    .open_request(pool)
+                    .is_none_or(|desired| !desired.cold && !control::differs(desired, record))
         };
         let stuck = self
             .seen
@@ -143,13 +148,13 @@ impl Driver {
             .filter(|_| !self.deployment.has_peers)
             .find(is_stuck);
         if let Some((pool, record)) = stuck {
-            let want = Want {
+            let desired = DesiredState {
                 cold: true,
                 unix_ms: self.seen.unix_ms,
-                ..(self.open_want(pool).cloned())
-                    .unwrap_or_else(|| Want::nothing_but(record.new.clone(), "unknown placement"))
+                ..(self.open_request(pool).cloned())
+                    .unwrap_or_else(|| DesiredState::nothing_but(record.new.clone(), "unknown placement"))
             };
-            self.seen.wants.insert(pool.clone(), want);
+            self.seen.wants.insert(pool.clone(), desired);
         }
     }
 
@@ -162,7 +167,7 @@ impl Driver {
             .followed
             .values()
             .any(|record| record.phase == Phase::Pull);
-        self.place.terms.copy_timeout = self.jobs.copy_timeout(is_copying, clock::now());
+        self.place.settings.copy_timeout = self.jobs.copy_timeout(is_copying, clock::now());
     }
 
     /// Adds a warning for each server whose background copy ended early, with the number of items left on it.
@@ -247,44 +252,44 @@ impl Driver {
             }
             if let (Items::Doubted, Outcome::Done, Some(version)) = (cleaning.of, &outcome, attempt.version) {
                 self.moved.cleaned(&cleaning.address, version);
-                if self.moved.doubts().get(&cleaning.address).is_none() {
+                if self.moved.clean_ups().get(&cleaning.address).is_none() {
                     self.refills
                         .on_cleaned(&cleaning.address, self.seen.followed.keys());
                 }
-                self.watch_doubts();
+                self.hold_stale_keys();
                 return;
             }
             // A server that stays down must not hold up the change that removes it.
-            let is_given_up = matches!(outcome, Outcome::Failed(_)) && self.is_unwanted(&cleaning.address);
+            let is_given_up = matches!(outcome, Outcome::Failed(_)) && self.is_removed(&cleaning.address);
             if is_given_up && self.moved.give_up(&cleaning.address) {
-                self.watch_doubts();
+                self.hold_stale_keys();
             }
         }
         self.seen.outcomes.insert(job, (outcome, clock::now()));
     }
 
     /// Whether a running or requested change removes this server from its pool.
-    pub(super) fn is_unwanted(&self, address: &str) -> bool {
+    pub(super) fn is_removed(&self, address: &str) -> bool {
         let lacks = |servers| !addresses(servers).contains(address);
         self.seen.followed.iter().any(|(pool, record)| {
-            let stored = self.view.wants.get(pool).map(|want| &want.record);
-            let want = self.seen.wants.get(pool).or(stored);
+            let stored = self.view.wants.get(pool).map(|desired| &desired.record);
+            let desired = self.seen.wants.get(pool).or(stored);
             match lacks(&record.new) {
                 true => !lacks(&record.old),
-                false => want.is_some_and(|want| lacks(&want.servers)),
+                false => desired.is_some_and(|desired| lacks(&desired.servers)),
             }
         })
     }
 
     fn work_for(&mut self, job: &Job, copying: Option<&Arc<Copying>>) -> Result<Work, String> {
         let (shared, store) = (Arc::clone(&self.shared), Arc::clone(&self.place.store));
-        let prefix = self.place.terms.prefix.clone();
+        let prefix = self.place.settings.prefix.clone();
         match job {
             Job::Probe { pool, address } => {
                 let server = self.server(pool, address)?;
                 self.expect_own_machine(pool, &server)?;
                 let is_new =
-                    self.deployment.has_coordinator && self.moved.doubts().shares.at(address).is_empty();
+                    self.deployment.has_coordinator && self.moved.clean_ups().shares.at(address).is_empty();
                 let free = Vec::from_iter(is_new.then(|| address.clone()));
                 Ok(Box::pin(async move {
                     match expect_free(&*store, &prefix, &free).await {
@@ -296,8 +301,9 @@ impl Driver {
             }
             Job::Clean(cleaning) => {
                 let server = self.server(&cleaning.pool, &cleaning.address)?;
-                let (doubt, of, is_awaited) = (self.doubt_for(cleaning)?, cleaning.of, cleaning.is_awaited);
-                if of == Items::Moved && doubt.is_void() {
+                let (stale, of, is_awaited) =
+                    (self.stale_keys_for(cleaning)?, cleaning.of, cleaning.is_awaited);
+                if of == Items::Moved && stale.is_void() {
                     return Ok(Box::pin(std::future::ready(Outcome::Done)));
                 }
                 let is_ordered = of != Items::Doubted && cleaning.epoch > 0;
@@ -306,7 +312,7 @@ impl Driver {
                     (is_ordered && self.deployment.has_coordinator).then(|| cleaning.address.clone()),
                 );
                 let misplaced = (of == Items::Unproven)
-                    .then(|| self.misplaced(cleaning).unwrap_or_else(|| doubt.clone()));
+                    .then(|| self.misplaced(cleaning).unwrap_or_else(|| stale.clone()));
                 let quiet_since = self.moved.quiet_since(&cleaning.address);
                 let begins = quiet_since.filter(|_| of == Items::Doubted && !is_awaited);
                 Ok(Box::pin(async move {
@@ -321,7 +327,7 @@ impl Driver {
                     {
                         return outcome;
                     }
-                    jobs::clean(&shared, &server, doubt, jobs::sweep_order(is_awaited, epoch)).await
+                    jobs::clean(&shared, &server, stale, jobs::sweep_order(is_awaited, epoch)).await
                 }))
             }
             Job::Watch { pool, address, .. } => {
@@ -353,11 +359,11 @@ impl Driver {
     /// Returns the identifier of this cluster and pool that is sent to servers with an epoch, so that they
     /// compare only epochs of the same pool.
     fn epoch_scope(&self, pool: &str) -> String {
-        let terms = &self.place.terms;
+        let settings = &self.place.settings;
         let cluster = if self.deployment.has_coordinator {
-            &terms.prefix
+            &settings.prefix
         } else {
-            &terms.router
+            &settings.router
         };
         format!(
             "{:016x}",
@@ -423,12 +429,12 @@ impl Driver {
     }
 
     /// Returns the set of keys that a cleanup job must delete from its server.
-    fn doubt_for(&mut self, cleaning: &Cleaning) -> Result<StaleKeys, String> {
+    fn stale_keys_for(&mut self, cleaning: &Cleaning) -> Result<StaleKeys, String> {
         let (pool, address) = (&cleaning.pool, &cleaning.address);
-        let keeps = self.moved.doubts().shares.at(address);
+        let keeps = self.moved.clean_ups().shares.at(address);
         if cleaning.of == Items::Doubted {
-            let doubt = self.moved.doubts().get(address).cloned();
-            return doubt.ok_or_else(|| format!("{address} has no old values"));
+            let stale = self.moved.clean_ups().get(address).cloned();
+            return stale.ok_or_else(|| format!("{address} has no old values"));
         }
         if self.layout.record_of(pool).is_none() && cleaning.of != Items::All {
             return Err(format!("the leading router has no sharded pool {pool}"));
@@ -436,7 +442,7 @@ impl Driver {
         let (view, base) = (Arc::clone(&self.view), self.base());
         let record = view.rings.get(pool).filter(|_| cleaning.of == Items::Moved);
         if let Some(ring) = record.filter(|ring| ring.record.hash == SCATTERED) {
-            let placed = self.moved.doubts().shares.placed_at(address, pool);
+            let placed = self.moved.clean_ups().shares.placed_at(address, pool);
             let losses = self.recorded_losses(pool, &ring.record, address);
             return Ok(StaleKeys::new(address, vec![Share::Any], placed).with_losses(losses));
         }
@@ -472,11 +478,11 @@ impl Driver {
         if record.new.iter().any(|server| server.address == *address) {
             return None;
         }
-        let want = self.open_want(pool)?;
+        let desired = self.open_request(pool)?;
         let placement = Placement {
             hash: record.hash.clone(),
-            servers: want.servers.clone(),
-            spread: want.spread_after(record),
+            servers: desired.servers.clone(),
+            spread: desired.spread_after(record),
         };
         let placed = self.builder.find(&self.base(), pool, &placement)?;
         let keeps = Shares::of([&placed.view], |_| None).at(address);
@@ -497,7 +503,7 @@ impl Driver {
         }
         // The server is not in this router's configuration, so it comes from a server list that was sent to
         // another router.
-        let wanted = self.open_want(pool).map(|want| want.servers.clone());
+        let wanted = self.open_request(pool).map(|desired| desired.servers.clone());
         let definition = self.base().with_agreed(
             pool,
             &wanted.unwrap_or_default(),
@@ -509,7 +515,7 @@ impl Driver {
             .check(&definition)
             .map_err(|error| error.to_string())?;
         self.names_of_next_change.extend(config.queries.iter().cloned());
-        self.want_names();
+        self.watch_names();
         let server = config.servers().map(|(_, server)| server).find(is_it);
         server
             .cloned()

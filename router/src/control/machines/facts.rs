@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use cluster::transition::{Phase, Server, addresses};
-use control::{Observed, Terms};
+use control::{Observed, Settings};
 use coordination::records::internal::Standing;
-use coordination::records::{PoolRecord, View, Want};
+use coordination::records::{DesiredState, PoolRecord, View};
 use discovery::table::{Table, literal};
 use servers::server::{Address, unpinned};
 
@@ -26,7 +26,7 @@ impl Dns for Table {
 }
 
 pub(in crate::control) struct Facts<'f> {
-    pub terms: &'f Terms,
+    pub settings: &'f Settings,
     pub view: &'f View,
     pub seen: &'f Observed,
     pub layout: &'f Layout,
@@ -69,11 +69,11 @@ pub(super) fn members(records: &Records) -> BTreeSet<String> {
 
 impl Facts<'_> {
     pub(super) fn leads(&self) -> bool {
-        self.view.leader() == Some(&self.terms.id)
+        self.view.leader() == Some(&self.settings.id)
     }
 
-    pub(super) fn open_want(&self, pool: &str) -> Option<&Want> {
-        control::requests::open_want(self.view, self.seen, pool)
+    pub(super) fn open_request(&self, pool: &str) -> Option<&DesiredState> {
+        control::requests::open_request(self.view, self.seen, pool)
     }
 
     pub(super) fn answer_for(&self, address: &str) -> Vec<IpAddr> {
@@ -116,7 +116,7 @@ impl Facts<'_> {
     /// The addresses that pools have or are going to have, as far as the coordinator and this router's requests say.
     pub(in crate::control) fn listed_addresses(&self) -> BTreeSet<String> {
         let rings = self.view.rings.values().map(|ring| &ring.record);
-        let wants = self.view.wants.values().map(|want| &want.record);
+        let wants = self.view.wants.values().map(|desired| &desired.record);
         let others = self
             .view
             .routers()
@@ -126,7 +126,11 @@ impl Facts<'_> {
             .flat_map(|shape| shape.0.values());
         let lists = rings
             .flat_map(|record| [&record.old, &record.new])
-            .chain(wants.chain(self.seen.wants.values()).map(|want| &want.servers))
+            .chain(
+                wants
+                    .chain(self.seen.wants.values())
+                    .map(|desired| &desired.servers),
+            )
             .chain(shapes.map(|pool| &pool.servers));
         let mut listed: BTreeSet<String> = lists.flat_map(|servers| addresses(servers)).collect();
         listed.extend(Vec::from_iter(
@@ -142,7 +146,7 @@ impl Facts<'_> {
             let serves = self.view.is_alive(&router.record) || self.seen.out_of_touch.contains(id);
             if serves
                 && Standing::of(&router.record) != Standing::Joining
-                && !id.starts_with(&self.terms.router)
+                && !id.starts_with(&self.settings.router)
             {
                 for (address, ip) in router.record.machines() {
                     machines.entry(address).or_default().insert(ip);

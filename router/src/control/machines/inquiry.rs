@@ -112,8 +112,8 @@ impl Inquiry {
                 self.questions.insert(address.clone(), question);
             }
         }
-        let mut wants = records.keys().filter_map(|pool| facts.open_want(pool));
-        let is_aborted = wants.any(|want| want.from == control::requests::ABORT);
+        let mut wants = records.keys().filter_map(|pool| facts.open_request(pool));
+        let is_aborted = wants.any(|desired| desired.from == control::requests::ABORT);
         for (address, question) in &mut self.questions {
             question.has_begun |= is_replaced(address) || is_aborted && question.is_settled(now);
         }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use cluster::transition::addresses;
 use control::{Job, Outcome};
-use coordination::records::{PoolRecord, Want};
+use coordination::records::{DesiredState, PoolRecord};
 use servers::server::{pinned, unpinned};
 
 use super::facts::{Facts, members};
@@ -30,7 +30,7 @@ pub(in crate::control) struct NewAddresses {
 pub(super) fn requests(facts: &Facts<'_>, replaced: &BTreeMap<String, (IpAddr, bool)>) -> Vec<NewAddresses> {
     let idle = facts
         .idle_pools()
-        .filter(|(pool, _)| !replaced.is_empty() && facts.open_want(pool).is_none());
+        .filter(|(pool, _)| !replaced.is_empty() && facts.open_request(pool).is_none());
     let requests = idle.map(|(pool, record)| {
         let members = addresses(&record.new);
         let own = || replaced.iter().filter(|(address, _)| members.contains(*address));
@@ -56,10 +56,10 @@ pub(in crate::control) fn withdrawals(facts: &Facts<'_>) -> Vec<String> {
             let probed = facts.seen.outcomes.get(&Job::Probe { pool, address });
             is_unnamed && matches!(probed, Some((Outcome::Failed(_), _)))
         };
-        facts.open_want(pool).is_some_and(|want| {
-            let mut joining = (&addresses(&want.servers) - &addresses(&record.new)).into_iter();
-            want.from == CAUSE
-                && want.unix_ms + UNNAMED_PATIENCE_MS <= facts.seen.unix_ms
+        facts.open_request(pool).is_some_and(|desired| {
+            let mut joining = (&addresses(&desired.servers) - &addresses(&record.new)).into_iter();
+            desired.from == CAUSE
+                && desired.unix_ms + UNNAMED_PATIENCE_MS <= facts.seen.unix_ms
                 && joining.any(is_unnamed)
         })
     };
@@ -105,15 +105,15 @@ pub(in crate::control) fn amended(
     facts: &Facts<'_>,
     renames: &NewAddresses,
     written: &BTreeSet<String>,
-) -> Option<Want> {
+) -> Option<DesiredState> {
     let (open, record) = (
-        facts.open_want(&renames.pool)?,
+        facts.open_request(&renames.pool)?,
         facts.seen.followed.get(&renames.pool)?,
     );
-    let (members, wanted, mut want) = (addresses(&record.new), addresses(&open.servers), open.clone());
+    let (members, wanted, mut desired) = (addresses(&record.new), addresses(&open.servers), open.clone());
     // A request that was made while machines were being renamed still names them by their IP. They would seem to be
     // new servers with unknown items.
-    for server in want
+    for server in desired
         .servers
         .iter_mut()
         .filter(|server| !written.contains(&server.address))
@@ -124,16 +124,17 @@ pub(in crate::control) fn amended(
         }
     }
     // A list from a file has the plain address, and means the same machine.
-    let wanted = addresses(&want.servers);
+    let wanted = addresses(&desired.servers);
     for (pinned, plain) in renames.new.iter().filter(|(_, plain)| wanted.contains(*plain)) {
-        want.renames
+        desired
+            .renames
             .entry(pinned.clone())
             .or_insert_with(|| plain.clone());
     }
     // If the store has the request, the router would drop one with the same `edit` as a repetition.
-    let edit = want
+    let edit = desired
         .edit
         .clone()
         .filter(|_| facts.seen.wants.contains_key(&renames.pool));
-    (want != *open).then_some(Want { edit, ..want })
+    (desired != *open).then_some(DesiredState { edit, ..desired })
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use cluster::Weight;
 use cluster::transition::{ResizeRecord, Server};
-use control::{Job, Mode, Observed, Outcome, Pool, Terms};
-use coordination::records::{OnPartition, PoolRecord, Router, Seen, View, Want};
+use control::{Job, Mode, Observed, Outcome, Pool, Settings};
+use coordination::records::{DesiredState, OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{Record, SessionId};
 use serde_json::json;
 
@@ -44,7 +44,7 @@ impl Dns for [u8; 2] {
 
 /// The leading router of a cluster whose pool has `a:1` on machine 1 and `b:1` on machine 2.
 struct Scene {
-    terms: Terms,
+    settings: Settings,
     view: View,
     seen: Observed,
     layout: Layout,
@@ -56,7 +56,7 @@ struct Scene {
 impl Scene {
     fn new() -> (Self, InUse) {
         let mut scene = Self {
-            terms: Terms {
+            settings: Settings {
                 mode: Mode::Cluster,
                 id: "first-1".to_owned(),
                 router: "first".to_owned(),
@@ -125,14 +125,14 @@ impl Scene {
         })));
     }
 
-    fn store_want(&mut self, addresses: &str, from: &str) {
-        let want = Want::nothing_but(servers(addresses), from);
-        self.view.wants.insert("main".to_owned(), seen(want));
+    fn store_desired_state(&mut self, addresses: &str, from: &str) {
+        let desired = DesiredState::nothing_but(servers(addresses), from);
+        self.view.wants.insert("main".to_owned(), seen(desired));
     }
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            terms: &self.terms,
+            settings: &self.settings,
             view: &self.view,
             seen: &self.seen,
             layout: &self.layout,
@@ -319,12 +319,12 @@ fn a_running_machine_is_replaced_by_a_change_where_one_is_possible() {
         ("the pool is idle", |_| {}, (0, 1)),
         (
             "another change waits",
-            |scene| scene.store_want("a:1", "file"),
+            |scene| scene.store_desired_state("a:1", "file"),
             (0, 0),
         ),
         (
             "an operator has aborted it",
-            |scene| scene.store_want("a:1 b:1", control::requests::ABORT),
+            |scene| scene.store_desired_state("a:1 b:1", control::requests::ABORT),
             (0, 0),
         ),
         (
@@ -361,7 +361,7 @@ fn only_a_replacement_by_an_outdated_answer_is_withdrawn() {
         (1, CAUSE, 10_000, false, false),
     ] {
         let (mut scene, _) = Scene::new();
-        scene.store_want("a/10.0.0.3:1 b:1", cause);
+        scene.store_desired_state("a/10.0.0.3:1 b:1", cause);
         (scene.dns, scene.seen.unix_ms) = ([answer, 2], waited_ms);
         let probe = Job::Probe {
             pool: "main".to_owned(),
@@ -394,10 +394,10 @@ fn a_request_that_meets_a_rename_means_the_same_machine() {
             String::new(),
         ));
         scene.set_entries([machine, 2], false);
-        scene.store_want(wanted, "file");
+        scene.store_desired_state(wanted, "file");
         let (facts, written) = (scene.facts(), BTreeSet::new());
         let amended = super::amended(&facts, &super::renames(&facts, &written)[0], &written);
-        let amended = amended.map(|want| (want.servers, BTreeMap::len(&want.renames)));
+        let amended = amended.map(|desired| (desired.servers, BTreeMap::len(&desired.renames)));
         let expected = expected.map(|(addresses, renames)| (servers(addresses), renames));
         assert_eq!(amended, expected, "{in_force} to {wanted}, entry {machine}");
     }

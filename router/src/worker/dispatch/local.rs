@@ -61,7 +61,7 @@ fn cluster(core: &Core, client: ClientId, args: &[u8]) -> Vec<u8> {
             let view = shared.cluster.as_ref().map(|cluster| cluster.asked_view());
             Some(advertised::routers(
                 reached,
-                &shared.terms.addresses,
+                &shared.control_settings.addresses,
                 view.as_deref(),
             ))
         }

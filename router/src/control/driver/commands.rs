@@ -8,16 +8,16 @@ use cluster::Spread;
 use cluster::transition::{Server, addresses};
 use control::Pool;
 use control::requests::{self, Refusal, Request, Requests};
-use coordination::records::{Want, fingerprint};
+use coordination::records::{DesiredState, fingerprint};
 use servers::clock;
 use tracing::warn;
 
 use super::state::{Driver, report_failure, report_success};
 use crate::control::builder::expect_same_hashes;
-use crate::control::doubts::{Share, StaleKeys};
+use crate::control::clean_ups::{Share, StaleKeys};
+use crate::control::command::{Answer, Command, KeyMigration, Latest, ListChange};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
-use crate::control::order::{Answer, KeyMigration, Latest, ListChange, Order};
 use crate::control::renames;
 use crate::route::config::check::ConfigError;
 use crate::route::config::definition::Definition;
@@ -26,15 +26,15 @@ use crate::route::tree::Config;
 impl Driver {
     /// Executes a command from the admin API or the file watcher. Errors in sending the result are ignored,
     /// because the caller may have stopped waiting.
-    pub(super) async fn obey(&mut self, order: Order) {
+    pub(super) async fn handle(&mut self, command: Command) {
         // Mark a change as waiting now, because the caller may read the progress before the control loop next
         // updates it.
-        if !matches!(order, Order::Latest(_)) {
+        if !matches!(command, Command::Latest(_)) {
             let progress = &self.shared.change.progress;
             progress.send_modify(|progress| (progress.is_waiting, progress.is_unapplied) = (true, true));
         }
-        match order {
-            Order::Load(definition, file, answer) => {
+        match command {
+            Command::Load(definition, file, answer) => {
                 let loaded = self.load(definition, file.as_deref()).await;
                 match &loaded {
                     Ok(()) => report_success(&self.shared),
@@ -42,15 +42,15 @@ impl Driver {
                 }
                 let _ = answer.send(loaded);
             }
-            Order::Change(change, answer) => self.change(change, answer).await,
-            Order::Request(change, answer) => drop(answer.send(self.begin_change(&change).await.map(drop))),
-            Order::Latest(answer) => drop(answer.send(Ok(self.all_latest()))),
-            Order::Force(answer) => {
+            Command::Change(change, answer) => self.change(change, answer).await,
+            Command::Request(change, answer) => drop(answer.send(self.begin_change(&change).await.map(drop))),
+            Command::Latest(answer) => drop(answer.send(Ok(self.all_latest()))),
+            Command::Force(answer) => {
                 self.force();
                 let _ = answer.send(Ok(()));
             }
-            Order::Abort(answer) => drop(answer.send(Ok(self.abort().err().map(Refusal::reason)))),
-            Order::Leave(server, answer) => drop(answer.send(self.leave(&server))),
+            Command::Abort(answer) => drop(answer.send(Ok(self.abort().err().map(Refusal::reason)))),
+            Command::Leave(server, answer) => drop(answer.send(self.leave(&server))),
         }
     }
 
@@ -77,7 +77,7 @@ impl Driver {
         self.own.config = config;
         let before = std::mem::replace(&mut self.own.layout, layout);
         self.update_offer(&self.shared.config.load_full());
-        self.want_names();
+        self.watch_names();
         self.file.is_unsaved = true;
         before
     }
@@ -106,11 +106,11 @@ impl Driver {
                     pool.spread.copies = spread.copies;
                 }
                 self.note_settings(&name, &self.own.config.definition.clone());
-                let want = Want {
+                let desired = DesiredState {
                     edit: edit.filter(|_| !self.deployment.configuration_is_desired_state),
-                    ..self.want_of(&name, &pool, "file")
+                    ..self.desired_state_of(&name, &pool, "file")
                 };
-                self.request(&name, want);
+                self.request(&name, desired);
             }
         }
         if self.seen.offer.is_none() {
@@ -123,8 +123,8 @@ impl Driver {
     /// servers is applied.
     fn latest(&self, pool: &str) -> Option<(Vec<Server>, Spread)> {
         let record = self.seen.followed.get(pool)?;
-        Some(match self.open_want(pool).filter(|want| !want.back) {
-            Some(want) => (want.servers.clone(), want.spread_after(record)),
+        Some(match self.open_request(pool).filter(|desired| !desired.back) {
+            Some(desired) => (desired.servers.clone(), desired.spread_after(record)),
             None => (record.new.clone(), record.spread.clone()),
         })
     }
@@ -146,15 +146,15 @@ impl Driver {
         Latest {
             definition,
             discovered,
-            met: self.moved.doubts().met(),
+            met: self.moved.clean_ups().met(),
         }
     }
 
     /// Returns the fingerprint of the service discovery result from which a pool's latest server list was
     /// made.
     fn found_by_cluster(&self, pool: &str) -> Option<String> {
-        match self.open_want(pool) {
-            Some(want) => want.found.clone(),
+        match self.open_request(pool) {
+            Some(desired) => desired.found.clone(),
             None => self.seen.followed.get(pool)?.found.clone(),
         }
     }
@@ -194,8 +194,8 @@ impl Driver {
     }
 
     /// Builds the request to change a pool's servers to those in the router's own configuration.
-    pub(super) fn want_of(&mut self, name: &str, pool: &Pool, cause: &str) -> Want {
-        let mut want = Want {
+    pub(super) fn desired_state_of(&mut self, name: &str, pool: &Pool, cause: &str) -> DesiredState {
+        let mut desired = DesiredState {
             cold: self.shared.settings.warm_for.is_zero() || self.shares_servers(name),
             hash: self
                 .deployment
@@ -203,7 +203,7 @@ impl Driver {
                 .then(|| pool.hash.clone()),
             spread: Some(pool.spread.clone()),
             unix_ms: u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX),
-            ..Want::nothing_but(pool.servers.clone(), cause)
+            ..DesiredState::nothing_but(pool.servers.clone(), cause)
         };
         if let Some(record) = self
             .seen
@@ -211,49 +211,49 @@ impl Driver {
             .get(name)
             .filter(|_| !self.deployment.has_peers)
         {
-            want.renames = renames::between(&self.shared.config.load(), &self.own.config);
+            desired.renames = renames::between(&self.shared.config.load(), &self.own.config);
             let mut renamed = Placement::after(record);
             for server in &mut renamed.servers {
-                server.address = want
+                server.address = desired
                     .renames
                     .get(&server.address)
                     .unwrap_or(&server.address)
                     .clone();
             }
-            if !want.renames.is_empty() && self.builder.find(&self.base(), name, &renamed).is_none() {
+            if !desired.renames.is_empty() && self.builder.find(&self.base(), name, &renamed).is_none() {
                 // The address renames cannot be applied, so change servers without copying. The source and the
                 // destination of a copy would be the same server.
-                (want.renames, want.cold) = (Default::default(), true);
+                (desired.renames, desired.cold) = (Default::default(), true);
             }
         }
-        want
+        desired
     }
 
     /// Queues a requested server list for writing to the record store. It replaces any request for this pool
     /// that is still queued.
-    pub(super) fn request(&mut self, pool: &str, want: Want) {
+    pub(super) fn request(&mut self, pool: &str, desired: DesiredState) {
         if self.layout.record_of(pool) != Some(pool) {
             return;
         }
         let record = self.seen.followed.get(pool);
-        let is_in_force = record.is_some_and(|record| requests::is_in_force(&want, record));
-        if is_in_force && want.force && host::without(host::Rule::RepeatedListChangesNothing) {
+        let is_in_force = record.is_some_and(|record| requests::is_in_force(&desired, record));
+        if is_in_force && desired.force && host::without(host::Rule::RepeatedListChangesNothing) {
             let joined = record.map(|record| &addresses(&record.new) - &addresses(&record.old));
             for address in joined.unwrap_or_default() {
                 self.moved
-                    .doubt(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
+                    .mark_stale(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
             }
-            self.watch_doubts();
+            self.hold_stale_keys();
         }
         if !is_in_force {
             self.requests.forget_notes();
         }
         // Only an abort can be refused.
-        let _ = self.submit(Request::List(pool.to_owned(), Box::new(want)));
+        let _ = self.submit(Request::List(pool.to_owned(), Box::new(desired)));
     }
 
-    fn submit(&mut self, request: Request) -> Result<BTreeMap<String, Want>, Refusal> {
-        let queued = Requests::new(self.place.terms.mode, &self.view, &mut self.seen).submit(request)?;
+    fn submit(&mut self, request: Request) -> Result<BTreeMap<String, DesiredState>, Refusal> {
+        let queued = Requests::new(self.place.settings.mode, &self.view, &mut self.seen).submit(request)?;
         self.file.is_unsaved |= !queued.is_empty();
         Ok(queued)
     }
@@ -323,14 +323,14 @@ impl Driver {
             .as_ref()
             .filter(|pool| self.deployment.configuration_is_desired_state || !pool.is_discovered)
         {
-            let mut want = self.want_of(name, pool, "POST /topology");
-            want.force = change.force;
-            want.cold |= change.how == KeyMigration::Drop;
-            want.found = match keeps_servers {
+            let mut desired = self.desired_state_of(name, pool, "POST /topology");
+            desired.force = change.force;
+            desired.cold |= change.how == KeyMigration::Drop;
+            desired.found = match keeps_servers {
                 true => self.found_by_cluster(name),
                 false => self.view.found(name).cloned(),
             };
-            self.request(name, want);
+            self.request(name, desired);
         } else if self.seen.offer.is_none() {
             self.rebuild().await?;
         }
@@ -397,19 +397,19 @@ impl Driver {
             self.take_own(&self.base());
         }
         // A router without a coordinator also has the list in its own configuration.
-        for (pool, want) in queued {
+        for (pool, desired) in queued {
             let is_written = self
                 .own
                 .layout
                 .pools
                 .get(&pool)
                 .is_some_and(|own| !own.is_discovered);
-            let (Some(hash), Some(spread), true) = (want.hash, want.spread, is_written) else {
+            let (Some(hash), Some(spread), true) = (desired.hash, desired.spread, is_written) else {
                 continue;
             };
             let placement = Placement {
                 hash,
-                servers: want.servers,
+                servers: desired.servers,
                 spread,
             };
             if let Some(placed) = self.builder.find(&self.base(), &pool, &placement) {
@@ -458,12 +458,12 @@ impl Driver {
         for (pool, record) in self.seen.followed.clone() {
             let (mut servers, spread) = self.latest(&pool).unwrap_or_default();
             // A waiting request that lacks the server already must still learn that the server asked to leave.
-            let is_unmarked = |want: &Want| {
+            let is_unmarked = |desired: &DesiredState| {
                 let mut own = record.new.iter().filter(|server| server.name == name);
-                own.any(|server| !(&want.leaving | &self.seen.leaving).contains(&server.address))
+                own.any(|server| !(&desired.leaving | &self.seen.leaving).contains(&server.address))
             };
             let is_listed = servers.iter().any(|server| server.name == name);
-            if !is_listed && !self.open_want(&pool).is_some_and(is_unmarked) {
+            if !is_listed && !self.open_request(&pool).is_some_and(is_unmarked) {
                 continue;
             }
             servers.retain(|server| server.name != name);
@@ -481,11 +481,11 @@ impl Driver {
                 is_discovered: false,
             });
             if !without.servers.is_empty() {
-                let want = Want {
+                let desired = DesiredState {
                     leaving: leaving.clone(),
-                    ..self.want_of(&pool, &without, "POST /servers/leave")
+                    ..self.desired_state_of(&pool, &without, "POST /servers/leave")
                 };
-                self.request(&pool, want);
+                self.request(&pool, desired);
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::Spread;
 use cluster::transition::Phase;
-use coordination::records::{PoolRecord, Seen, Want};
+use coordination::records::{DesiredState, PoolRecord, Seen};
 
 use crate::change::{differs, has_copies};
 use crate::copies;
@@ -30,28 +30,28 @@ fn millis(span: Duration) -> u64 {
 
 /// Writes the next server list that was requested at this router to the store.
 pub(crate) fn submit(round: &mut Round<'_>) {
-    let Some((pool, want)) = round.seen.wants.first_key_value() else {
+    let Some((pool, desired)) = round.seen.wants.first_key_value() else {
         return;
     };
     // Hold back a change to a pool with several copies while routers of an earlier release run. Such a leader
     // would start the change, but those routers would not follow it.
     let record = round.view.rings.get(pool).map(|ring| &ring.record);
-    let moves_copies = record.is_some_and(|record| has_copies(record, want) && differs(want, record));
+    let moves_copies = record.is_some_and(|record| has_copies(record, desired) && differs(desired, record));
     if moves_copies && !copies::are_understood(round) {
         return;
     }
     let stored = round.view.wants.get(pool);
     let merged = round.view.rings.get(pool).and_then(|ring| {
         let stored = stored.map(|stored| &stored.record);
-        let is_outdated = round.deployment.has_peers && is_outdated(round, pool, want, &ring.record);
-        let want = Want {
-            unix_ms: want.unix_ms.max(latest(round, pool)),
-            ..want.clone()
+        let is_outdated = round.deployment.has_peers && is_outdated(round, pool, desired, &ring.record);
+        let desired = DesiredState {
+            unix_ms: desired.unix_ms.max(latest(round, pool)),
+            ..desired.clone()
         };
-        merge(&want, stored).filter(|_| !is_outdated || host::without(host::Rule::LastListWins))
+        merge(&desired, stored).filter(|_| !is_outdated || host::without(host::Rule::LastListWins))
     });
     let revision = stored.map_or(0, |stored| stored.revision);
-    let swap = merged.map(|want| round.swap(("want", pool), revision, &want));
+    let swap = merged.map(|desired| round.swap(("want", pool), revision, &desired));
     let pool = pool.clone();
     round.act(Action::Want { pool, swap });
 }
@@ -59,7 +59,7 @@ pub(crate) fn submit(round: &mut Round<'_>) {
 /// The time of the newest request that the store knows. No new request is stored with an earlier time, although
 /// clocks differ.
 fn latest(round: &Round<'_>, pool: &str) -> u64 {
-    let stored = round.view.wants.get(pool).map(|want| want.record.unix_ms);
+    let stored = round.view.wants.get(pool).map(|desired| desired.record.unix_ms);
     let granted = round.view.rings.get(pool).map(|ring| ring.record.wanted_unix_ms);
     stored.max(granted).unwrap_or(0)
 }
@@ -67,89 +67,90 @@ fn latest(round: &Round<'_>, pool: &str) -> u64 {
 /// Removes a request whose write was held up in the network until a newer one was granted. Requests of earlier
 /// releases have no time.
 pub(crate) fn drop_late(round: &mut Round<'_>, pool: &str, record: &PoolRecord) {
-    let is_late = |want: &&Seen<Want>| (1..record.wanted_unix_ms).contains(&want.record.unix_ms);
+    let is_late =
+        |desired: &&Seen<DesiredState>| (1..record.wanted_unix_ms).contains(&desired.record.unix_ms);
     if let Some(late) = round.view.wants.get(pool).filter(is_late) {
         round.delete(("want", pool), late.revision);
     }
 }
 
-/// Whether the server list request `want` is superseded by a newer one that reached the coordination store
+/// Whether the server list request `desired` is superseded by a newer one that reached the coordination store
 /// first.
-fn is_outdated(round: &Round<'_>, pool: &str, want: &Want, ring: &PoolRecord) -> bool {
+fn is_outdated(round: &Round<'_>, pool: &str, desired: &DesiredState, ring: &PoolRecord) -> bool {
     let (now, stored) = (round.seen.unix_ms, round.view.wants.get(pool));
     let stored = stored.map(|stored| &stored.record);
-    let has_waited =
-        now.saturating_sub(want.unix_ms) > millis(PROMPT) || want.unix_ms <= round.seen.unreached_unix_ms;
-    if has_waited && latest(round, pool) > want.unix_ms {
+    let has_waited = now.saturating_sub(desired.unix_ms) > millis(PROMPT)
+        || desired.unix_ms <= round.seen.unreached_unix_ms;
+    if has_waited && latest(round, pool) > desired.unix_ms {
         return true;
     }
     // Ignore a file version that another router has submitted recently, unless it was made by editing the
     // newest version.
-    let Some((before, after)) = &want.edit else {
+    let Some((before, after)) = &desired.edit else {
         return false;
     };
     let edits = with_edit(&ring.edits, stored);
-    let is_recent = |at: u64| now.saturating_sub(at) < millis(round.terms.rollout_time);
+    let is_recent = |at: u64| now.saturating_sub(at) < millis(round.settings.rollout_time);
     let is_known = edits.iter().any(|(list, at)| list == after && is_recent(*at));
     is_known && edits.last().is_none_or(|(newest, _)| newest != before)
 }
 
 /// Combines a new server list request with the stored one. Returns `None` if the stored request needs no
 /// update.
-fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
-    let is_same = |stored: &&Want| {
-        (&stored.servers, &stored.hash, &stored.spread) == (&want.servers, &want.hash, &want.spread)
+fn merge(desired: &DesiredState, stored: Option<&DesiredState>) -> Option<DesiredState> {
+    let is_same = |stored: &&DesiredState| {
+        (&stored.servers, &stored.hash, &stored.spread) == (&desired.servers, &desired.hash, &desired.spread)
     };
     let Some(stored) = stored.filter(is_same) else {
         // The record must still learn of an edit that is replaced. The next edit of that file is based on it.
-        let edit = want.edit.clone().or_else(|| stored?.edit.clone());
+        let edit = desired.edit.clone().or_else(|| stored?.edit.clone());
         // Servers that leave together ask at different routers, and each router knows only of its own.
         let has_left = stored.into_iter().flat_map(|stored| &stored.leaving);
-        let leaving = has_left.chain(&want.leaving).cloned().collect();
-        return Some(Want {
+        let leaving = has_left.chain(&desired.leaving).cloned().collect();
+        return Some(DesiredState {
             edit,
             leaving,
-            ..want.clone()
+            ..desired.clone()
         });
     };
-    let merged = Want {
-        force: stored.force || want.force,
-        cold: stored.cold || want.cold,
-        back: want.back,
-        edit: want.edit.clone().or_else(|| stored.edit.clone()),
+    let merged = DesiredState {
+        force: stored.force || desired.force,
+        cold: stored.cold || desired.cold,
+        back: desired.back,
+        edit: desired.edit.clone().or_else(|| stored.edit.clone()),
         // Repeating a request updates its timestamp. The same edited configuration file arriving at another
         // router does not, because that is not a new request.
-        unix_ms: match want.edit {
-            None => stored.unix_ms.max(want.unix_ms),
+        unix_ms: match desired.edit {
+            None => stored.unix_ms.max(desired.unix_ms),
             Some(_) => stored.unix_ms,
         },
-        leaving: &stored.leaving | &want.leaving,
+        leaving: &stored.leaving | &desired.leaving,
         renames: stored
             .renames
             .clone()
             .into_iter()
-            .chain(want.renames.clone())
+            .chain(desired.renames.clone())
             .collect(),
         ..stored.clone()
     };
     (merged != *stored).then_some(merged)
 }
 
-fn with_edit(edits: &[(String, u64)], want: Option<&Want>) -> Vec<(String, u64)> {
+fn with_edit(edits: &[(String, u64)], desired: Option<&DesiredState>) -> Vec<(String, u64)> {
     let mut edits = edits.to_vec();
-    if let Some((want, (_, list))) = want.and_then(|want| Some((want, want.edit.as_ref()?))) {
+    if let Some((desired, (_, list))) = desired.and_then(|desired| Some((desired, desired.edit.as_ref()?))) {
         edits.retain(|(known, _)| known != list);
-        edits.push((list.clone(), want.unix_ms));
+        edits.push((list.clone(), desired.unix_ms));
     }
     edits.split_off(edits.len().saturating_sub(EDITS_MAX))
 }
 
-/// Returns the pool's record with the request `want` noted as applied: its timestamp, and the file edit that
+/// Returns the pool's record with the request `desired` noted as applied: its timestamp, and the file edit that
 /// caused it.
-pub(crate) fn granted(record: PoolRecord, want: &Want) -> PoolRecord {
+pub(crate) fn granted(record: PoolRecord, desired: &DesiredState) -> PoolRecord {
     PoolRecord {
-        wanted_unix_ms: record.wanted_unix_ms.max(want.unix_ms),
-        edits: with_edit(&record.edits, Some(want)),
+        wanted_unix_ms: record.wanted_unix_ms.max(desired.unix_ms),
+        edits: with_edit(&record.edits, Some(desired)),
         ..record
     }
 }
@@ -167,7 +168,7 @@ pub(crate) fn discover(round: &mut Round<'_>) {
         let stored = view.wants.get(name);
         let is_known = pool.servers == ring.record.new
             || ring.record.found.as_ref() == Some(&found)
-            || stored.is_some_and(|want| want.record.found.as_ref() == Some(&found));
+            || stored.is_some_and(|desired| desired.record.found.as_ref() == Some(&found));
         // A server that was told to leave is still discovered for a while.
         let is_early = ring.record.found.is_none()
             && !round.has_lasted(format!("left/{name}/{}", ring.record.epoch), LEAVE_MAX);
@@ -181,16 +182,20 @@ pub(crate) fn discover(round: &mut Round<'_>) {
         let is_news = view.found(name) == Some(&found) && !is_known && !is_early;
         if lacks_zones || is_news && (!ring.record.has_copies() || copies::are_understood(round)) {
             let wanted = stored.and_then(|stored| stored.record.spread.as_ref());
-            let want = Want {
+            let desired = DesiredState {
                 spread: Some(Spread {
                     copies: wanted.unwrap_or(&ring.record.spread).copies,
                     zones: pool.spread.zones.clone(),
                 }),
                 found: Some(found),
                 unix_ms: round.seen.unix_ms.max(latest(round, name)),
-                ..Want::nothing_but(pool.servers.clone(), "discovery")
+                ..DesiredState::nothing_but(pool.servers.clone(), "discovery")
             };
-            round.write(("want", name), stored.map_or(0, |want| want.revision), &want);
+            round.write(
+                ("want", name),
+                stored.map_or(0, |desired| desired.revision),
+                &desired,
+            );
         }
     }
 }
@@ -226,11 +231,11 @@ pub(crate) fn follow_configured_copies(round: &mut Round<'_>, pool: &str, seen: 
     if spread.zones.is_empty() {
         spread.zones.clone_from(&own.spread.zones);
     }
-    let want = Want {
+    let desired = DesiredState {
         spread: Some(spread),
         found: record.found.clone(),
         unix_ms: round.seen.unix_ms.max(latest(round, pool)),
-        ..Want::nothing_but(record.new.clone(), CONFIGURATION)
+        ..DesiredState::nothing_but(record.new.clone(), CONFIGURATION)
     };
-    round.write(("want", pool), 0, &want);
+    round.write(("want", pool), 0, &desired);
 }

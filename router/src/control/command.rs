@@ -47,7 +47,7 @@ pub(crate) struct Latest {
 
 pub(super) type Answer<T> = oneshot::Sender<Result<T, ChangeError>>;
 
-pub(super) enum Order {
+pub(super) enum Command {
     /// Load this configuration. The path is the file that it was read from, if any.
     Load(Definition, Option<PathBuf>, Answer<()>),
     /// Replace a pool's server list. The reply is true once the new list is in use, or false if the change is

@@ -1,8 +1,8 @@
 //! Tracks which servers may still hold stale values of keys that earlier configurations placed there. This
 //! module does no I/O. Its state is saved in the router's state file.
 //!
-//! A *doubt* is the set of possibly stale keys that a server gets when keys move away from it. Clients no
-//! longer read those keys there, so deleting them is not urgent. If the keys move back first, the doubt is
+//! A *pending clean-up* has the set of possibly stale keys that a server gets when keys move away from it. Clients no
+//! longer read those keys there, so deleting them is not urgent. If the keys move back first, the clean-up is
 //! *due*: reads of those keys on that server are blocked until they have been deleted.
 //!
 //! A server can have several *roles*: one for each pool, and for each way in which routes place that pool's keys. A key
@@ -318,23 +318,23 @@ impl Rings for StaleKeys {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(into = "SavedDoubts", from = "SavedDoubts")]
-pub(super) struct Doubts {
+#[serde(into = "SavedCleanUps", from = "SavedCleanUps")]
+pub(super) struct PendingCleanUps {
     /// The key sets that each server owns in the current configuration.
     pub shares: Shares,
     by_address: BTreeMap<String, StaleKeys>,
     version: u64,
 }
 
-impl Doubts {
+impl PendingCleanUps {
     /// Switches to the key ownership `next`, and marks the keys that servers lose as possibly stale, except in
     /// pools that the cluster tracks (`are_recorded`). Returns the removed servers.
     pub(super) fn advance(&mut self, next: Shares, are_recorded: impl Fn(&str) -> bool) -> Vec<String> {
         let before = std::mem::replace(&mut self.shares, next);
         let mut left = Vec::new();
         for address in before.0.keys() {
-            if let Some(doubt) = StaleKeys::of_losses(address, before.losses(address, &self.shares)) {
-                self.add(doubt);
+            if let Some(stale) = StaleKeys::of_losses(address, before.losses(address, &self.shares)) {
+                self.add(stale);
             }
         }
         for (address, had) in before.0 {
@@ -350,7 +350,7 @@ impl Doubts {
             .by_address
             .iter()
             .filter(|(address, _)| !self.shares.0.contains_key(*address))
-            .map(|(address, doubt)| (doubt.version, address.clone()))
+            .map(|(address, stale)| (stale.version, address.clone()))
             .collect();
         gone.sort();
         for (_, address) in &gone[..gone.len().saturating_sub(LEFT_MAX)] {
@@ -359,18 +359,18 @@ impl Doubts {
         left
     }
 
-    pub(super) fn add(&mut self, doubt: StaleKeys) {
+    pub(super) fn add(&mut self, stale: StaleKeys) {
         self.version += 1;
-        let known = self.by_address.entry(doubt.address.to_string());
+        let known = self.by_address.entry(stale.address.to_string());
         let known = known
-            .and_modify(|known| known.widen(doubt.clone()))
-            .or_insert(doubt);
+            .and_modify(|known| known.widen(stale.clone()))
+            .or_insert(stale);
         known.version = self.version;
     }
 
     /// Marks a server as free of stale keys, unless more keys have become possibly stale since `version`.
     pub(super) fn settle(&mut self, address: &str, version: u64) {
-        if self.get(address).is_some_and(|doubt| doubt.version == version) {
+        if self.get(address).is_some_and(|stale| stale.version == version) {
             self.by_address.remove(address);
         }
     }
@@ -384,7 +384,7 @@ impl Doubts {
     }
 
     pub(super) fn has_regained_keys(&self) -> bool {
-        self.in_use().any(|(_, doubt, _)| !doubt.regained.is_empty())
+        self.in_use().any(|(_, stale, _)| !stale.regained.is_empty())
     }
 
     /// Returns the configured servers that may hold stale keys, each with those keys and whether clients could
@@ -392,7 +392,7 @@ impl Doubts {
     pub(super) fn in_use(&self) -> impl Iterator<Item = (&String, &StaleKeys, bool)> {
         let used = self.by_address.iter();
         let used = used.filter(|(address, _)| self.shares.0.contains_key(*address));
-        used.map(|(address, doubt)| (address, doubt, doubt.is_due_with(&self.shares.at(address))))
+        used.map(|(address, stale)| (address, stale, stale.is_due_with(&self.shares.at(address))))
     }
 
     /// The addresses of all servers that are in use, or whose possibly stale keys are still tracked.
@@ -412,7 +412,7 @@ impl Doubts {
             return;
         }
         let now = |address: &str| renames.get(address).map_or(address, String::as_str).to_owned();
-        let mut saved = SavedDoubts::from(std::mem::take(self));
+        let mut saved = SavedCleanUps::from(std::mem::take(self));
         for ring in &mut saved.rings {
             *ring = ring.readdressed(|address| Address::written(&now(&address.to_string())));
         }
@@ -423,27 +423,28 @@ impl Doubts {
             .collect();
         // What another server has left under the new spelling says nothing about this one.
         let is_taken = |at: &String| renames.values().any(|new| new == at) && !renames.contains_key(at);
-        saved.doubts.retain(|at, _| !is_taken(at));
-        saved.doubts = saved
-            .doubts
+        saved.clean_ups.retain(|at, _| !is_taken(at));
+        saved.clean_ups = saved
+            .clean_ups
             .into_iter()
-            .map(|(at, doubt)| (now(&at), doubt))
+            .map(|(at, stale)| (now(&at), stale))
             .collect();
         *self = saved.into();
     }
 }
 
-/// The on-disk form of [`Doubts`], which stores each hash ring once. A key set is stored as the index of its
+/// The on-disk form of [`PendingCleanUps`], which stores each hash ring once. A key set is stored as the index of its
 /// ring, or as `None` for all keys.
 #[derive(Serialize, Deserialize)]
-struct SavedDoubts {
+struct SavedCleanUps {
     rings: Vec<KeyRing>,
     shares: BTreeMap<String, Vec<(String, Option<usize>)>>,
-    doubts: BTreeMap<String, SavedDoubt>,
+    #[serde(rename = "doubts")]
+    clean_ups: BTreeMap<String, SavedStaleKeys>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct SavedDoubt {
+struct SavedStaleKeys {
     had: Vec<Option<usize>>,
     keeps: Vec<Vec<Option<usize>>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -453,8 +454,8 @@ struct SavedDoubt {
     version: u64,
 }
 
-impl From<Doubts> for SavedDoubts {
-    fn from(doubts: Doubts) -> Self {
+impl From<PendingCleanUps> for SavedCleanUps {
+    fn from(clean_ups: PendingCleanUps) -> Self {
         let mut rings: Vec<Arc<KeyRing>> = Vec::new();
         let mut index = |share: &Share| {
             let Share::Of(ring) = share else { return None };
@@ -467,29 +468,29 @@ impl From<Doubts> for SavedDoubts {
             })
         };
         let mut shares = BTreeMap::new();
-        for (address, of_pools) in doubts.shares.0 {
+        for (address, of_pools) in clean_ups.shares.0 {
             let of_pools = of_pools.into_iter().map(|(pool, share)| (pool, index(&share)));
             shares.insert(address, of_pools.collect());
         }
         let mut saved = BTreeMap::new();
-        for (address, doubt) in doubts.by_address {
-            let losses = doubt
+        for (address, stale) in clean_ups.by_address {
+            let losses = stale
                 .losses
                 .iter()
                 .map(|(had, kept)| (index(had), kept.iter().map(&mut index).collect()));
             let losses = losses.collect();
             let mut indexes = |shares: &Vec<Share>| shares.iter().map(&mut index).collect();
-            let had = indexes(&doubt.had);
-            let regained = doubt
+            let had = indexes(&stale.had);
+            let regained = stale
                 .regained
                 .iter()
                 .map(|(keys, exempt)| (keys.clone(), indexes(exempt)));
             let regained = regained.collect();
-            let keeps = doubt.keeps.iter().map(indexes).collect();
-            let version = doubt.version;
+            let keeps = stale.keeps.iter().map(indexes).collect();
+            let version = stale.version;
             saved.insert(
                 address,
-                SavedDoubt {
+                SavedStaleKeys {
                     had,
                     keeps,
                     losses,
@@ -501,13 +502,13 @@ impl From<Doubts> for SavedDoubts {
         Self {
             rings: rings.iter().map(|ring| KeyRing::clone(ring)).collect(),
             shares,
-            doubts: saved,
+            clean_ups: saved,
         }
     }
 }
 
-impl From<SavedDoubts> for Doubts {
-    fn from(saved: SavedDoubts) -> Self {
+impl From<SavedCleanUps> for PendingCleanUps {
+    fn from(saved: SavedCleanUps) -> Self {
         let rings: Vec<Arc<KeyRing>> = saved.rings.into_iter().map(Arc::new).collect();
         let share = |index: Option<usize>| {
             let ring = index.and_then(|index| rings.get(index));
@@ -518,27 +519,27 @@ impl From<SavedDoubts> for Doubts {
             let of_pools = of_pools.into_iter().map(|(pool, index)| (pool, share(index)));
             (address, of_pools.collect())
         });
-        let version = saved.doubts.values().map(|doubt| doubt.version).max();
-        let doubts = saved.doubts.into_iter().map(|(address, doubt)| {
-            let doubt = StaleKeys {
+        let version = saved.clean_ups.values().map(|stale| stale.version).max();
+        let clean_ups = saved.clean_ups.into_iter().map(|(address, stale)| {
+            let stale = StaleKeys {
                 address: Address::written(&address),
-                had: all(doubt.had),
-                keeps: doubt.keeps.into_iter().map(all).collect(),
-                losses: doubt
+                had: all(stale.had),
+                keeps: stale.keeps.into_iter().map(all).collect(),
+                losses: stale
                     .losses
                     .into_iter()
                     .map(|(had, kept)| (share(had), all(kept)))
                     .collect(),
-                regained: (doubt.regained.into_iter())
+                regained: (stale.regained.into_iter())
                     .map(|(keys, exempt)| (keys, all(exempt)))
                     .collect(),
-                version: doubt.version,
+                version: stale.version,
             };
-            (address, doubt)
+            (address, stale)
         });
         Self {
             shares: Shares(shares.collect()),
-            by_address: doubts.collect(),
+            by_address: clean_ups.collect(),
             version: version.unwrap_or(0),
         }
     }
@@ -549,7 +550,7 @@ mod tests {
     use invalidation::Rings as _;
     use serde_json::json;
 
-    use super::{Doubts, LEFT_MAX, Shares};
+    use super::{LEFT_MAX, PendingCleanUps, Shares};
     use crate::route::tree::Config;
 
     /// Returns the key sets that each server owns in a test pool, which is written as `a b c` or `replicated
@@ -569,15 +570,17 @@ mod tests {
 
     /// Returns the servers' possibly stale keys after a router has used each of these test pools in turn. The
     /// state is saved and reloaded after each, as in a restart.
-    fn after<'p>(pools: impl IntoIterator<Item = &'p str>) -> Doubts {
-        pools.into_iter().fold(Doubts::default(), |mut doubts, pool| {
-            doubts.advance(shares(pool), |_| false);
-            serde_json::from_value(serde_json::to_value(doubts).unwrap()).unwrap()
-        })
+    fn after<'p>(pools: impl IntoIterator<Item = &'p str>) -> PendingCleanUps {
+        pools
+            .into_iter()
+            .fold(PendingCleanUps::default(), |mut clean_ups, pool| {
+                clean_ups.advance(shares(pool), |_| false);
+                serde_json::from_value(serde_json::to_value(clean_ups).unwrap()).unwrap()
+            })
     }
 
     #[test]
-    fn a_doubt_is_due_when_its_server_gets_keys_back() {
+    fn a_clean_up_is_due_when_its_server_gets_keys_back() {
         for (pools, due) in [
             ("a b; a b c", ""),
             ("a b; a b c; a b c d", ""),
@@ -590,12 +593,12 @@ mod tests {
             ),
             ("replicated a b; replicated a; replicated a b", "b keeps none"),
         ] {
-            let doubts = after(pools.split("; "));
-            let found = doubts
+            let clean_ups = after(pools.split("; "));
+            let found = clean_ups
                 .in_use()
                 .filter(|(.., is_due)| *is_due)
-                .map(|(address, doubt, _)| {
-                    let keeps = if doubt.keeps_nothing() { "none" } else { "some" };
+                .map(|(address, stale, _)| {
+                    let keeps = if stale.keeps_nothing() { "none" } else { "some" };
                     format!("{} keeps {keeps}", address.trim_end_matches(":1"))
                 });
             assert_eq!(Vec::from_iter(found).join(", "), due, "{pools}");
@@ -605,38 +608,38 @@ mod tests {
     #[test]
     fn a_server_forgets_exactly_the_keys_that_it_had_and_lost_at_some_time() {
         let pools = ["a b", "a b c", "a c", "a b c d", "a d", "a b"];
-        let (doubts, all) = (after(pools), pools.map(|pool| shares(pool).at("a:1")));
-        let doubt = doubts.get("a:1").unwrap();
+        let (clean_ups, all) = (after(pools), pools.map(|pool| shares(pool).at("a:1")));
+        let stale = clean_ups.get("a:1").unwrap();
         for key in (0..2000).map(|number| format!("key:{number}").into_bytes()) {
-            let had = all.each_ref().map(|shares| doubt.has(shares, &key));
+            let had = all.each_ref().map(|shares| stale.has(shares, &key));
             let was_lost = had.windows(2).any(|pair| pair == [true, false]);
-            assert!(doubt.is_due(&key) || !was_lost, "{had:?}");
+            assert!(stale.is_due(&key) || !was_lost, "{had:?}");
             assert!(
-                !doubt.is_due(&key) || had.contains(&true) && had.contains(&false),
+                !stale.is_due(&key) || had.contains(&true) && had.contains(&false),
                 "{had:?}"
             );
-            assert_eq!(doubt.is_stray(&key), !had.contains(&true));
+            assert_eq!(stale.is_stray(&key), !had.contains(&true));
         }
     }
 
     #[test]
-    fn a_cleaning_settles_only_the_doubt_that_it_began_with() {
-        let mut doubts = after(["a b", "a b c"]);
-        let began_with = doubts.get("a:1").unwrap().version;
-        doubts.advance(shares("a b c d"), |_| false);
-        doubts.settle("a:1", began_with);
-        let version = doubts.get("a:1").expect("it has lost more keys since").version;
-        doubts.settle("a:1", version);
-        assert!(doubts.get("a:1").is_none());
+    fn a_cleaning_settles_only_the_keys_that_it_began_with() {
+        let mut clean_ups = after(["a b", "a b c"]);
+        let began_with = clean_ups.get("a:1").unwrap().version;
+        clean_ups.advance(shares("a b c d"), |_| false);
+        clean_ups.settle("a:1", began_with);
+        let version = clean_ups.get("a:1").expect("it has lost more keys since").version;
+        clean_ups.settle("a:1", version);
+        assert!(clean_ups.get("a:1").is_none());
     }
 
     #[test]
     fn only_the_last_servers_that_left_are_remembered() {
-        let mut doubts = Doubts::default();
+        let mut clean_ups = PendingCleanUps::default();
         for number in 0..LEFT_MAX + 3 {
-            doubts.advance(shares(&format!("s{number}")), |_| false);
+            clean_ups.advance(shares(&format!("s{number}")), |_| false);
         }
-        assert_eq!(doubts.met().len(), LEFT_MAX + 1);
-        assert!(doubts.get("s1:1").is_none() && doubts.get("s2:1").is_some());
+        assert_eq!(clean_ups.met().len(), LEFT_MAX + 1);
+        assert!(clean_ups.get("s1:1").is_none() && clean_ups.get("s2:1").is_some());
     }
 }
