@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::client::Client;
 use super::impossible::Situation;
-use super::plan::{Edit, Plan, Process, Weather, What};
+use super::plan::{Edit, FaultProfile, Plan, Process, What};
 use super::router::CHECKED_PREFIX;
 use super::rules::routes_have;
 use super::world::{Broken, World};
@@ -159,13 +159,13 @@ fn allowances(plan: &Plan) -> Allowances {
         has_copies: plan.cluster.has_copies() || changes_copies,
         moves_items: changes_copies
             || plan.has(|what| matches!(what, What::List { .. } | What::SecondList { .. })),
-        failover_ttl: (plan.cluster.weather != Weather::Calm
+        failover_ttl: (plan.cluster.profile != FaultProfile::Calm
             && routes_have(plan, "FailoverWithExptimeRoute"))
         .then_some(FAILOVER_EXPTIME),
-        faults: match plan.cluster.weather {
-            Weather::Calm | Weather::Popular => Faults::None,
-            Weather::Rolling | Weather::ReplicaAway => Faults::KeepItems,
-            Weather::ServerAway if plan.cluster.has_copies() && !ends_router => Faults::KeepItems,
+        faults: match plan.cluster.profile {
+            FaultProfile::Calm | FaultProfile::Popular => Faults::None,
+            FaultProfile::Rolling | FaultProfile::ReplicaAway => Faults::KeepItems,
+            FaultProfile::ServerAway if plan.cluster.has_copies() && !ends_router => Faults::KeepItems,
             _ => Faults::LoseItems,
         },
     }

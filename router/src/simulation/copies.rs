@@ -3,7 +3,7 @@
 
 use host::simulation::Dice;
 
-use super::plan::{Cluster, Edit, End, Extra, Plan, Pool, Weather, What};
+use super::plan::{Cluster, Edit, End, Extra, FaultProfile, Plan, Pool, What};
 
 impl Plan {
     pub(super) fn draw_copies(&mut self) {
@@ -22,12 +22,12 @@ impl Plan {
             (Pool::Replicated, 0..3) | (Pool::Sharded, 0..2) => {
                 (cluster.pool, cluster.copies) = (Pool::Sharded, dice.pick(&[2, 2, 3]));
             }
-            (Pool::Sharded, 2) if cluster.weather != Weather::Storm => cluster.pool = Pool::Replicated,
+            (Pool::Sharded, 2) if cluster.profile != FaultProfile::Storm => cluster.pool = Pool::Replicated,
             _ => {}
         }
-        let is_rolling = cluster.weather == Weather::Bumpy && cluster.has_copies() && dice.one_in(2);
+        let is_rolling = cluster.profile == FaultProfile::Bumpy && cluster.has_copies() && dice.one_in(2);
         if is_rolling {
-            cluster.weather = Weather::Rolling;
+            cluster.profile = FaultProfile::Rolling;
         }
         let may_change_copies = cluster.pool == Pool::Sharded && cluster.has_changes() && dice.one_in(3);
         for event in &mut self.events {

@@ -10,7 +10,7 @@ use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, Trap, elapsed}
 use tokio::time::sleep;
 
 use super::impossible::Situation;
-use super::plan::{End, Extra, Folder, Process, Request, ServerKind, Weather};
+use super::plan::{End, Extra, FaultProfile, Folder, Process, Request, ServerKind};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
@@ -87,10 +87,10 @@ impl Faults {
         }
     }
 
-    /// Runs `fault`, unless the process is already paused or restarting. With `Weather::Calm`, also skips it
+    /// Runs `fault`, unless the process is already paused or restarting. With `FaultProfile::Calm`, also skips it
     /// if any other process is.
     pub(super) async fn while_away(&self, process: Process, fault: impl Future<Output = ()>) {
-        let is_calm = self.world.cluster.weather == Weather::Calm;
+        let is_calm = self.world.cluster.profile == FaultProfile::Calm;
         if is_calm && !self.away.borrow().is_empty() || !self.away.borrow_mut().insert(process) {
             return;
         }

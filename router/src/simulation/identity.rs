@@ -6,15 +6,15 @@ use std::time::Duration;
 use host::simulation::Dice;
 
 use super::plan::{
-    Coordinator, EVENTS_MS, Edit, End, Event, Extra, Folder, OldMachine, Plan, Process, ServerKind, Way,
-    Weather, What,
+    Coordinator, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Process,
+    ServerKind, Way, What,
 };
 
 impl Plan {
     pub(super) fn draw_identity(&mut self) {
         let (mut dice, cluster) = (Dice(self.seed.rotate_left(8) ^ 0x1_DE47), &mut self.cluster);
         let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
-        let is_storm = cluster.weather == Weather::Storm;
+        let is_storm = cluster.profile == FaultProfile::Storm;
         let ttl = Duration::from_secs(dice.pick(&[1, 5, 300]));
         cluster.names_ttl = (is_one_cluster && dice.one_in(4)).then_some(ttl);
         cluster.has_tags = cluster.extra != Extra::Failover && dice.one_in(8);
@@ -35,12 +35,12 @@ impl Plan {
                         + dice.millis_up_to(if near.is_some() { 500 } else { EVENTS_MS }),
                     lasts: Duration::from_millis(lasts_ms / 2) + dice.millis_up_to(lasts_ms),
                     what,
-                    luck: dice.roll(),
+                    seed: dice.roll(),
                 });
             }
         }
         if dice.one_in(8) {
-            self.add_identity_scene(&mut dice);
+            self.add_identity_scenario(&mut dice);
         }
     }
 
@@ -48,8 +48,8 @@ impl Plan {
         let cluster = &self.cluster;
         let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
         let (is_storm, is_calm) = (
-            cluster.weather == Weather::Storm,
-            cluster.weather == Weather::Calm,
+            cluster.profile == FaultProfile::Storm,
+            cluster.profile == FaultProfile::Calm,
         );
         let mut choices = Vec::new();
         if let Some(ttl) = cluster.names_ttl {
@@ -87,7 +87,7 @@ impl Plan {
     }
 
     /// Replaces the events by a few that matter only together.
-    fn add_identity_scene(&mut self, dice: &mut Dice) {
+    fn add_identity_scenario(&mut self, dice: &mut Dice) {
         let cluster = &self.cluster;
         let server = dice.below(cluster.servers);
         let list = |without, way| What::List {
@@ -96,47 +96,47 @@ impl Plan {
             way,
         };
         let restart = |end, folder| What::Restart(Process::Server(server), end, folder);
-        let is_storm = cluster.weather == Weather::Storm;
-        let mut scenes = Vec::new();
+        let is_storm = cluster.profile == FaultProfile::Storm;
+        let mut scenarios = Vec::new();
         if is_storm && cluster.server_kind == ServerKind::SavingNode && cluster.keeper().is_some() {
             // A router is away while a server saves newer items, and returns with an older snapshot.
             let away = What::Restart(Process::Router(cluster.routers - 1), End::Orderly, Folder::Empty);
             let [warm, older] = [Folder::Same, Folder::Older].map(|folder| restart(End::Orderly, folder));
             if cluster.coordinator == Coordinator::Separate {
-                scenes.push(vec![(0, 100, warm), (2500, 1000, older), (2600, 500, away)]);
+                scenarios.push(vec![(0, 100, warm), (2500, 1000, older), (2600, 500, away)]);
             }
-            scenes.push(vec![
+            scenarios.push(vec![
                 (0, 100, restart(End::Kill, Folder::Empty)),
                 (2000, 100, warm),
             ]);
         }
         if is_storm && cluster.coordinator == Coordinator::Separate && cluster.has_changes() {
             let restore = What::Restart(Process::Coordinator, End::Kill, Folder::Older);
-            scenes.push(vec![
+            scenarios.push(vec![
                 (0, 0, list(server, Way::ApiWithForce)),
                 (2000, 1000, restore),
             ]);
         }
         if cluster.has_tags
             && cluster.has_changes()
-            && matches!(cluster.weather, Weather::Storm | Weather::Calm)
+            && matches!(cluster.profile, FaultProfile::Storm | FaultProfile::Calm)
         {
             // One server takes the place of another, and the file reaches the routers at different times.
             let next = (server + 1) % cluster.servers;
-            scenes.push(vec![
+            scenarios.push(vec![
                 (0, 0, list(server, Way::File)),
                 (2000, 4000, list(next, Way::File)),
             ]);
         }
-        if !scenes.is_empty() {
-            let scene = scenes.swap_remove(dice.below(scenes.len())).into_iter();
+        if !scenarios.is_empty() {
+            let scenario = scenarios.swap_remove(dice.below(scenarios.len())).into_iter();
             let event = |(at_ms, lasts_ms, what)| Event {
                 at: Duration::from_millis(at_ms),
                 lasts: Duration::from_millis(lasts_ms),
                 what,
-                luck: dice.roll(),
+                seed: dice.roll(),
             };
-            self.events = scene.map(event).collect();
+            self.events = scenario.map(event).collect();
         }
     }
 

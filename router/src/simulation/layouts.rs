@@ -3,7 +3,7 @@
 use host::simulation::Dice;
 use serde_json::{Value, json};
 
-use super::plan::{Cluster, Edit, Extra, Plan, Pool, Weather, What};
+use super::plan::{Cluster, Edit, Extra, FaultProfile, Plan, Pool, What};
 
 /// Half of the seeds from here on get a route tree. Earlier ones keep their plans, because tests name them.
 pub(super) const FIRST_SEED: u64 = 50_000_000;
@@ -13,8 +13,8 @@ impl Plan {
         let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x1A_7007), &mut self.cluster);
         let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
         let needs_copies = matches!(
-            cluster.weather,
-            Weather::ReplicaAway | Weather::Rolling | Weather::Spike | Weather::Popular
+            cluster.profile,
+            FaultProfile::ReplicaAway | FaultProfile::Rolling | FaultProfile::Spike | FaultProfile::Popular
         );
         if self.seed < FIRST_SEED || !is_one_cluster || needs_copies || dice.one_in(2) {
             return;
@@ -31,7 +31,7 @@ impl Plan {
         // A pool that no route uses has no record, so an order at one router cannot change it.
         let uses_second = cluster
             .layout
-            .is_some_and(|luck| routes(luck).to_string().contains("PoolRoute|second"));
+            .is_some_and(|seed| routes(seed).to_string().contains("PoolRoute|second"));
         for event in &mut self.events {
             event.what = match event.what {
                 What::Routes(_) | What::StoreLate(_) => What::Routes(Edit::Harmless),
@@ -44,8 +44,8 @@ impl Plan {
 }
 
 /// A route tree over the pools `main` and `second`.
-pub(super) fn routes(luck: u64) -> Value {
-    let mut dice = Dice(luck);
+pub(super) fn routes(seed: u64) -> Value {
+    let mut dice = Dice(seed);
     let mut route = of_main(&mut dice);
     if dice.one_in(4) {
         route = around(route, &mut dice);

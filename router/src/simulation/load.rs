@@ -12,7 +12,7 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, Write};
-use super::plan::{Extra, Process, Weather};
+use super::plan::{Extra, FaultProfile, Process};
 use super::router::Running;
 use super::world::{Broken, World};
 use crate::database::Durability;
@@ -86,7 +86,7 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
                 }
                 continue;
             }
-            25 if world.cluster.has_rows() && world.cluster.weather == Weather::Calm => {
+            25 if world.cluster.has_rows() && world.cluster.profile == FaultProfile::Calm => {
                 store_late(&world, &mut client, ROWS + dice.below(1 << 30)).await;
                 continue;
             }
@@ -107,7 +107,7 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
     }
 }
 
-/// Saves sessions, and reads each one through the next router. In calm weather, a `set` that was answered `STORED`
+/// Saves sessions, and reads each one through the next router. In calm fault profile, a `set` that was answered `STORED`
 /// is kept. The sessions follow each other closely while servers change, so that some meet each short phase.
 pub(super) async fn keep_sessions(world: Rc<World>, router: usize, mut dice: Dice) {
     let mut writer = Client::new(&world, router);
@@ -218,11 +218,11 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) -> bool {
 ///
 /// Returns the longest time for which one of those keys was missed, or a write was refused.
 pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
-    let weather = world.cluster.weather;
+    let profile = world.cluster.profile;
     if matches!(
-        weather,
-        Weather::Storm | Weather::Bumpy | Weather::ServerAway | Weather::Spike
-    ) || weather == Weather::SickRouter(router)
+        profile,
+        FaultProfile::Storm | FaultProfile::Bumpy | FaultProfile::ServerAway | FaultProfile::Spike
+    ) || profile == FaultProfile::SickRouter(router)
     {
         return Duration::ZERO;
     }
@@ -240,7 +240,7 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
             .iter()
             .map(|anchor| (anchor, found.iter().any(|(key, _)| key == anchor)));
         let held = &anchors[began.as_millis() as usize % ANCHORS];
-        if matches!(weather, Weather::Calm | Weather::Rolling)
+        if matches!(profile, FaultProfile::Calm | FaultProfile::Rolling)
             && client.write(Write::Add, held).await == Some(true)
         {
             world.fail(
@@ -249,12 +249,13 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
             );
         }
         let sent = elapsed();
-        let is_stored = weather == Weather::Calm || client.write(Write::Set, &own_key).await == Some(true);
+        let is_stored =
+            profile == FaultProfile::Calm || client.write(Write::Set, &own_key).await == Some(true);
         slow_since = slow_since
             .or(Some(sent))
             .filter(|_| elapsed() - sent > SLOW_WRITE);
         // Each truncated table makes writes wait again, until the other routers know of it.
-        let must_be_fast = weather == Weather::ReplicaAway && !world.cluster.has_rows();
+        let must_be_fast = profile == FaultProfile::ReplicaAway && !world.cluster.has_rows();
         if must_be_fast && slow_since.is_some_and(|since| sent - since > slow_for_max) {
             world.fail(
                 Broken::SlowWrites,
@@ -265,7 +266,7 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
             *since = since.or(Some(began)).filter(|_| !is_fine);
             let Some(since) = since else { continue };
             longest = longest.max(elapsed() - *since);
-            if weather == Weather::Calm {
+            if profile == FaultProfile::Calm {
                 world.fail(Broken::LostHit, format!("router {router} has missed {key}"));
             } else if began - *since > GAP_MAX {
                 world.fail(

@@ -17,7 +17,7 @@ mod capacity;
 
 mod cache_server;
 mod coordinator;
-mod scenes;
+mod scenarios;
 
 mod router;
 mod rules;

@@ -24,7 +24,7 @@ pub(super) struct Plan {
 /// The kind of faults in a simulation run. The milder the faults, the stronger the guarantees that are
 /// checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Weather {
+pub(super) enum FaultProfile {
     /// Only planned changes. No hit may be lost.
     Calm,
     /// The server list changes while connections break and routers crash. No item may be lost permanently.
@@ -85,7 +85,7 @@ pub(super) enum Extra {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cluster {
-    pub weather: Weather,
+    pub profile: FaultProfile,
     pub routers: usize,
     pub workers: usize,
     pub coordinator: Coordinator,
@@ -274,7 +274,7 @@ pub(super) struct Event {
     pub what: What,
     /// The seed for this event's own random choices, so that they stay the same when other events are
     /// removed.
-    pub luck: u64,
+    pub seed: u64,
 }
 
 impl Plan {
@@ -288,7 +288,11 @@ impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
         let mut dice = Dice(seed);
         let cluster = Cluster::draw(&mut dice);
-        let count = 1 + dice.below(if cluster.weather == Weather::Storm { 12 } else { 6 });
+        let count = 1 + dice.below(if cluster.profile == FaultProfile::Storm {
+            12
+        } else {
+            6
+        });
         let mut events: Vec<Event> = Vec::new();
         for _ in 0..count {
             // Half of the events closely follow the previous one, so that they hit the short phases of a
@@ -302,12 +306,12 @@ impl Plan {
             };
             let usual_ms = dice.pick(&[50, 200, 500, 1000, 1000, 2000, 2000, 3000, 3000, 9000]);
             let lasts = Duration::from_millis(usual_ms / 2) + dice.millis_up_to(usual_ms);
-            let luck = dice.roll();
+            let seed = dice.roll();
             events.extend(cluster.draw_event(&mut dice).map(|what| Event {
                 at,
                 lasts,
                 what,
-                luck,
+                seed,
             }));
         }
         events.sort_by_key(|event| event.at);
@@ -327,8 +331,8 @@ impl Cluster {
     /// Routers without a coordinator share only a replicated pool with a fixed list. Failover pools and
     /// ejection are for a single router.
     fn draw(dice: &mut Dice) -> Self {
-        use {Coordinator as C, Extra as E, Weather as W};
-        let weather = [
+        use {Coordinator as C, Extra as E, FaultProfile as W};
+        let profile = [
             W::Calm,
             W::Calm,
             W::Bumpy,
@@ -338,18 +342,18 @@ impl Cluster {
             W::ReplicaAway,
             W::ServerAway,
         ];
-        let weather = weather.get(dice.below(20)).copied().unwrap_or(W::Storm);
-        let coordinator = match weather {
+        let profile = profile.get(dice.below(20)).copied().unwrap_or(W::Storm);
+        let coordinator = match profile {
             W::SickRouter(_) => dice.pick(&[C::Separate, C::FirstRouter]),
             W::ReplicaAway | W::ServerAway => C::Separate,
             _ => dice.pick(&[C::None, C::None, C::Separate, C::Separate, C::FirstRouter]),
         };
-        let pool = match weather {
+        let pool = match profile {
             W::ReplicaAway => Pool::Replicated,
             W::Calm | W::Bumpy | W::ServerAway => Pool::Sharded,
             _ => dice.pick(&[Pool::Sharded, Pool::Sharded, Pool::Replicated]),
         };
-        let routers = match (coordinator, pool, weather) {
+        let routers = match (coordinator, pool, profile) {
             (C::None, Pool::Sharded, _) => 1,
             (C::None, Pool::Replicated, _) => dice.pick(&[1, 2]),
             (_, _, W::SickRouter(_) | W::ServerAway) => dice.pick(&[2, 3]),
@@ -362,18 +366,18 @@ impl Cluster {
             E::Rows,
             E::RowsAndRateLimit,
         ]) {
-            E::Failover | E::Ejection if routers > 1 || pool == Pool::Replicated || weather != W::Storm => {
+            E::Failover | E::Ejection if routers > 1 || pool == Pool::Replicated || profile != W::Storm => {
                 E::Nothing
             }
             E::NearCache | E::Rows | E::RowsAndRateLimit if dice.one_in(2) => E::Nothing,
             extra => extra,
         };
         Self {
-            weather,
+            profile,
             routers,
             workers: dice.pick(&[1, 1, 2]),
             coordinator,
-            on_partition: match weather {
+            on_partition: match profile {
                 W::Storm => dice.pick(&[OnPartition::Serve, OnPartition::Serve, OnPartition::Miss]),
                 _ => OnPartition::Serve,
             },
@@ -431,53 +435,53 @@ impl Cluster {
                 Folder::Same,
             ),
         };
-        Some(match (self.weather, dice.below(20)) {
-            (Weather::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
-            (Weather::Calm, 3..5) => What::Routes(Edit::Harmless),
-            (Weather::Calm | Weather::Rolling | Weather::Spike | Weather::Popular, _)
-            | (Weather::Bumpy, 0..10) => self.draw_list(dice),
-            (Weather::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
-            (Weather::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
-            (Weather::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),
-            (Weather::SickRouter(sick), _) => self.draw_network_fault(dice, sick),
-            (Weather::ReplicaAway, 0..10) => outage(dice, Process::Coordinator),
-            (Weather::ReplicaAway, _) => outage(dice, Process::Server(0)),
-            (Weather::ServerAway, 0..5) => What::Pause(Process::Server(0)),
-            (Weather::ServerAway, 5..10) => {
+        Some(match (self.profile, dice.below(20)) {
+            (FaultProfile::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
+            (FaultProfile::Calm, 3..5) => What::Routes(Edit::Harmless),
+            (FaultProfile::Calm | FaultProfile::Rolling | FaultProfile::Spike | FaultProfile::Popular, _)
+            | (FaultProfile::Bumpy, 0..10) => self.draw_list(dice),
+            (FaultProfile::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
+            (FaultProfile::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
+            (FaultProfile::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),
+            (FaultProfile::SickRouter(sick), _) => self.draw_network_fault(dice, sick),
+            (FaultProfile::ReplicaAway, 0..10) => outage(dice, Process::Coordinator),
+            (FaultProfile::ReplicaAway, _) => outage(dice, Process::Server(0)),
+            (FaultProfile::ServerAway, 0..5) => What::Pause(Process::Server(0)),
+            (FaultProfile::ServerAway, 5..10) => {
                 What::Isolate(Process::Server(0), dice.pick(&[Link::Holds, Link::Refuses]))
             }
-            (Weather::ServerAway, _) => What::Restart(
+            (FaultProfile::ServerAway, _) => What::Restart(
                 Process::Router(router),
                 dice.pick(&[End::Orderly, crash]),
                 Folder::Same,
             ),
-            (Weather::Storm, 0..3) => match outage(dice, server) {
+            (FaultProfile::Storm, 0..3) => match outage(dice, server) {
                 What::Restart(_, end, _) => What::Restart(server, end, Self::draw_folder(dice, 2)),
                 other => other,
             },
-            (Weather::Storm, 3..6) => match outage(dice, Process::Router(router)) {
+            (FaultProfile::Storm, 3..6) => match outage(dice, Process::Router(router)) {
                 What::Restart(router, end, _) => What::Restart(router, end, Self::draw_folder(dice, 6)),
                 other => other,
             },
-            (Weather::Storm, 6..8) if self.coordinator == Coordinator::Separate => {
+            (FaultProfile::Storm, 6..8) if self.coordinator == Coordinator::Separate => {
                 outage(dice, Process::Coordinator)
             }
-            (Weather::Storm, 6..8) => outage(dice, server),
-            (Weather::Storm, 8) => {
+            (FaultProfile::Storm, 6..8) => outage(dice, server),
+            (FaultProfile::Storm, 8) => {
                 let slow = DiskState::Slow(dice.millis_up_to(1500));
                 What::Disk(router, dice.pick(&[slow, DiskState::Full]))
             }
-            (Weather::Storm, 9..15) => self.draw_network_fault(dice, router),
-            (Weather::Storm, _) if !self.has_changes() => {
+            (FaultProfile::Storm, 9..15) => self.draw_network_fault(dice, router),
+            (FaultProfile::Storm, _) if !self.has_changes() => {
                 return dice.one_in(3).then_some(What::Routes(Edit::Harmless));
             }
-            (Weather::Storm, 15) => match dice.below(6) {
+            (FaultProfile::Storm, 15) => match dice.below(6) {
                 0 | 1 => What::Abort(router),
                 2 => What::NewAddresses,
                 _ => What::Routes(Edit::Harmless),
             },
-            (Weather::Storm, 16) if self.extra != Extra::Ejection => What::Routes(Edit::OtherKindOfPool),
-            (Weather::Storm, _) => self.draw_list(dice),
+            (FaultProfile::Storm, 16) if self.extra != Extra::Ejection => What::Routes(Edit::OtherKindOfPool),
+            (FaultProfile::Storm, _) => self.draw_list(dice),
         })
     }
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use host::simulation::{Direction, DiskState, Link};
 
 use super::plan::{
-    Cluster, Coordinator, Edit, End, Event, Extra, Folder, OldMachine, Plan, Pool, Process, Request,
-    ServerKind, Stores, Way, Weather, What,
+    Cluster, Coordinator, Edit, End, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Pool, Process,
+    Request, ServerKind, Stores, Way, What,
 };
 use crate::{OnPartition, SyncPolicy};
 
@@ -23,7 +23,7 @@ impl fmt::Display for Plan {
         writeln!(f, "{:?}", self.cluster)?;
         self.events.iter().try_for_each(|event| {
             let (at, lasts, what) = (event.at, event.lasts, event.what);
-            writeln!(f, "at {at:?} for {lasts:?}: {what:?}, luck: {}", event.luck)
+            writeln!(f, "at {at:?} for {lasts:?}: {what:?}, seed: {}", event.seed)
         })
     }
 }
@@ -35,7 +35,7 @@ impl FromStr for Plan {
         let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
         let words =
             lines.flat_map(|line| line.split(|sign: char| !sign.is_alphanumeric() && !"._".contains(sign)));
-        let words = &mut Words(words.filter(|word| !word.is_empty()).collect());
+        let words = &mut Words(words.filter(|word| !word.is_empty()).map(current_name).collect());
         let (seed, has_commands) = (words.after("seed")?, words.after("has_commands")?);
         let has_editors = words.0.pop_front_if(|word| *word == "has_editors").is_some();
         let (cluster, mut events) = (words.after("Cluster")?, Vec::new());
@@ -44,7 +44,7 @@ impl FromStr for Plan {
                 at: words.after("at")?,
                 lasts: words.after("for")?,
                 what: Read::read(words)?,
-                luck: words.after("luck")?,
+                seed: words.after("seed")?,
             });
         }
         Ok(Self {
@@ -54,6 +54,15 @@ impl FromStr for Plan {
             has_commands,
             has_editors,
         })
+    }
+}
+
+/// Plans of version 0.1.0 have other names for two fields.
+fn current_name(word: &str) -> &str {
+    match word {
+        "weather" => "profile",
+        "luck" => "seed",
+        _ => word,
     }
 }
 
@@ -147,13 +156,13 @@ macro_rules! fields {
 plain!(bool, u8, u32, u64, usize);
 
 fields! {
-    Cluster: weather, routers, workers, coordinator, on_partition, pool, copies, zones, extra, servers, server_kind,
+    Cluster: profile, routers, workers, coordinator, on_partition, pool, copies, zones, extra, servers, server_kind,
     server_timeout, router_dead_after, sync, latency_max_ms, clocks_differ_ms, names_ttl, has_tags, has_second_pool,
     layout, idle_router, hides_errors
 }
 
 enums! {
-    Weather: Calm, Bumpy, SickRouter(usize), ReplicaAway, ServerAway, Rolling, Spike, Popular, Storm;
+    FaultProfile: Calm, Bumpy, SickRouter(usize), ReplicaAway, ServerAway, Rolling, Spike, Popular, Storm;
     Coordinator: None, Separate, FirstRouter;
     OnPartition: Serve, Miss;
     Pool: Sharded, Replicated;

@@ -1,4 +1,4 @@
-//! The weather in which many clients share one key, and nothing fails. One router is farther from the servers than the
+//! The fault profile in which many clients share one key, and nothing fails. One router is farther from the servers than the
 //! others, and must get its turns all the same.
 
 use std::cell::Cell;
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::layouts::FIRST_SEED;
-use super::plan::{Coordinator, Event, Extra, Plan, Process, Weather, What};
+use super::plan::{Coordinator, Event, Extra, FaultProfile, Plan, Process, What};
 use super::talk::Talk;
 use super::world::{Broken, World};
 
@@ -25,13 +25,13 @@ const TICK: Duration = Duration::from_millis(1);
 const FURTHER_TURNS_MAX: u32 = 3;
 
 impl Plan {
-    /// Gives some seeds this weather in place of their events.
+    /// Gives some seeds this fault profile in place of their events.
     pub(super) fn draw_popular(&mut self) {
         if self.seed % 32 != 13 || self.seed < FIRST_SEED {
             return;
         }
         let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x90_91A2), &mut self.cluster);
-        (cluster.weather, cluster.extra) = (Weather::Popular, Extra::Nothing);
+        (cluster.profile, cluster.extra) = (FaultProfile::Popular, Extra::Nothing);
         (cluster.routers, cluster.workers) = (dice.pick(&[2, 3]), dice.pick(&[1, 4]));
         (cluster.coordinator, cluster.idle_router) = (Coordinator::Separate, None);
         (cluster.latency_max_ms, cluster.has_second_pool) = (0, false);
@@ -42,7 +42,7 @@ impl Plan {
             at: Duration::ZERO,
             lasts: Duration::from_millis(1500),
             what: What::ShareKeys,
-            luck: dice.roll(),
+            seed: dice.roll(),
         }];
     }
 }

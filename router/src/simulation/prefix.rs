@@ -26,7 +26,7 @@ impl Plan {
             at: near.at + dice.pick(&[Duration::ZERO, near.lasts]) + dice.millis_up_to(within_ms),
             lasts: Duration::ZERO,
             what: What::DeletePrefix(dice.below(cluster.routers)),
-            luck: 0,
+            seed: 0,
         });
     }
 }

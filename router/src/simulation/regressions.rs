@@ -7,15 +7,15 @@ use host::simulation::{Direction, DiskState, Link};
 
 use super::impossible::Situation;
 use super::plan::{
-    Cluster, Coordinator, Edit, End, Event, Extra, Folder, OldMachine, Plan, Pool, Process, Request,
-    ServerKind, Way, Weather, What,
+    Cluster, Coordinator, Edit, End, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Pool, Process,
+    Request, ServerKind, Way, What,
 };
 use super::runner::{Runner, TRIES};
 use crate::{OnPartition, SyncPolicy};
 
-fn cluster(weather: Weather, routers: usize) -> Cluster {
+fn cluster(profile: FaultProfile, routers: usize) -> Cluster {
     Cluster {
-        weather,
+        profile,
         routers,
         coordinator: if routers == 1 {
             Coordinator::None
@@ -56,7 +56,7 @@ fn keeps_the_promises_with(
             at: Duration::from_millis(*at_ms),
             lasts: Duration::from_millis(*lasts_ms),
             what: *what,
-            luck: seed,
+            seed,
         });
         let events = events.collect();
         let plan = Plan {
@@ -96,7 +96,7 @@ const fn restart(router: usize) -> What {
 fn a_server_keeps_its_items_when_a_router_with_a_few_deletes_for_it_stops() {
     let away = What::Isolate(Process::Server(0), Link::Refuses);
     keeps_the_promises(
-        cluster(Weather::ServerAway, 2),
+        cluster(FaultProfile::ServerAway, 2),
         &[(0, 4000, away), (3000, 12_000, restart(1))],
     );
 }
@@ -111,7 +111,7 @@ fn late_deletes_of_a_single_routers_cleaning_spare_the_keys_that_came_back() {
         (600, 7000, late),
         (3300, 0, list(Some(0))),
     ];
-    keeps_the_promises(cluster(Weather::Bumpy, 1), &events);
+    keeps_the_promises(cluster(FaultProfile::Bumpy, 1), &events);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn late_deletes_of_a_single_routers_cleaning_spare_the_keys_that_came_back() {
 fn a_connection_that_breaks_within_the_stats_makes_no_server_a_proxy() {
     let cut = What::Cut(0, Process::Server(2), Direction::ToClient, 15);
     keeps_the_promises(
-        cluster(Weather::Bumpy, 1),
+        cluster(FaultProfile::Bumpy, 1),
         &[(0, 600, cut), (5, 0, list(Some(2)))],
     );
 }
@@ -130,7 +130,7 @@ fn the_items_of_routers_do_not_keep_a_new_server_waiting() {
     let cut = What::Links(1, Process::Coordinator, Link::Holds, Link::Open);
     for at_ms in [10, 20, 30] {
         keeps_the_promises(
-            cluster(Weather::Storm, 2),
+            cluster(FaultProfile::Storm, 2),
             &[(0, 0, What::NewAddresses), (at_ms, 2500, cut)],
         );
     }
@@ -142,7 +142,7 @@ fn a_paused_router_does_not_keep_a_late_reply_in_its_near_cache() {
     let cluster = Cluster {
         extra: Extra::NearCache,
         latency_max_ms: 10,
-        ..cluster(Weather::SickRouter(0), 2)
+        ..cluster(FaultProfile::SickRouter(0), 2)
     };
     let pauses =
         Vec::from_iter((0..6).map(|number| (300 + number * 3000, 1800, What::Pause(Process::Router(0)))));
@@ -154,7 +154,7 @@ fn a_paused_router_does_not_keep_a_late_reply_in_its_near_cache() {
 fn a_router_that_was_stopped_during_a_switch_of_routes_does_not_use_the_former_ones() {
     let switch = What::Routes(Edit::OtherKindOfPool);
     keeps_the_promises(
-        cluster(Weather::Storm, 2),
+        cluster(FaultProfile::Storm, 2),
         &[(0, 1500, restart(1)), (100, 5000, switch)],
     );
 }
@@ -166,7 +166,7 @@ fn a_server_with_old_values_is_not_read_in_the_moment_in_which_it_leaves() {
         extra: Extra::Ejection,
         server_kind: ServerKind::Memcached,
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let away = |server, link| What::Isolate(Process::Server(server), link);
     let (router, without, way) = (0, Some(1), Way::Api);
@@ -185,7 +185,7 @@ fn a_router_that_has_restarted_notices_a_snapshot() {
     let cluster = Cluster {
         coordinator: Coordinator::Separate,
         server_kind: ServerKind::SavingNode,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let snapshot = What::Restart(Process::Server(0), End::Kill, Folder::Older);
     keeps_the_promises(cluster, &[(2000, 1000, snapshot), (2100, 100, restart(0))]);
@@ -198,7 +198,7 @@ fn a_router_that_is_replaced_during_a_switch_of_routes_holds_up_nothing() {
         let replaced = What::Restart(Process::Router(router), End::Kill, Folder::Empty);
         let switch = What::Routes(Edit::OtherKindOfPool);
         keeps_the_promises(
-            cluster(Weather::Storm, 2),
+            cluster(FaultProfile::Storm, 2),
             &[(0, 1000, replaced), (10, 100, switch)],
         );
     }
@@ -209,7 +209,7 @@ fn a_router_that_is_replaced_during_a_switch_of_routes_holds_up_nothing() {
 fn an_invalidation_counts_also_if_no_copy_can_be_found() {
     let cluster = Cluster {
         copies: 2,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let empty = What::Restart(Process::Server(1), End::Kill, Folder::Empty);
     let away = |server| What::Isolate(Process::Server(server), Link::Refuses);
@@ -225,7 +225,7 @@ fn a_memcached_that_restarts_soon_with_the_same_process_id_is_refilled() {
     let cluster = Cluster {
         copies: 2,
         server_kind: ServerKind::Memcached,
-        ..cluster(Weather::Rolling, 1)
+        ..cluster(FaultProfile::Rolling, 1)
     };
     let roll = |server| What::Roll(server, End::Kill);
     keeps_the_promises(cluster, &[(1000, 60, roll(2)), (3000, 3000, roll(0))]);
@@ -239,7 +239,7 @@ fn a_router_that_starts_without_its_coordinator_learns_of_a_switch_of_routes_fro
         (200, 50, What::Routes(Edit::OtherKindOfPool)),
         (500, 8000, What::Isolate(Process::Coordinator, Link::Refuses)),
     ];
-    keeps_the_promises(cluster(Weather::Storm, 2), &events);
+    keeps_the_promises(cluster(FaultProfile::Storm, 2), &events);
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_reload_costs_no_hits_of_gets_that_go_on_to_another_copy() {
     let cluster = Cluster {
         copies: 2,
         latency_max_ms: 10,
-        ..cluster(Weather::Calm, 1)
+        ..cluster(FaultProfile::Calm, 1)
     };
     let reloads = Vec::from_iter((0..60).map(|number| (number * 37, 0, What::Routes(Edit::Harmless))));
     keeps_the_promises(cluster, &reloads);
@@ -260,7 +260,7 @@ fn the_keys_of_a_truncated_table_are_not_copied_back_from_a_server_that_is_clean
     let cluster = Cluster {
         copies: 2,
         extra: Extra::Rows,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let cut = |peer| What::Links(0, peer, Link::Refuses, Link::Refuses);
     keeps_the_promises(
@@ -277,7 +277,7 @@ fn the_keys_of_a_truncated_table_are_not_copied_back_from_a_server_that_is_clean
 fn a_router_that_starts_alone_and_without_its_coordinator_finds_out_that_its_records_are_old() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     for change in [What::Routes(Edit::OtherKindOfPool), list(Some(0))] {
         keeps_the_promises(
@@ -292,7 +292,7 @@ fn a_router_that_starts_alone_and_without_its_coordinator_finds_out_that_its_rec
 fn a_coordinator_that_reaches_nobody_does_not_take_the_other_routers_for_dead() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
-        ..cluster(Weather::SickRouter(0), 2)
+        ..cluster(FaultProfile::SickRouter(0), 2)
     };
     keeps_the_promises(
         cluster,
@@ -307,7 +307,7 @@ fn a_single_router_ends_its_deletes_before_it_fills_new_replicas() {
     let slow = What::Links(0, Process::Server(0), slow, Link::Open);
     let switch = What::Routes(Edit::OtherKindOfPool);
     let events = (0..4).flat_map(|turn| [(turn * 3000, 500, slow), (turn * 3000 + 520, 0, switch)]);
-    keeps_the_promises(cluster(Weather::Storm, 1), &Vec::from_iter(events));
+    keeps_the_promises(cluster(FaultProfile::Storm, 1), &Vec::from_iter(events));
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn an_add_counts_when_a_change_is_taken_back_to_a_server_that_did_not_answer() {
         (10, 0, list(Some(2))),
         (900, 0, What::Abort(0)),
     ];
-    keeps_the_promises(cluster(Weather::Storm, 1), &events);
+    keeps_the_promises(cluster(FaultProfile::Storm, 1), &events);
 }
 
 #[test]
@@ -326,7 +326,7 @@ fn an_add_counts_when_a_change_is_taken_back_to_a_server_that_did_not_answer() {
 fn an_item_is_copied_although_the_copy_from_another_server_claims_it_and_fails() {
     let cluster = Cluster {
         copies: 2,
-        ..cluster(Weather::Bumpy, 1)
+        ..cluster(FaultProfile::Bumpy, 1)
     };
     for bytes in [450, 500, 550, 600] {
         let cut = What::Cut(0, Process::Server(1), Direction::ToClient, bytes);
@@ -343,7 +343,7 @@ fn a_server_that_is_down_before_a_router_has_its_records_is_cleaned_when_it_retu
     let cluster = Cluster {
         coordinator: Coordinator::Separate,
         extra: Extra::Ejection,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let away = |process| What::Isolate(process, Link::Refuses);
     let events = [
@@ -364,7 +364,7 @@ fn a_change_waits_for_a_cleaning_that_a_broken_connection_has_interrupted() {
     let cut = What::Cut(0, Process::Server(2), Direction::ToClient, 200);
     let cluster = Cluster {
         latency_max_ms: 0,
-        ..cluster(Weather::Bumpy, 1)
+        ..cluster(FaultProfile::Bumpy, 1)
     };
     let events = [
         (0, 0, list(Some(0))),
@@ -380,7 +380,7 @@ fn a_change_waits_for_a_cleaning_that_a_broken_connection_has_interrupted() {
 fn a_router_without_records_that_gets_new_routes_holds_up_nothing() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (
@@ -403,7 +403,7 @@ fn a_router_without_records_that_gets_new_routes_holds_up_nothing() {
 fn changes_go_on_after_the_coordinator_has_returned_with_older_records() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (0, 0, list(Some(0))),
@@ -425,7 +425,7 @@ fn a_coordinating_router_that_starts_empty_and_cut_off_acknowledges_no_delete() 
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
         server_timeout: Duration::from_millis(400),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (0, 12_000, What::Isolate(Process::Router(0), Link::Holds)),
@@ -443,7 +443,7 @@ fn a_coordinating_router_that_starts_empty_and_cut_off_acknowledges_no_delete() 
 fn a_change_does_not_wait_for_servers_that_have_moved() {
     let cluster = Cluster {
         copies: 3,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (0, 0, What::Copies(0, 1)),
@@ -459,7 +459,7 @@ fn a_router_that_missed_a_switch_of_routes_follows_it_after_an_outage_of_the_coo
     let cluster = Cluster {
         extra: Extra::Rows,
         router_dead_after: Duration::from_secs(60),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (0, 200, What::Routes(Edit::OtherKindOfPool)),
@@ -484,7 +484,7 @@ fn keys_that_a_stopped_router_had_claimed_are_copied_by_another() {
             (200, 400, other_is_later),
             (250, 2000, restart(router)),
         ];
-        keeps_the_promises(cluster(Weather::Bumpy, 2), &events);
+        keeps_the_promises(cluster(FaultProfile::Bumpy, 2), &events);
     }
 }
 
@@ -495,7 +495,7 @@ fn late_stores_are_dropped_in_every_phase_of_a_change() {
         let cluster = Cluster {
             copies,
             extra: Extra::Rows,
-            ..cluster(Weather::Calm, 2)
+            ..cluster(FaultProfile::Calm, 2)
         };
         keeps_the_promises(cluster, &[(0, 500, What::StoreLate(0)), (50, 0, list(Some(1)))]);
     }
@@ -507,7 +507,7 @@ fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
     let cluster = Cluster {
         pool: Pool::Replicated,
         router_dead_after: Duration::from_secs(60),
-        ..cluster(Weather::ReplicaAway, 2)
+        ..cluster(FaultProfile::ReplicaAway, 2)
     };
     let dies = What::Restart(Process::Router(1), End::Kill, Folder::Same);
     let away = What::Isolate(Process::Server(0), Link::Refuses);
@@ -519,7 +519,7 @@ fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
 fn dead_servers_can_be_replaced_after_the_coordinator_has_returned_with_their_addresses() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let restored = What::Restart(Process::Router(0), End::Kill, Folder::Older);
     let restarts = What::Restart(Process::Router(1), End::Kill, Folder::Same);
@@ -537,7 +537,7 @@ fn a_full_disk_does_not_release_the_error_of_a_write_that_may_still_arrive() {
     let cluster = Cluster {
         server_kind: ServerKind::Memcached,
         server_timeout: Duration::from_millis(400),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (0, 3000, What::Disk(1, DiskState::Full)),
@@ -563,7 +563,7 @@ fn a_router_that_reaches_nobody_sends_no_gets_that_arrive_later() {
         (100, 1600, What::Isolate(Process::Router(0), Link::Holds)),
         (150, 0, What::DeletePrefix(1)),
     ];
-    keeps_the_promises(cluster(Weather::Storm, 2), &events);
+    keeps_the_promises(cluster(FaultProfile::Storm, 2), &events);
 }
 
 #[test]
@@ -571,7 +571,7 @@ fn a_router_that_reaches_nobody_sends_no_gets_that_arrive_later() {
 fn a_delete_by_prefix_covers_a_server_that_the_workers_are_about_to_leave() {
     let cluster = Cluster {
         extra: Extra::Ejection,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let slow = What::Disk(0, DiskState::Slow(Duration::from_millis(400)));
     let events = [
@@ -587,7 +587,7 @@ fn a_delete_by_prefix_covers_a_server_that_the_workers_are_about_to_leave() {
 fn a_router_that_has_paused_for_a_switch_of_routes_does_not_take_back_its_offer() {
     let cluster = Cluster {
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     for router in 0..2 {
         let late = What::Links(
@@ -618,7 +618,7 @@ fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile(
         (150, 10_000, What::Isolate(Process::Router(0), Link::Holds)),
         (10_000, 2000, What::Pause(Process::Server(2))),
     ];
-    keeps_the_promises(cluster(Weather::Storm, 2), &events);
+    keeps_the_promises(cluster(FaultProfile::Storm, 2), &events);
 }
 
 #[test]
@@ -626,7 +626,7 @@ fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile(
 fn late_stores_are_dropped_when_a_change_is_taken_back() {
     let cluster = Cluster {
         extra: Extra::Rows,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (0, 0, list(Some(1))),
@@ -643,7 +643,7 @@ fn a_restored_coordinator_does_not_serve_by_routes_that_a_cut_off_router_has_lef
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
         router_dead_after: Duration::from_secs(60),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (0, 200, What::Routes(Edit::OtherKindOfPool)),
@@ -666,7 +666,7 @@ fn a_restored_coordinator_does_not_serve_by_routes_that_a_cut_off_router_has_lef
 fn a_list_that_waits_for_the_coordinator_outlasts_a_restart_of_its_router() {
     let cluster = Cluster {
         coordinator: Coordinator::Separate,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let (router, without, way) = (0, Some(1), Way::File);
     let events = [
@@ -682,7 +682,7 @@ fn a_list_that_waits_for_the_coordinator_outlasts_a_restart_of_its_router() {
 fn a_reload_costs_no_hits_while_the_coordinator_is_away() {
     let away = What::Isolate(Process::Coordinator, Link::Refuses);
     keeps_the_promises(
-        cluster(Weather::Calm, 2),
+        cluster(FaultProfile::Calm, 2),
         &[(0, 9000, away), (6500, 0, What::Routes(Edit::Harmless))],
     );
 }
@@ -692,7 +692,7 @@ fn a_reload_costs_no_hits_while_the_coordinator_is_away() {
 fn a_router_does_not_switch_back_before_the_other_has_followed_its_last_switch() {
     let cluster = Cluster {
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let switch = What::Routes(Edit::OtherKindOfPool);
     for router in 0..2 {
@@ -715,7 +715,7 @@ fn items_are_copied_after_the_coordinator_has_returned_with_older_epochs() {
         servers: 4,
         on_partition: OnPartition::Miss,
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let restored = What::Restart(Process::Router(0), End::PowerFailure, Folder::Older);
     let (router, without, way) = (0, Some(3), Way::File);
@@ -733,7 +733,7 @@ fn a_router_without_its_coordinator_learns_what_a_dead_router_has_announced_only
     let cluster = Cluster {
         latency_max_ms: 0,
         router_dead_after: Duration::from_secs(60),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (0, 100, What::NoServers(0, Link::Holds)),
@@ -758,7 +758,7 @@ fn a_restored_coordinator_serves_only_after_its_own_switch_of_routes() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
         router_dead_after: Duration::from_secs(60),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let cut = What::Links(1, Process::Router(0), Link::Refuses, Link::Refuses);
     let events = [
@@ -784,7 +784,7 @@ fn a_router_without_its_coordinator_replaces_a_stuck_connection_within_its_lease
     let cluster = Cluster {
         servers: 2,
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (
@@ -812,7 +812,7 @@ fn a_refused_epoch_is_not_tried_again_and_again() {
     let cluster = Cluster {
         coordinator: Coordinator::FirstRouter,
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (300, 0, list(Some(0))),
@@ -833,7 +833,7 @@ fn a_refused_epoch_is_not_tried_again_and_again() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
-    let (router, cluster) = (Process::Router(1), cluster(Weather::Storm, 2));
+    let (router, cluster) = (Process::Router(1), cluster(FaultProfile::Storm, 2));
     let no_coordinator = What::Links(1, Process::Coordinator, Link::Refuses, Link::Refuses);
     let switch = (100, 100, What::Routes(Edit::OtherKindOfPool));
     for away in [
@@ -855,7 +855,7 @@ fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
 fn a_router_that_was_cut_off_during_a_change_empties_no_server() {
     let cluster = Cluster {
         servers: 4,
-        ..cluster(Weather::SickRouter(1), 2)
+        ..cluster(FaultProfile::SickRouter(1), 2)
     };
     let (router, way) = (0, Way::Api);
     let list = |without| What::List { router, without, way };
@@ -876,7 +876,7 @@ fn a_name_that_moves_during_a_change_does_not_stop_the_copying() {
     for routers in [1, 2] {
         let cluster = Cluster {
             names_ttl,
-            ..cluster(Weather::Storm, routers)
+            ..cluster(FaultProfile::Storm, routers)
         };
         keeps_the_promises(cluster, &[(0, 0, list(Some(0))), (5, 500, moves)]);
     }
@@ -888,7 +888,7 @@ fn the_name_of_a_server_that_cannot_join_is_looked_up_again() {
     let names_ttl = Some(Duration::from_secs(300));
     let cluster = Cluster {
         names_ttl,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let moves = What::MoveName(2, OldMachine::Ends);
     keeps_the_promises(
@@ -904,7 +904,7 @@ fn a_server_does_not_join_at_the_machine_that_another_name_still_has() {
         names_ttl: Some(Duration::from_secs(1)),
         server_kind: ServerKind::Memcached,
         pool: Pool::Replicated,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     keeps_the_promises(
         cluster,
@@ -922,7 +922,7 @@ fn two_running_machines_are_replaced_without_a_miss() {
     let cluster = Cluster {
         names_ttl: Some(Duration::from_secs(1)),
         server_kind: ServerKind::Memcached,
-        ..cluster(Weather::Calm, 2)
+        ..cluster(FaultProfile::Calm, 2)
     };
     let moves = |server| What::MoveName(server, OldMachine::Runs);
     keeps_the_promises(cluster, &[(0, 100, moves(2)), (20, 8000, moves(1))]);
@@ -937,7 +937,7 @@ fn a_name_that_moves_while_another_machine_is_renamed_is_followed() {
         servers: 4,
         latency_max_ms: 1,
         clocks_differ_ms: 200,
-        ..cluster(Weather::Calm, 2)
+        ..cluster(FaultProfile::Calm, 2)
     };
     let moves = |server| What::MoveName(server, OldMachine::Runs);
     keeps_the_promises_with(
@@ -954,7 +954,7 @@ fn a_leaving_server_is_followed_to_its_new_machine() {
         names_ttl: Some(Duration::from_secs(300)),
         server_kind: ServerKind::SavingNode,
         latency_max_ms: 10,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     for at_ms in [400, 450, 527] {
         let moves = What::MoveName(2, OldMachine::HandsOver);
@@ -970,7 +970,7 @@ fn a_machine_that_another_server_has_left_is_emptied_before_it_joins() {
         copies: 2,
         servers: 4,
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (300, 2100, What::SwapMachines(0)),
@@ -988,7 +988,7 @@ fn a_change_ends_although_its_pool_with_tags_has_become_another_kind() {
         pool: Pool::Replicated,
         has_tags: true,
         latency_max_ms: 0,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (300, 0, list(Some(2))),
@@ -1005,7 +1005,7 @@ fn the_tag_of_a_leaving_server_is_known_until_its_items_have_moved() {
     let with_tags = Cluster {
         has_tags: true,
         latency_max_ms: 10,
-        ..cluster(Weather::Storm, 3)
+        ..cluster(FaultProfile::Storm, 3)
     };
     let removal = What::List {
         router: 0,
@@ -1025,7 +1025,7 @@ fn the_tag_of_a_leaving_server_is_known_until_its_items_have_moved() {
         &events,
     );
     let alone_with_records = Cluster {
-        weather: Weather::Calm,
+        profile: FaultProfile::Calm,
         routers: 1,
         coordinator: Coordinator::FirstRouter,
         ..with_tags
@@ -1043,7 +1043,7 @@ fn a_server_that_leaves_a_new_cluster_is_known_when_it_returns() {
         copies: 2,
         server_kind: ServerKind::Memcached,
         latency_max_ms: 0,
-        ..cluster(Weather::Calm, 2)
+        ..cluster(FaultProfile::Calm, 2)
     };
     let without = |server, way| What::List {
         router: 1,
@@ -1066,7 +1066,7 @@ fn a_withdrawn_change_finds_the_tag_of_the_server_that_stays() {
         server_kind: ServerKind::Memcached,
         has_tags: true,
         latency_max_ms: 10,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let removal = What::List {
         router: 1,
@@ -1096,7 +1096,7 @@ fn a_leaving_server_with_a_tag_is_watched_without_a_busy_loop() {
         names_ttl: Some(Duration::from_secs(1)),
         server_kind: ServerKind::Memcached,
         latency_max_ms: 10,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let without = |server, way| What::List {
         router: 0,
@@ -1119,7 +1119,7 @@ fn named_memcached(routers: usize) -> Cluster {
     Cluster {
         server_kind: ServerKind::Memcached,
         names_ttl: Some(Duration::from_secs(1)),
-        ..cluster(Weather::Storm, routers)
+        ..cluster(FaultProfile::Storm, routers)
     }
 }
 
@@ -1177,7 +1177,7 @@ fn a_file_that_is_edited_twice_without_the_coordinator_may_return_to_an_earlier_
         (2553, 0, file(Some(0))),
         (4604, 0, file(Some(1))),
     ];
-    keeps_the_promises_with([0], cluster(Weather::Storm, 2), &events);
+    keeps_the_promises_with([0], cluster(FaultProfile::Storm, 2), &events);
 }
 
 #[test]
@@ -1186,7 +1186,7 @@ fn the_name_of_a_server_without_requests_is_followed() {
     let cluster = Cluster {
         extra: Extra::Failover,
         names_ttl: Some(Duration::from_secs(300)),
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [(2309, 788, What::MoveName(2, OldMachine::HandsOver))];
     keeps_the_promises_with([13_000_032], cluster, &events);
@@ -1201,7 +1201,7 @@ fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
         latency_max_ms: 0,
         clocks_differ_ms: 200,
         has_second_pool: true,
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (
@@ -1264,7 +1264,7 @@ fn a_set_that_fails_over_late_does_not_undo_a_later_delete() {
         sync: SyncPolicy::Each,
         latency_max_ms: 10,
         clocks_differ_ms: 200,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [(
         1214,
@@ -1288,7 +1288,7 @@ fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() 
         latency_max_ms: 0,
         clocks_differ_ms: 200,
         names_ttl: Some(Duration::from_secs(1)),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (
@@ -1326,7 +1326,7 @@ fn names_swap_while_a_server_leaves_and_returns() {
         server_timeout: Duration::from_millis(400),
         sync: SyncPolicy::Each,
         names_ttl: Some(Duration::from_secs(1)),
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (
@@ -1370,7 +1370,7 @@ fn a_leaving_server_that_cannot_be_read_from_the_start_leaves_no_old_value() {
         servers: 4,
         sync: SyncPolicy::Off,
         latency_max_ms: 10,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (
@@ -1405,7 +1405,7 @@ fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
         server_kind: ServerKind::Memcached,
         sync: SyncPolicy::Each,
         idle_router: Some(1),
-        ..cluster(Weather::Storm, 2)
+        ..cluster(FaultProfile::Storm, 2)
     };
     let events = [
         (42, 2006, What::Isolate(Process::Router(1), Link::Refuses)),
@@ -1446,7 +1446,7 @@ fn routes_change_on_a_slow_disk_while_no_server_answers() {
         sync: SyncPolicy::Off,
         latency_max_ms: 0,
         clocks_differ_ms: 200,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (
@@ -1504,7 +1504,7 @@ fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
         latency_max_ms: 0,
         names_ttl: Some(Duration::from_secs(5)),
         has_second_pool: true,
-        ..cluster(Weather::Storm, 1)
+        ..cluster(FaultProfile::Storm, 1)
     };
     let events = [
         (232, 137, What::SwapMachines(2)),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use host::Rule;
 use host::simulation::Link;
 
-use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind, Weather, What};
+use super::plan::{Edit, Event, Extra, FaultProfile, Folder, Plan, Process, Request, ServerKind, What};
 
 type CanMatter = fn(&Plan) -> bool;
 
@@ -22,7 +22,7 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
         plan.cluster.routers > 1 && has(plan, moves_keys)
     }),
     (Rule::DeletesWaitUntilKnown, |plan| {
-        plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
+        plan.cluster.routers > 1 && plan.cluster.profile != FaultProfile::Calm
     }),
     (Rule::NoticesOnTheServers, |plan| {
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
@@ -39,13 +39,14 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
         plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
     }),
     (Rule::OnlyAffectedKeysAreBlocked, |plan| {
-        matches!(plan.cluster.weather, Weather::SickRouter(_))
+        matches!(plan.cluster.profile, FaultProfile::SickRouter(_))
     }),
     (Rule::MovedKeysAreHeld, |plan| {
         plan.cluster.extra == Extra::Ejection || has(plan, moves_keys)
     }),
     (Rule::CopyAgain, |plan| {
-        plan.cluster.weather == Weather::Bumpy && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
+        plan.cluster.profile == FaultProfile::Bumpy
+            && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
     }),
     (Rule::RestartContinues, |plan| {
         has(plan, restarts_router) && has(plan, lists)
@@ -74,7 +75,7 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
         plan.cluster.has_rows() && plan.cluster.server_kind == ServerKind::Memcached
     }),
     (Rule::RepeatedListChangesNothing, |plan| {
-        matches!(plan.cluster.weather, Weather::Calm | Weather::Bumpy)
+        matches!(plan.cluster.profile, FaultProfile::Calm | FaultProfile::Bumpy)
     }),
     (Rule::DrainLasts, |plan| {
         has(plan, |what| matches!(what, What::Drain { .. }))
@@ -86,12 +87,12 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
         plan.cluster.extra == Extra::Failover
     }),
     (Rule::WritesGoOnWithoutCoordinator, |plan| {
-        plan.cluster.weather == Weather::ReplicaAway
+        plan.cluster.profile == FaultProfile::ReplicaAway
     }),
     (Rule::NoticeNamesKeys, |plan| {
-        plan.cluster.weather == Weather::ServerAway
+        plan.cluster.profile == FaultProfile::ServerAway
     }),
-    (Rule::Refill, |plan| plan.cluster.weather == Weather::Rolling),
+    (Rule::Refill, |plan| plan.cluster.profile == FaultProfile::Rolling),
     (Rule::DeletesClaim, |plan| plan.cluster.has_copies()),
     (Rule::ChangesClearOtherOwners, |plan| {
         plan.cluster.has_copies() && has(plan, lists)
@@ -118,20 +119,22 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
             })
     }),
     (Rule::WritesWaitForEarlierGets, |plan| {
-        plan.cluster.weather == Weather::Calm && has(plan, lists)
+        plan.cluster.profile == FaultProfile::Calm && has(plan, lists)
     }),
     (Rule::ItemsMoveBeforeWrites, |plan| {
-        plan.cluster.weather == Weather::Calm && !plan.cluster.has_copies() && has(plan, lists)
+        plan.cluster.profile == FaultProfile::Calm && !plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::WritesTakeTurns, |plan| {
-        plan.cluster.weather == Weather::Calm && plan.cluster.has_copies() && has(plan, lists)
+        plan.cluster.profile == FaultProfile::Calm && plan.cluster.has_copies() && has(plan, lists)
     }),
     (Rule::MissedServersAreAnnouncedFirst, |plan| {
         plan.cluster.routers > 1 && plan.cluster.has_copies() && has(plan, parts_from_server)
     }),
-    (Rule::WindowsShrink, |plan| plan.cluster.weather == Weather::Spike),
+    (Rule::WindowsShrink, |plan| {
+        plan.cluster.profile == FaultProfile::Spike
+    }),
     (Rule::SecondTriesHaveABudget, |plan| {
-        plan.cluster.weather == Weather::Spike && plan.cluster.has_copies()
+        plan.cluster.profile == FaultProfile::Spike && plan.cluster.has_copies()
     }),
     (Rule::RolesAreCleaned, |plan| {
         has(plan, lists) && routes_have(plan, "again")

@@ -72,7 +72,7 @@ pub(super) fn report(plan: &Plan, verdict: &Verdict) -> String {
     let routes = plan
         .cluster
         .layout
-        .map(|luck| format!("routes: {}", layouts::routes(luck)));
+        .map(|seed| format!("routes: {}", layouts::routes(seed)));
     let broken = verdict
         .broken
         .iter()

@@ -7,7 +7,7 @@ use host::Rule;
 use host::simulation::{self, Dice, Link, Setup};
 use tokio::time::sleep;
 
-use super::plan::{Cluster, Coordinator, Extra, Plan, Pool, Process, ServerKind, Weather};
+use super::plan::{Cluster, Coordinator, Extra, FaultProfile, Plan, Pool, Process, ServerKind};
 use super::story;
 use super::world::World;
 use crate::OnPartition;
@@ -17,7 +17,7 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) fn cluster(routers: usize, copies: usize) -> Cluster {
     Cluster {
-        weather: Weather::Calm,
+        profile: FaultProfile::Calm,
         routers,
         workers: 1,
         coordinator: match routers {

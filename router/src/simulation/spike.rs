@@ -1,4 +1,4 @@
-//! The weather in which clients ask for more than the servers can do. The servers' work must reach the clients, and all
+//! The fault profile in which clients ask for more than the servers can do. The servers' work must reach the clients, and all
 //! must be well soon afterwards.
 
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::capacity::Limit;
 use super::crowd::{Crowd, Get};
 use super::layouts::FIRST_SEED;
-use super::plan::{End, Event, Extra, Plan, Stores, Way, Weather, What};
+use super::plan::{End, Event, Extra, FaultProfile, Plan, Stores, Way, What};
 use super::world::{Broken, World};
 
 /// Each server can send or store so many pages a second.
@@ -35,27 +35,27 @@ const NO_REPLY_PART: f64 = 0.3;
 const SENT_MAX: f64 = 1.15;
 
 impl Plan {
-    /// Gives some seeds this weather in place of their events.
+    /// Gives some seeds this fault profile in place of their events.
     pub(super) fn draw_spike(&mut self) {
         if self.seed % 32 != 29 {
             return;
         }
         let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x5_B1CE), &mut self.cluster);
         (
-            cluster.weather,
+            cluster.profile,
             cluster.zones,
             cluster.has_second_pool,
             cluster.idle_router,
-        ) = (Weather::Spike, 0, false, None);
+        ) = (FaultProfile::Spike, 0, false, None);
         cluster.server_timeout = Duration::from_secs(1);
         if !cluster.has_rows() {
             cluster.extra = Extra::Nothing;
         }
-        let event = |what, luck| Event {
+        let event = |what, seed| Event {
             at: Duration::ZERO,
             lasts: BEFORE + SPIKE,
             what,
-            luck,
+            seed,
         };
         let times = dice.pick(&[2, 10]);
         self.events = vec![event(What::Spike { times }, dice.roll())];
@@ -91,7 +91,7 @@ impl Plan {
             at: BEFORE + dice.millis_up_to(2000),
             lasts: Duration::from_millis(100),
             what,
-            luck: dice.roll(),
+            seed: dice.roll(),
         }));
     }
 }

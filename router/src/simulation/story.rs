@@ -19,7 +19,9 @@ use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
 use super::operator::{AT_ONCE, Operator};
-use super::plan::{Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
+use super::plan::{
+    Edit, End, Event, Extra, FaultProfile, Folder, Plan, Process, Request, ServerKind, Way, What,
+};
 use super::world::{Broken, World};
 use crate::route::tree::explain;
 
@@ -86,7 +88,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
                 Dice(dice.roll()),
             ));
         }
-        for router in (0..routers).filter(|_| plan.cluster.weather == Weather::Calm) {
+        for router in (0..routers).filter(|_| plan.cluster.profile == FaultProfile::Calm) {
             spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
         }
         let commands = (plan.has_commands && !unpromised.contains(&Broken::WrongReply))
@@ -220,7 +222,7 @@ pub(super) async fn start(world: &Rc<World>) -> bool {
 /// Saves a snapshot of each node's items, for faults that restore it later. Saving needs an orderly stop, so
 /// each node is restarted at once.
 fn take_snapshots(world: &World) {
-    if world.cluster.weather != Weather::Storm {
+    if world.cluster.profile != FaultProfile::Storm {
         return;
     }
     for (number, server) in world.servers.iter().enumerate() {
@@ -315,7 +317,10 @@ async fn read_everything(world: &Rc<World>) {
         let finds_all = async || {
             let found = Client::new(world, router).get("get", &anchors).await;
             let found = found.map_or(0, |found| found.len());
-            let may_lose = matches!(world.cluster.weather, Weather::Storm | Weather::ReplicaAway);
+            let may_lose = matches!(
+                world.cluster.profile,
+                FaultProfile::Storm | FaultProfile::ReplicaAway
+            );
             (found < anchors.len() && !may_lose)
                 .then(|| format!("router {router} finds {found} of {} anchors", anchors.len()))
         };
@@ -331,7 +336,7 @@ impl Story {
                 at,
                 lasts,
                 what,
-                luck,
+                seed,
             },
             Self {
                 world,
@@ -364,7 +369,7 @@ impl Story {
                 // So may one that only the coordinator had, if it returns from a backup.
                 let may_forget = may_forget || (process, folder) == (Process::Coordinator, Folder::Older);
                 may_forget.then(|| operator.doubt());
-                faults.restart(process, (end, folder), lasts, Dice(luck)).await;
+                faults.restart(process, (end, folder), lasts, Dice(seed)).await;
                 may_forget.then(|| operator.doubt());
             }
             What::Pause(process) => faults.pause(process, lasts).await,
@@ -399,7 +404,7 @@ impl Story {
             }
             What::Late(server, request) if faults.hold_back(server, request, lasts).await => {
                 if request == Request::Set && world.cluster.extra == Extra::NearCache {
-                    operator.edit(Edit::Harmless, Duration::ZERO, Dice(luck)).await;
+                    operator.edit(Edit::Harmless, Duration::ZERO, Dice(seed)).await;
                     load::visit(world);
                 }
                 sleep(lasts).await;
@@ -422,7 +427,7 @@ impl Story {
             }
             What::List { router, without, way } => {
                 operator
-                    .request(router, world.list(without), way, lasts, Dice(luck))
+                    .request(router, world.list(without), way, lasts, Dice(seed))
                     .await
             }
             What::Copies(router, copies) => operator.copies(router, copies).await,
@@ -432,31 +437,31 @@ impl Story {
                 eventually(world, Broken::NoRest, REST_MAX, rests).await;
                 let server = Process::Server(server);
                 faults
-                    .restart(server, (end, Folder::Empty), lasts, Dice(luck))
+                    .restart(server, (end, Folder::Empty), lasts, Dice(seed))
                     .await;
                 sleep(NOTICE_MAX).await;
             }
-            What::Spike { times } => super::spike::happen(world, times, None, false, Dice(luck)).await,
+            What::Spike { times } => super::spike::happen(world, times, None, false, Dice(seed)).await,
             What::StoringSpike {
                 times,
                 stores,
                 meets_change,
-            } => super::spike::happen(world, times, Some(stores), meets_change, Dice(luck)).await,
-            What::ShareKeys => super::popular::happen(world, lasts, Dice(luck)).await,
+            } => super::spike::happen(world, times, Some(stores), meets_change, Dice(seed)).await,
+            What::ShareKeys => super::popular::happen(world, lasts, Dice(seed)).await,
             What::Abort(router) => operator.abort(router).await,
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,
-            What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(luck)).await,
-            What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,
+            What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(seed)).await,
+            What::Routes(edit) => operator.edit(edit, lasts, Dice(seed)).await,
             What::NewAddresses if faults.move_servers() => {
                 operator
-                    .request(0, world.list(None), Way::File, lasts, Dice(luck))
+                    .request(0, world.list(None), Way::File, lasts, Dice(seed))
                     .await;
             }
             What::Late(..) | What::NewAddresses => {}
-            What::MoveName(server, old) => faults.move_name(server, old, lasts, Dice(luck)).await,
-            What::WrongName(server) => faults.wrong_name(server, lasts, Dice(luck)).await,
-            What::SwapNames(server) => faults.swap_names(server, lasts, Dice(luck)).await,
-            What::SwapMachines(server) => faults.swap_machines(server, lasts, Dice(luck)).await,
+            What::MoveName(server, old) => faults.move_name(server, old, lasts, Dice(seed)).await,
+            What::WrongName(server) => faults.wrong_name(server, lasts, Dice(seed)).await,
+            What::SwapNames(server) => faults.swap_names(server, lasts, Dice(seed)).await,
+            What::SwapMachines(server) => faults.swap_machines(server, lasts, Dice(seed)).await,
             What::Stranger(server) => faults.stranger(server, lasts).await,
             What::SecondList { router, servers } => operator.second_list(router, servers).await,
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use super::layouts::FIRST_SEED;
-use super::plan::{Plan, Weather};
+use super::plan::{FaultProfile, Plan};
 use super::runner::{Runner, report, side_by_side};
 use super::story::Verdict;
 
@@ -83,7 +83,7 @@ fn check_seeds(range: &Range<u64>) {
             .excused
             .iter()
             .for_each(|situation| *excused.entry(*situation).or_default() += 1);
-        let has_sick_router = matches!(Plan::of(seed).cluster.weather, Weather::SickRouter(_));
+        let has_sick_router = matches!(Plan::of(seed).cluster.profile, FaultProfile::SickRouter(_));
         gaps.extend(has_sick_router.then_some(verdict.longest_gap));
         failed.extend(verdict.broken.keys().next().map(|promise| (seed, *promise)));
     }

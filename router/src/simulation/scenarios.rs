@@ -1,13 +1,13 @@
-//! Scenes are scripted sequences of events that matter only together and would seldom meet by chance. One
-//! seed in three gets a scene on top of its random events.
+//! Scenarios are scripted sequences of events that matter only together and would seldom meet by chance. One
+//! seed in three gets a scenario on top of its random events.
 
 use std::time::Duration;
 
 use host::simulation::{Dice, Link};
 
 use super::plan::{
-    Cluster, Coordinator, EVENTS_MS, Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind,
-    Way, Weather, What,
+    Cluster, Coordinator, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, Folder, Plan, Process, Request,
+    ServerKind, Way, What,
 };
 
 const FIRST_EVENT_WITHIN: Duration = Duration::from_millis(300);
@@ -16,24 +16,24 @@ const FIRST_EVENT_WITHIN: Duration = Duration::from_millis(300);
 const AFTERMATH: Duration = Duration::from_millis(2500);
 
 /// A scripted sequence of events, each as (start in ms, duration in ms, action).
-type Scene = Vec<(u64, u64, What)>;
+type Scenario = Vec<(u64, u64, What)>;
 
 impl Plan {
     pub(super) fn of(seed: u64) -> Self {
         let (mut plan, mut dice) = (Self::draw(seed), Dice(seed.rotate_left(32) ^ u64::MAX));
         plan.draw_copies();
-        let mut scenes = scenes(&plan.cluster, &mut dice);
-        let scene = match !scenes.is_empty() && dice.one_in(3) {
-            true => scenes.swap_remove(dice.below(scenes.len())),
-            false => Scene::new(),
+        let mut scenarios = scenarios(&plan.cluster, &mut dice);
+        let scenario = match !scenarios.is_empty() && dice.one_in(3) {
+            true => scenarios.swap_remove(dice.below(scenarios.len())),
+            false => Scenario::new(),
         };
         let start = dice.millis_up_to(EVENTS_MS / 2);
-        for (at_ms, lasts_ms, what) in scene {
+        for (at_ms, lasts_ms, what) in scenario {
             plan.events.push(Event {
                 at: start + Duration::from_millis(at_ms) + dice.millis_up_to(at_ms / 10),
                 lasts: Duration::from_millis(lasts_ms) + dice.millis_up_to(lasts_ms / 5),
                 what,
-                luck: dice.roll(),
+                seed: dice.roll(),
             });
         }
         plan.draw_prefix();
@@ -59,7 +59,7 @@ impl Plan {
 }
 
 /// Returns the scripted event sequences that suit this cluster and its kind of faults.
-fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
+fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
     let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
     let (other, link) = (
         (router + 1) % cluster.routers,
@@ -70,29 +70,29 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     let cut = |router, peer| What::Links(router, peer, link, link);
     let end = dice.pick(&[End::Orderly, End::Kill]);
     let restart = What::Restart(Process::Router(router), end, Folder::Same);
-    let (weather, is_storm) = (cluster.weather, cluster.weather == Weather::Storm);
+    let (profile, is_storm) = (cluster.profile, cluster.profile == FaultProfile::Storm);
     let moves_keys = cluster.has_changes();
     let keeper = cluster
         .keeper()
         .filter(|keeper| *keeper != Process::Router(router));
-    let mut scenes = Vec::new();
+    let mut scenarios = Vec::new();
 
     // A server is removed from the list and added again, and the request to add it is sent twice.
     let [leaves, returns] = [Some(server), None].map(|without| list(router, without, Way::ApiWithForce));
-    if moves_keys && matches!(weather, Weather::Calm | Weather::Bumpy) {
-        scenes.push(vec![
+    if moves_keys && matches!(profile, FaultProfile::Calm | FaultProfile::Bumpy) {
+        scenarios.push(vec![
             (0, 0, leaves),
             (1000, 0, returns),
             (dice.pick(&[1100, 1900]), 0, returns),
         ]);
     }
-    if moves_keys && weather == Weather::Calm && cluster.has_rows() {
-        scenes.push(vec![(0, 0, leaves), (0, 500, What::StoreLate(router))]);
+    if moves_keys && profile == FaultProfile::Calm && cluster.has_rows() {
+        scenarios.push(vec![(0, 0, leaves), (0, 500, What::StoreLate(router))]);
     }
     // A router stops while it copies, and another one finds its claims.
-    if cluster.coordinator == Coordinator::Separate && weather == Weather::Bumpy {
+    if cluster.coordinator == Coordinator::Separate && profile == FaultProfile::Bumpy {
         let target = (server + 1) % cluster.servers;
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 0, leaves),
             (0, 300, What::Late(target, Request::Claims)),
             (
@@ -105,11 +105,13 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     }
     // A flush or delete that should remove outdated items arrives late, after the server has received new
     // ones. memcached cannot refuse the late request, so it loses items.
-    if moves_keys && (is_storm || weather == Weather::Bumpy && cluster.server_kind != ServerKind::Memcached) {
+    if moves_keys
+        && (is_storm || profile == FaultProfile::Bumpy && cluster.server_kind != ServerKind::Memcached)
+    {
         let flush = What::Late(server, Request::Flush);
-        scenes.push(vec![(0, 0, leaves), (900, 7000, flush), (1000, 0, returns)]);
+        scenarios.push(vec![(0, 0, leaves), (900, 7000, flush), (1000, 0, returns)]);
         let delete = What::Late((server + 1) % cluster.servers, Request::Delete);
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 0, leaves),
             (500, 0, returns),
             (600, 7000, delete),
@@ -119,13 +121,13 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     if let Some(keeper) = keeper.filter(|_| is_storm && other != router) {
         // One router cannot reach the coordinator while another cannot reach a server. The first can learn of
         // the other's missed writes only from the servers.
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 4000, cut(router, keeper)),
             (500, 3000, cut(other, Process::Server(server))),
         ]);
         // The network holds all packets of one router. It delivers that router's gets after another router has
         // confirmed a delete by prefix.
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 2500, cut(other, Process::Server(server))),
             (100, 1500, What::Isolate(Process::Router(router), Link::Holds)),
             (150, 0, What::DeletePrefix(other)),
@@ -133,7 +135,7 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
         // A server list request waits at a router that cannot reach the coordinator, while a later request is
         // sent, possibly to another router.
         let (early, late) = (list(router, Some(server), Way::Api), cluster.draw_list(dice));
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 4000, cut(router, keeper)),
             (100, 0, early),
             (2600, 0, late),
@@ -143,7 +145,7 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     // coordinator.
     if let Some(keeper) = keeper.filter(|_| is_storm && moves_keys && other != router) {
         let anew = What::Restart(Process::Router(router), end, Folder::Empty);
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 0, leaves),
             (700, 3000, cut(router, keeper)),
             (800, 100, anew),
@@ -151,7 +153,7 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     }
     if is_storm {
         // A write arrives after its timeout, and after a restart of its router.
-        scenes.push(vec![
+        scenarios.push(vec![
             (0, 4000, What::Late(server, Request::Set)),
             (1500, 100, restart),
         ]);
@@ -159,33 +161,33 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             true => cluster.draw_list(dice),
             false => What::Routes(Edit::Harmless),
         };
-        scenes.push(vec![(0, 2000, What::Drain { router, server }), (500, 0, reload)]);
+        scenarios.push(vec![(0, 2000, What::Drain { router, server }), (500, 0, reload)]);
     }
-    match (weather, cluster.extra) {
-        (Weather::Storm, Extra::NearCache) => {
+    match (profile, cluster.extra) {
+        (FaultProfile::Storm, Extra::NearCache) => {
             let in_time = u64::try_from(cluster.server_timeout.as_millis() / 2).unwrap_or_default();
-            scenes = vec![vec![(0, in_time, What::Late(server, Request::Set))]];
+            scenarios = vec![vec![(0, in_time, What::Late(server, Request::Set))]];
         }
         // A server fails twice, and the router restarts in between.
-        (Weather::Storm, Extra::Ejection | Extra::Failover) => {
+        (FaultProfile::Storm, Extra::Ejection | Extra::Failover) => {
             let outage = What::Isolate(Process::Server(server), Link::Refuses);
-            scenes = vec![vec![
+            scenarios = vec![vec![
                 (0, 2500, outage),
                 (2400, 700, restart),
                 (6000, 2000, outage),
             ]];
         }
-        (Weather::ReplicaAway, _) if cluster.coordinator == Coordinator::Separate => {
-            scenes.push(vec![
+        (FaultProfile::ReplicaAway, _) if cluster.coordinator == Coordinator::Separate => {
+            scenarios.push(vec![
                 (0, 8000, away(Process::Coordinator)),
                 (100, 8000, away(Process::Server(0))),
             ]);
         }
         // A router with a few pending deletes stays down until the other routers take over those deletes.
-        (Weather::ServerAway, _) => {
-            scenes.push(vec![(0, 4000, away(Process::Server(0))), (3000, 12_000, restart)])
+        (FaultProfile::ServerAway, _) => {
+            scenarios.push(vec![(0, 4000, away(Process::Server(0))), (3000, 12_000, restart)])
         }
         _ => {}
     }
-    scenes
+    scenarios
 }
