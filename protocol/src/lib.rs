@@ -77,7 +77,7 @@ pub mod internal;
 #[doc(hidden)]
 #[expect(
     clippy::indexing_slicing,
-    reason = "claims that tests make; a panic is how they fail"
+    reason = "assertions of tests; a panic is how they fail"
 )]
 pub mod testing;
 

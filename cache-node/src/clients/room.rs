@@ -6,7 +6,7 @@
 //! waiting ──▶ moving ── slow for 1 s ──▶ slow ── slow for 5 s, and others wait for its memory ──▶ closed
 //! ```
 //!
-//! Moving connections share a small part of the memory. A slow one gives its turn to the next, but keeps its memory.
+//! Moving connections share a small part of the memory. A slow one gives its share to the next, but keeps its memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,23 +32,23 @@ pub(crate) struct Room(Mutex<Queue>);
 #[derive(Debug)]
 struct Queue {
     limit_bytes: usize,
-    /// The sum of `turn_bytes` of the admitted claims.
+    /// The sum of `share_bytes` of the admitted reservations.
     moving_bytes: usize,
     /// The sum of their `bytes`.
     reserved_bytes: usize,
     /// Both maps have the numbers of tickets as keys, so they are in the order of arrival.
-    admitted: BTreeMap<u64, Claim>,
-    waiting: BTreeMap<u64, Claim>,
+    admitted: BTreeMap<u64, Reservation>,
+    waiting: BTreeMap<u64, Reservation>,
     next_number: u64,
 }
 
 #[derive(Debug)]
-struct Claim {
+struct Reservation {
     /// The number of the client.
     client: i32,
     bytes: usize,
-    /// What the claim takes of the share of moving connections. It is zero once the connection has been slow.
-    turn_bytes: usize,
+    /// What the reservation takes of the share of moving connections. It is zero once the connection has been slow.
+    share_bytes: usize,
     /// The bytes that the connection has transferred since it last made progress.
     transferred: Arc<AtomicUsize>,
     slow_ticks: u8,
@@ -66,7 +66,7 @@ pub(super) struct Shortage {
 #[derive(Clone, Copy)]
 enum First {
     Oldest,
-    /// The shortest claim, and of equal ones the newest. Clients often stall together, and another client must not
+    /// The shortest reservation, and of equal ones the newest. Clients often stall together, and another client must not
     /// wait until each of them has had its turn.
     Shortest,
 }
@@ -98,16 +98,16 @@ impl Room {
         let mut queue = self.0.lock();
         let number = queue.next_number;
         queue.next_number += 1;
-        let claim = Claim {
+        let reservation = Reservation {
             client,
-            // Every claim fits into an empty room, and no claim takes all turns.
+            // Every reservation fits into an empty room, and no reservation takes all shares.
             bytes: bytes.min(queue.limit_bytes / 2),
-            turn_bytes: bytes.min(queue.moving_bytes_max() / 2),
+            share_bytes: bytes.min(queue.moving_bytes_max() / 2),
             transferred: Arc::clone(&transferred),
             slow_ticks: 0,
             waker: None,
         };
-        queue.waiting.insert(number, claim);
+        queue.waiting.insert(number, reservation);
         queue.admit(First::Oldest);
         Ticket {
             room: self,
@@ -117,21 +117,21 @@ impl Room {
         }
     }
 
-    /// Passes on the turns of slow connections. Call it ten times a second.
+    /// Passes on the shares of slow connections. Call it ten times a second.
     pub(super) fn tick(&self) -> Option<Shortage> {
         let mut queue = self.0.lock();
         let (mut freed_bytes, mut stalled) = (0, Vec::new());
-        for claim in queue.admitted.values_mut() {
-            claim.slow_ticks = claim.slow_ticks.saturating_add(1);
-            if claim.transferred.load(Ordering::Relaxed) >= PROGRESS_BYTES {
-                claim.transferred.store(0, Ordering::Relaxed);
-                claim.slow_ticks = 0;
+        for reservation in queue.admitted.values_mut() {
+            reservation.slow_ticks = reservation.slow_ticks.saturating_add(1);
+            if reservation.transferred.load(Ordering::Relaxed) >= PROGRESS_BYTES {
+                reservation.transferred.store(0, Ordering::Relaxed);
+                reservation.slow_ticks = 0;
             }
-            if claim.slow_ticks >= SLOW_TICKS {
-                freed_bytes += std::mem::take(&mut claim.turn_bytes);
+            if reservation.slow_ticks >= SLOW_TICKS {
+                freed_bytes += std::mem::take(&mut reservation.share_bytes);
             }
-            if claim.slow_ticks >= STALL_TICKS {
-                stalled.push(claim.client);
+            if reservation.slow_ticks >= STALL_TICKS {
+                stalled.push(reservation.client);
             }
         }
         queue.moving_bytes -= freed_bytes;
@@ -150,30 +150,36 @@ impl Queue {
         self.limit_bytes / MOVING_SHARE
     }
 
-    fn has_memory_for(&self, claim: &Claim) -> bool {
-        self.reserved_bytes + claim.bytes <= self.limit_bytes / 8 * RESERVED_EIGHTHS
+    fn has_memory_for(&self, reservation: &Reservation) -> bool {
+        self.reserved_bytes + reservation.bytes <= self.limit_bytes / 8 * RESERVED_EIGHTHS
     }
 
     fn admit(&mut self, first: First) {
         loop {
             let next = match first {
                 First::Oldest => self.waiting.first_key_value(),
-                First::Shortest => self.waiting.iter().rev().min_by_key(|(_, claim)| claim.bytes),
+                First::Shortest => self
+                    .waiting
+                    .iter()
+                    .rev()
+                    .min_by_key(|(_, reservation)| reservation.bytes),
             };
-            let fits = |claim: &Claim| {
-                self.moving_bytes + claim.turn_bytes <= self.moving_bytes_max() && self.has_memory_for(claim)
+            let fits = |reservation: &Reservation| {
+                self.moving_bytes + reservation.share_bytes <= self.moving_bytes_max()
+                    && self.has_memory_for(reservation)
             };
-            let number = next.and_then(|(number, claim)| fits(claim).then_some(*number));
-            let Some((number, mut claim)) = number.and_then(|number| self.waiting.remove_entry(&number))
+            let number = next.and_then(|(number, reservation)| fits(reservation).then_some(*number));
+            let Some((number, mut reservation)) =
+                number.and_then(|number| self.waiting.remove_entry(&number))
             else {
                 return;
             };
-            self.moving_bytes += claim.turn_bytes;
-            self.reserved_bytes += claim.bytes;
-            if let Some(waker) = claim.waker.take() {
+            self.moving_bytes += reservation.share_bytes;
+            self.reserved_bytes += reservation.bytes;
+            if let Some(waker) = reservation.waker.take() {
                 waker.wake();
             }
-            self.admitted.insert(number, claim);
+            self.admitted.insert(number, reservation);
         }
     }
 }
@@ -182,9 +188,9 @@ impl Ticket<'_> {
     /// Returns `Ready` once the connection may fill its buffer.
     pub(crate) fn poll_admitted(&mut self, waker: &Waker) -> Poll<()> {
         if !self.is_admitted
-            && let Some(claim) = self.room.0.lock().waiting.get_mut(&self.number)
+            && let Some(reservation) = self.room.0.lock().waiting.get_mut(&self.number)
         {
-            claim.waker = Some(waker.clone());
+            reservation.waker = Some(waker.clone());
             return Poll::Pending;
         }
         self.is_admitted = true;
@@ -211,10 +217,10 @@ impl Drop for Ticket<'_> {
         let mut queue = self.room.0.lock();
         queue.waiting.remove(&self.number);
         let mut first = First::Oldest;
-        if let Some(claim) = queue.admitted.remove(&self.number) {
-            queue.moving_bytes -= claim.turn_bytes;
-            queue.reserved_bytes -= claim.bytes;
-            if claim.slow_ticks >= STALL_TICKS {
+        if let Some(reservation) = queue.admitted.remove(&self.number) {
+            queue.moving_bytes -= reservation.share_bytes;
+            queue.reserved_bytes -= reservation.bytes;
+            if reservation.slow_ticks >= STALL_TICKS {
                 first = First::Shortest;
             }
         }
@@ -251,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_connection_gives_its_turn_to_the_newest_one_and_keeps_its_memory() {
+    fn a_slow_connection_gives_its_share_to_the_newest_one_and_keeps_its_memory() {
         let room = room();
         let mut tickets = [0, 1, 2, 3].map(|client| room.reserve(client, 50));
         for tick in 1..=STALL_TICKS {
@@ -267,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_claim_amid_long_ones_gets_the_room_of_the_first_stalled_connection() {
+    fn a_short_reservation_amid_long_ones_gets_the_room_of_the_first_stalled_connection() {
         let room = room();
         let mut tickets = Vec::from([90, 90, 90, 20, 90, 90].map(|bytes| room.reserve(0, bytes)));
         for _ in 0..STALL_TICKS {

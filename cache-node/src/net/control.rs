@@ -228,22 +228,22 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
 
 /// Removes the items that `hearth forget` has hidden. It works and pauses in turns of 2 ms. Never returns.
 async fn forget(node: Arc<Node>) {
-    const TURN: Duration = Duration::from_millis(2);
+    const SLICE: Duration = Duration::from_millis(2);
     node.forgetting.has_work.notified().await;
     loop {
         let own = Arc::clone(&node);
-        let turn = tokio::task::spawn_blocking(move || {
+        let slice = tokio::task::spawn_blocking(move || {
             let watch = Stopwatch::start();
             while own.forget_some() {
-                if watch.elapsed() >= TURN {
+                if watch.elapsed() >= SLICE {
                     return true;
                 }
             }
             false
         });
-        match turn.await {
+        match slice.await {
             Ok(false) => node.forgetting.has_work.notified().await,
-            Ok(true) | Err(_) => sleep(TURN).await,
+            Ok(true) | Err(_) => sleep(SLICE).await,
         }
     }
 }

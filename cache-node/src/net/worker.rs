@@ -136,11 +136,11 @@ async fn serve_rounds(shared: Arc<Shared>) {
 
 /// Scheduler yields after which all input that had already arrived has been read. It exceeds tokio's
 /// `event_interval`, so the sockets are polled at least once.
-const TURNS_TO_SETTLE: usize = 200;
+const ITERATIONS_TO_SETTLE: usize = 200;
 
 async fn drain(shared: &Shared, phase: &mut watch::Receiver<Phase>) {
     let clients = &shared.node.workers[shared.index].clients;
-    for _turn in 0..TURNS_TO_SETTLE {
+    for _iteration in 0..ITERATIONS_TO_SETTLE {
         tokio::task::yield_now().await;
     }
     // Close clients that have no request in progress. The others close after their replies are sent.

@@ -1,7 +1,7 @@
 //! Decides what an operator's request does to the lists of servers that this router has queued for the record.
 //!
 //! ```text
-//!          List                 desired_state::submit               the leader begins
+//!          List              desired_state::submit           the leader begins
 //! none ───────────▶ queued ───────────────────────▶ stored ───────────────────▶ running ──▶ settling
 //!                     ▲ Force: the same list, forced   │                           │         Abort is refused
 //!                     ├────────────────────────────────┘                           │

@@ -49,7 +49,7 @@ struct Router {
     /// The prefix of the keys that the router watches.
     waits: Option<String>,
     /// Events from before the last wake-up are void.
-    turn: u64,
+    iteration: u64,
     stands_still: bool,
 }
 
@@ -118,7 +118,7 @@ impl Fleet {
                 reading: Reading::new(PREFIX.to_owned(), id, SMALL_MAX),
                 renewed: now,
                 waits: None,
-                turn: 0,
+                iteration: 0,
                 stands_still: false,
             });
             // One after the other, as in a rollout.
@@ -134,8 +134,8 @@ impl Fleet {
     fn at(&mut self, time: Instant, router: usize, event: Event) {
         let number = self.pending.keys().next_back().map_or(0, |last| last + 1);
         self.pending.insert(number, event);
-        let turn = self.routers[router].turn;
-        self.events.push(Reverse((time, number, router, turn)));
+        let iteration = self.routers[router].iteration;
+        self.events.push(Reverse((time, number, router, iteration)));
     }
 
     /// When the store has answered a request that arrives now and reads this many records.
@@ -146,7 +146,7 @@ impl Fleet {
     }
 
     fn step(&mut self) {
-        let Reverse((time, number, at, turn)) = self.events.pop().unwrap();
+        let Reverse((time, number, at, iteration)) = self.events.pop().unwrap();
         let event = self.pending.remove(&number).unwrap();
         self.now = self.now.max(time);
         if self.store.expire(self.now) {
@@ -166,8 +166,8 @@ impl Fleet {
                 router.seen.outcomes.insert(job, (Outcome::Done, self.now));
                 self.look(at);
             }
-            Event::Look if turn == router.turn => self.read(at),
-            Event::Act(view) if turn == router.turn => self.act(at, &view),
+            Event::Look if iteration == router.iteration => self.read(at),
+            Event::Act(view) if iteration == router.iteration => self.act(at, &view),
             Event::Look | Event::Act(_) => {}
         }
     }
@@ -188,7 +188,7 @@ impl Fleet {
     }
 
     fn look(&mut self, at: usize) {
-        self.routers[at].turn += 1;
+        self.routers[at].iteration += 1;
         self.routers[at].waits = None;
         self.at(self.now, at, Event::Look);
     }

@@ -110,7 +110,7 @@ impl Servers {
         let mut asked_pause = None;
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
-        for index in (0..self.addresses.len()).map(|turn| (first + turn) % self.addresses.len()) {
+        for index in (0..self.addresses.len()).map(|offset| (first + offset) % self.addresses.len()) {
             let address = &self.addresses[index];
             let patience = question.patience;
             let mut peer = None;

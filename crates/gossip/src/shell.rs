@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Maximum number of addresses used for one seed's host name.
 const SEED_ADDRESSES_MAX: usize = 16;
 /// Maximum packets read before timers get to run.
-const PACKETS_A_TURN: usize = 256;
+const PACKETS_PER_ITERATION: usize = 256;
 /// How often new round-trip estimates are published when membership has not changed.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a member checks whether its address changed or its clock jumped. If so, it rejoins.
@@ -244,7 +244,7 @@ impl Part {
 
     fn receive(&mut self) {
         let mut buffer = [0; PACKET_MAX + 1];
-        for _ in 0..PACKETS_A_TURN {
+        for _ in 0..PACKETS_PER_ITERATION {
             let Ok((length, from)) = self.socket.try_recv_from(&mut buffer) else {
                 return;
             };

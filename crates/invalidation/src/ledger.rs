@@ -188,7 +188,7 @@ pub struct Ledger {
     pub(crate) routers_met: AtomicU64,
     pub(crate) own_keys: OwnKeys,
     /// Held by the delete by pattern that is being recorded, so that no two count on the same room.
-    pub(crate) pattern_turn: tokio::sync::Mutex<()>,
+    pub(crate) pattern_lock: tokio::sync::Mutex<()>,
     /// The patterns that some memcached has yet to delete, and whether there are any.
     pub(crate) to_clear: RwLock<Vec<Pattern>>,
     pub(crate) has_keys_to_clear: AtomicBool,
@@ -262,7 +262,7 @@ impl Ledger {
             run: format!("{:016x}", host::random::u64()),
             routers_met: AtomicU64::new(0),
             own_keys: OwnKeys::default(),
-            pattern_turn: tokio::sync::Mutex::default(),
+            pattern_lock: tokio::sync::Mutex::default(),
             to_clear: RwLock::default(),
             has_keys_to_clear: AtomicBool::new(false),
             tls: Tls::default(),

@@ -302,13 +302,13 @@ mod tests {
     async fn keys(version: &'static str, replies: &'static [&'static str]) -> Result<usize, InspectError> {
         let (near, far) = tokio::io::duplex(1024);
         tokio::spawn(async move {
-            let (mut far, mut line, mut turn) = (BufReader::new(far), String::new(), 0);
+            let (mut far, mut line, mut round) = (BufReader::new(far), String::new(), 0);
             while far.read_line(&mut line).await.unwrap() > 0 {
                 let reply = match std::mem::take(&mut line).trim_end() {
                     "version" => format!("VERSION {version}~"),
                     _ => {
-                        turn += 1;
-                        replies[turn.min(replies.len()) - 1].to_owned()
+                        round += 1;
+                        replies[round.min(replies.len()) - 1].to_owned()
                     }
                 };
                 for (number, part) in reply.replace('~', "\r\n").split('…').enumerate() {

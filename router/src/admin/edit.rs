@@ -72,7 +72,7 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     if let Some(why) = admin.shared.why_unready() {
         return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
     }
-    let (latest, turn) = admin.control.begin_edit().await?;
+    let (latest, exclusive) = admin.control.begin_edit().await?;
     let before = checked(admin, latest.definition.clone()).await?;
     let lists = match edit {
         Edit::Add => with_added(admin, &latest, &before, &request)?,
@@ -114,7 +114,7 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         .flat_map(|(_, after)| notes(admin, &latest, &after.pool.name));
     let notes: Vec<String> = fewer_copies.chain(notes).collect();
     if request.dry_run {
-        drop(turn);
+        drop(exclusive);
         let mut pools = Vec::new();
         for (before, after) in edited {
             pools.push(preview::of(&admin.shared, before, after, &latest.met).await);

@@ -153,8 +153,8 @@ impl Control {
     /// Returns the newest requested servers. The next caller waits until the guard is dropped, so that its edit
     /// builds on this one.
     pub(crate) async fn begin_edit(&self) -> Result<(Latest, MutexGuard<'_, ()>), ChangeError> {
-        let turn = self.editing.lock().await;
-        Ok((self.send(Command::Latest).await?, turn))
+        let exclusive = self.editing.lock().await;
+        Ok((self.send(Command::Latest).await?, exclusive))
     }
 
     /// Requests a new server list for a pool, and does not wait until it is in use.
@@ -212,7 +212,7 @@ impl Control {
         let check = async {
             // Callers that give up must leave no tasks waiting behind a slow load.
             if let Some(file) = &self.file {
-                drop(file.turn.lock().await);
+                drop(file.exclusive.lock().await);
             }
             if self.watches_files.load(Ordering::Relaxed) {
                 // A check that is dropped halfway would lose the edit, so it gets a task.
@@ -232,7 +232,7 @@ impl Control {
         };
         // Hold the lock, so that concurrent reloads apply versions of the file in the order in which they were
         // read.
-        let _turn = file.turn.lock().await;
+        let _exclusive = file.exclusive.lock().await;
         let (shared, watched) = (Arc::clone(&self.shared), Arc::clone(&file));
         let read = tokio::task::spawn_blocking(move || {
             let _ = shared.settings.tls.reread(mode);

@@ -118,7 +118,7 @@ pub(super) async fn compare_machines(
             .filter(|other| other.address != server.address)
     };
     let is_young = |stats: &Stats| number(stats, "uptime") < REUSED_WITHIN.as_secs();
-    let old = old.filter(|stats| !(past.is_old_claimed && is_young(stats)));
+    let old = old.filter(|stats| !(past.is_old_taken && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
     let was_another = |stats: &Stats| shared.invalidations.has_met_elsewhere(&server.address, stats);
     let was_left = past.was_left || is_taken || new.as_ref().is_some_and(was_another);

@@ -12,7 +12,7 @@ pub(crate) struct ConfigFile {
     watcher: Mutex<Watcher>,
     /// Serializes reloads. It is held from reading the configuration file until the router has loaded its
     /// contents.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) exclusive: tokio::sync::Mutex<()>,
 }
 
 impl ConfigFile {
@@ -20,8 +20,12 @@ impl ConfigFile {
     /// from.
     pub(crate) fn new(path: PathBuf, seen: Option<Files>) -> Self {
         let watcher = Mutex::new(Watcher::new(path.clone(), seen.unwrap_or_default()));
-        let turn = tokio::sync::Mutex::default();
-        Self { path, watcher, turn }
+        let exclusive = tokio::sync::Mutex::default();
+        Self {
+            path,
+            watcher,
+            exclusive,
+        }
     }
 
     /// Reads the configuration file. Returns `None` if it is unchanged and `mode` does not force a reload, so

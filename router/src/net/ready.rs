@@ -1,7 +1,7 @@
 //! Collects ready sockets for a worker. The runtime calls a socket's waker, which queues the socket's token
 //! here. The worker is woken once, however many sockets became ready.
 //!
-//! One turn of the worker can therefore read everything that arrived before it writes. Requests from several
+//! One iteration of the worker can therefore read everything that arrived before it writes. Requests from several
 //! clients to one server go out in one write, and so do replies.
 
 use std::sync::Arc;

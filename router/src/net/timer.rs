@@ -1,5 +1,5 @@
 //! Wakes workers at their deadlines from a separate thread. With its own timers, the runtime would read the
-//! clock three times per turn and scan them. That costs 200 instructions per request, for timers that rarely
+//! clock three times per iteration and scan them. That costs 200 instructions per request, for timers that rarely
 //! fire.
 //!
 //! The thread also notices when the whole process has stood still. A worker cannot tell that from having been idle.

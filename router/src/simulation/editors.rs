@@ -16,7 +16,7 @@ use super::client::Client;
 use super::plan::Extra;
 use super::world::World;
 
-/// An editor has this many keys, and stores each this many turns before it edits it.
+/// An editor has this many keys, and stores each this many rounds before it edits it.
 const KEYS: usize = 40;
 const AHEAD: usize = 4;
 /// The editors end after this time, because simulating traffic costs real time.

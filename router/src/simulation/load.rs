@@ -107,7 +107,7 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
     }
 }
 
-/// Saves sessions, and reads each one through the next router. In calm fault profile, a `set` that was answered `STORED`
+/// Saves sessions, and reads each one through the next router. In the calm fault profile, a `set` that was answered `STORED`
 /// is kept. The sessions follow each other closely while servers change, so that some meet each short phase.
 pub(super) async fn keep_sessions(world: Rc<World>, router: usize, mut dice: Dice) {
     let mut writer = Client::new(&world, router);

@@ -306,7 +306,7 @@ fn a_single_router_ends_its_deletes_before_it_fills_new_replicas() {
     let slow = Link::Slow(Duration::from_millis(300));
     let slow = What::Links(0, Process::Server(0), slow, Link::Open);
     let switch = What::Routes(Edit::OtherKindOfPool);
-    let events = (0..4).flat_map(|turn| [(turn * 3000, 500, slow), (turn * 3000 + 520, 0, switch)]);
+    let events = (0..4).flat_map(|round| [(round * 3000, 500, slow), (round * 3000 + 520, 0, switch)]);
     keeps_the_promises(cluster(FaultProfile::Storm, 1), &Vec::from_iter(events));
 }
 

@@ -55,8 +55,8 @@ struct Story {
     world: Rc<World>,
     faults: Faults,
     operator: Operator,
-    /// Held by the server whose turn it is in a rolling restart.
-    turn: Mutex<()>,
+    /// Held by the server that is next in a rolling restart.
+    exclusive: Mutex<()>,
 }
 
 pub(super) async fn tell(plan: Plan) -> Verdict {
@@ -74,7 +74,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             world: Rc::clone(&world),
             faults,
             operator,
-            turn: Mutex::default(),
+            exclusive: Mutex::default(),
         });
         let routers = plan.cluster.routers;
         let probes: Vec<_> = (0..routers)
@@ -342,7 +342,7 @@ impl Story {
                 world,
                 faults,
                 operator,
-                turn,
+                exclusive,
             },
         ) = (event, &*self);
         sleep(at).await;
@@ -432,7 +432,7 @@ impl Story {
             }
             What::Copies(router, copies) => operator.copies(router, copies).await,
             What::Roll(server, end) => {
-                let _turn = turn.lock().await;
+                let _exclusive = exclusive.lock().await;
                 let rests = async || (0..world.cluster.routers).find_map(|router| unrest(world, router));
                 eventually(world, Broken::NoRest, REST_MAX, rests).await;
                 let server = Process::Server(server);

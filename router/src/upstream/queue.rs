@@ -44,9 +44,9 @@ struct Lane<T> {
 #[derive(Debug)]
 pub(super) struct Queue<T> {
     lanes: AHashMap<Sender, Lane<T>>,
-    /// The senders in the order of their turns: those whose next request is a plain read, and the others.
-    turns: [VecDeque<Sender>; 2],
-    /// While it is positive, plain reads have their turn.
+    /// The senders in the order in which they are served: those whose next request is a plain read, and the others.
+    rotation: [VecDeque<Sender>; 2],
+    /// While it is positive, plain reads go first.
     read_credit: isize,
     /// The writes in the lane without a client. That lane goes first while it has any.
     barriers: usize,
@@ -59,7 +59,7 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         Self {
             lanes: AHashMap::new(),
-            turns: Default::default(),
+            rotation: Default::default(),
             read_credit: 0,
             barriers: 0,
             arrivals: 0,
@@ -92,7 +92,7 @@ impl<T> Queue<T> {
     /// All requests, those of each sender in their order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
         let lanes = self
-            .turns
+            .rotation
             .iter()
             .flatten()
             .filter_map(|sender| self.lanes.get(sender));
@@ -102,7 +102,7 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn oldest(&self) -> Option<Micros> {
-        let senders = self.turns.iter().flatten();
+        let senders = self.rotation.iter().flatten();
         senders.filter_map(|sender| Some(self.of(*sender)?.2)).min()
     }
 
@@ -116,7 +116,7 @@ impl<T> Queue<T> {
 
     fn append(&mut self, sender: Sender, (place, waiting): (u64, Waiting<T>)) {
         let lane = self.lanes.entry(sender).or_insert_with(|| {
-            self.turns[usize::from(waiting.class != Class::Read)].push_back(sender);
+            self.rotation[usize::from(waiting.class != Class::Read)].push_back(sender);
             Lane {
                 requests: VecDeque::with_capacity(1),
                 len_bytes: 0,
@@ -131,10 +131,10 @@ impl<T> Queue<T> {
     /// Moves all requests to the lane without a client.
     fn merge_lanes(&mut self) {
         let mut all = Vec::new();
-        for class in 0..self.turns.len() {
-            for sender in std::mem::take(&mut self.turns[class]) {
+        for class in 0..self.rotation.len() {
+            for sender in std::mem::take(&mut self.rotation[class]) {
                 if sender.is_none() {
-                    self.turns[class].push_back(sender);
+                    self.rotation[class].push_back(sender);
                 } else if let Some(lane) = self.lanes.remove(&sender) {
                     (self.len, self.len_bytes) =
                         (self.len - lane.requests.len(), self.len_bytes - lane.len_bytes);
@@ -146,13 +146,14 @@ impl<T> Queue<T> {
         all.into_iter().for_each(|request| self.append(None, request));
     }
 
-    /// The class and the place of the sender whose turn it is.
-    fn turn(&self) -> Option<(usize, usize)> {
+    /// The class and the place of the sender who is next.
+    fn next_sender(&self) -> Option<(usize, usize)> {
         if self.barriers > 0 {
-            let place = |class: usize| Some((class, self.turns[class].iter().position(Option::is_none)?));
+            let place = |class: usize| Some((class, self.rotation[class].iter().position(Option::is_none)?));
             return place(1).or_else(|| place(0));
         }
-        let is_urgent = !self.turns[1].is_empty() && (self.read_credit <= 0 || self.turns[0].is_empty());
+        let is_urgent =
+            !self.rotation[1].is_empty() && (self.read_credit <= 0 || self.rotation[0].is_empty());
         (self.len > 0).then_some((usize::from(is_urgent), 0))
     }
 
@@ -161,15 +162,15 @@ impl<T> Queue<T> {
         &mut self,
         cost_if_it_fits: impl FnOnce(&Waiting<T>) -> Option<usize>,
     ) -> Option<Waiting<T>> {
-        let (class, place) = self.turn()?;
-        let sender = self.turns[class][place];
+        let (class, place) = self.next_sender()?;
+        let sender = self.rotation[class][place];
         let cost = cost_if_it_fits(&self.lanes.get(&sender)?.requests.front()?.1)?.cast_signed();
-        self.read_credit = match (self.turns[1 - class].is_empty(), class) {
+        self.read_credit = match (self.rotation[1 - class].is_empty(), class) {
             (true, _) => -cost,
             (false, 0) => self.read_credit - cost * URGENT_WEIGHT,
             (false, _) => self.read_credit + cost,
         };
-        self.turns[class].remove(place);
+        self.rotation[class].remove(place);
         let first = self.take_first(sender);
         self.requeue(sender);
         first
@@ -184,10 +185,10 @@ impl<T> Queue<T> {
         Some(waiting)
     }
 
-    /// Gives a sender that is not among the turns its next one.
+    /// Puts a sender back into the rotation.
     fn requeue(&mut self, sender: Sender) {
         match self.lanes.get(&sender).and_then(|lane| lane.requests.front()) {
-            Some((_, next)) => self.turns[usize::from(next.class != Class::Read)].push_back(sender),
+            Some((_, next)) => self.rotation[usize::from(next.class != Class::Read)].push_back(sender),
             None => drop(self.lanes.remove(&sender)),
         }
     }
@@ -195,7 +196,7 @@ impl<T> Queue<T> {
     /// Removes the requests at the front of each lane for which `is_over` holds.
     pub(super) fn expire(&mut self, is_over: impl Fn(&Waiting<T>) -> bool) -> Vec<Waiting<T>> {
         let mut expired = Vec::new();
-        for sender in std::mem::take(&mut self.turns).into_iter().flatten() {
+        for sender in std::mem::take(&mut self.rotation).into_iter().flatten() {
             while (self.lanes.get(&sender).and_then(|lane| lane.requests.front()))
                 .is_some_and(|(_, first)| is_over(first))
             {

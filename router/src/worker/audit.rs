@@ -1,4 +1,4 @@
-//! What the simulation asserts after each turn of a worker: something will end each [hold](Hold), and the memory of the
+//! What the simulation asserts after each iteration of a worker: something will end each [hold](Hold), and the memory of the
 //! clients adds up.
 
 use super::acks::Waiter;

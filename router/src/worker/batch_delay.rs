@@ -1,4 +1,4 @@
-//! Batch delay: a busy worker sleeps briefly between turns, like interrupt coalescing in a network card. More
+//! Batch delay: a busy worker sleeps briefly between iterations, like interrupt coalescing in a network card. More
 //! requests then share one write to a server, all parts of a multiget arrive together, and the thread wakes
 //! less often.
 //!
@@ -34,7 +34,7 @@ pub(super) struct BatchDelay {
     limit_us: u64,
     /// The moving average of the servers' response time, in microseconds times [`SMOOTHING`].
     round_trip: u64,
-    turns: u64,
+    iterations: u64,
     window_began: Micros,
     /// The worker's estimated busy time in the current measurement window, extrapolated from the loop
     /// iterations that were timed.
@@ -51,7 +51,7 @@ impl BatchDelay {
         Self {
             limit_us: u64::try_from(limit.as_micros()).unwrap_or(u64::MAX),
             round_trip: 0,
-            turns: 0,
+            iterations: 0,
             window_began: Micros(0),
             worked_us: 0,
             window: 1,
@@ -75,15 +75,15 @@ impl BatchDelay {
     }
 
     /// Counts an event loop iteration, and returns whether the worker should measure its duration.
-    pub(super) fn should_time_turn(&mut self) -> bool {
-        self.turns += 1;
-        self.turns.is_multiple_of(TIMED)
+    pub(super) fn should_time_iteration(&mut self) -> bool {
+        self.iterations += 1;
+        self.iterations.is_multiple_of(TIMED)
     }
 
     /// Returns how long the worker should sleep to batch requests, after a loop iteration that handled
-    /// `sockets` sockets. `ended` is the iteration's end time, given only if [`Self::should_time_turn`]
+    /// `sockets` sockets. `ended` is the iteration's end time, given only if [`Self::should_time_iteration`]
     /// returned true.
-    pub(super) fn after_turn(
+    pub(super) fn after_iteration(
         &mut self,
         sockets: usize,
         began: Micros,
@@ -128,7 +128,7 @@ mod tests {
 
     const MANY: usize = 50;
 
-    /// A simulated worker with given busy and idle times per turn, client count and server response time.
+    /// A simulated worker with given busy and idle times per iteration, client count and server response time.
     struct Bench {
         batch_delay: BatchDelay,
         now: Micros,
@@ -144,20 +144,20 @@ mod tests {
 
         fn settled(mut self, (work_us, idle_us): (u64, u64), clients: usize, round_trip_us: u64) -> Self {
             let mut clients = vec![0; clients];
-            for turn in 0..2_000 {
+            for iteration in 0..2_000 {
                 let began = Micros(self.now.0 + idle_us);
                 self.now = Micros(began.0 + work_us);
-                let client = turn % clients.len();
+                let client = iteration % clients.len();
                 self.batch_delay.sent(&mut clients[client]);
                 self.batch_delay.answered(round_trip_us);
-                let ended = self.batch_delay.should_time_turn().then_some(self.now);
-                self.batch_delay.after_turn(2, began, ended);
+                let ended = self.batch_delay.should_time_iteration().then_some(self.now);
+                self.batch_delay.after_iteration(2, began, ended);
             }
             self
         }
 
         fn next(&mut self, sockets: usize) -> Option<u64> {
-            let wait = self.batch_delay.after_turn(sockets, self.now, None)?;
+            let wait = self.batch_delay.after_iteration(sockets, self.now, None)?;
             u64::try_from(wait.as_micros()).ok()
         }
     }

@@ -52,7 +52,7 @@ impl Core {
             && whole_bytes >= LONG_REQUEST_BYTES
             && additional >= SLACK_BYTES
         {
-            client.set_upload(self.sessions.uploads.claim(id, whole_bytes + SLACK_BYTES, room));
+            client.set_upload(self.sessions.uploads.reserve(id, whole_bytes + SLACK_BYTES, room));
             client.memory.note_progress(self.now);
         }
         match client.upload() {
@@ -150,7 +150,7 @@ impl Core {
         let stalled: Vec<_> = clients
             .filter_map(|(id, client)| (is_slow(client) && is_in_the_way(client)).then_some(id))
             .collect();
-        // Clients often stall together. A new client must not wait until each of them has had its turn.
+        // Clients often stall together. A new client must not wait for all of them.
         self.sessions.uploads.prefer_newest(stalled.len().div_ceil(2));
         self.sessions.downloads.prefer_newest(stalled.len().div_ceil(2));
         for id in stalled {
@@ -158,21 +158,21 @@ impl Core {
         }
     }
 
-    /// Sends long requests before the turn ends. Their bytes are still in the CPU's cache, and the send buffers stay
-    /// small enough to be reused. A larger one would need new pages in each turn.
+    /// Sends long requests before the iteration ends. Their bytes are still in the CPU's cache, and the send buffers stay
+    /// small enough to be reused. A larger one would need new pages in each iteration.
     #[cold]
     pub(super) fn flush_long_requests(&mut self) {
         for id in &self.dirty_servers {
             if let Some(upstream) = self.servers.get_mut(*id)
                 && upstream.unsent_bytes() >= LONG_REQUEST_BYTES
             {
-                // The server stays in the list, so the end of the turn reports its failures and sets its deadline.
+                // The server stays in the list, so the end of the iteration reports its failures and sets its deadline.
                 upstream.flush(self.now);
             }
         }
     }
 
-    /// Sends long replies before the turn ends. Their bytes are still in the CPU's cache, and the next long reply can
+    /// Sends long replies before the iteration ends. Their bytes are still in the CPU's cache, and the next long reply can
     /// reuse the buffer.
     #[cold]
     pub(super) fn flush_long_replies(&mut self) {
@@ -184,7 +184,7 @@ impl Core {
                 && client.flow.gives_replies()
                 && client.relay().is_none()
             {
-                // The client stays in the list, so the end of the turn counts its memory and resumes it.
+                // The client stays in the list, so the end of the iteration counts its memory and resumes it.
                 let written = client.flush(&mut sessions.buffers);
                 sessions.counters.bytes_written.add(written as u64);
                 client.memory.note_transfer(written, self.now);

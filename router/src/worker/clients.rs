@@ -24,7 +24,7 @@ use crate::worker::sessions::session::ClientProtocol;
 /// The size of a read while long requests wait for memory. A client that must wait too keeps that much.
 const SHORT_READ_BYTES: usize = 16 * 1024;
 /// Maximum reads from one client in one event loop iteration, so that other clients are not starved.
-const READS_PER_TURN: usize = 4;
+const READS_PER_ITERATION: usize = 4;
 
 impl Core {
     /// Registers a new client, or rejects it at the connection limit.
@@ -85,7 +85,7 @@ impl Core {
             true => &mut scratch[..SHORT_READ_BYTES],
             false => scratch,
         };
-        for _ in 0..READS_PER_TURN {
+        for _ in 0..READS_PER_ITERATION {
             let Some(client) = self.sessions.clients.get_mut(id) else {
                 return;
             };

@@ -1,7 +1,7 @@
 //! A barrier at which all workers switch to a new configuration together. No request uses the old
 //! configuration after another has used the new one.
 //!
-//! The wait lasts as long as the slowest worker's turn. A worker that times out cancels the switch for all.
+//! The wait lasts as long as the slowest worker's iteration. A worker that times out cancels the switch for all.
 
 use std::sync::Arc;
 use std::time::Duration;

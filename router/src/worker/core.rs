@@ -400,7 +400,7 @@ impl Core {
         }
     }
     /// Ends an event loop iteration: polls tasks, then writes to servers, then writes to clients.
-    pub(super) fn end_turn(&mut self) {
+    pub(super) fn end_iteration(&mut self) {
         // A failed write to a server can wake tasks that send more requests. Repeat a few times, and leave
         // the rest to the next loop iteration.
         for _ in 0..4 {

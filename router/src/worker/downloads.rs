@@ -64,7 +64,7 @@ impl Core {
             }
         }
         let room = self.room_for_dropped();
-        let reservation = self.sessions.downloads.claim(id, sum_bytes, room);
+        let reservation = self.sessions.downloads.reserve(id, sum_bytes, room);
         self.download(id, reservation);
     }
 

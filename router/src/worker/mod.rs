@@ -1,7 +1,7 @@
 //! A worker is one thread with its own runtime, listener, clients and connections to every server. Workers
 //! share little besides counters, and each writes only its own.
 //!
-//! A worker is a single task that runs an event loop. In each iteration, called a turn, it reads the ready
+//! A worker is a single task that runs an event loop. In each iteration, it reads the ready
 //! sockets, polls its tasks, and then writes to servers and to clients. Requests that arrive together are
 //! therefore sent together.
 
@@ -69,7 +69,7 @@ use rounds::Readers;
 /// Size of the worker's shared read buffer.
 const SCRATCH_BYTES: usize = 64 * 1024;
 /// Maximum number of client connections that a worker accepts in one event loop iteration.
-const ACCEPTS_PER_TURN: usize = 64;
+const ACCEPTS_PER_ITERATION: usize = 64;
 /// Pause before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 /// A worker stops after this many event loop iterations in a row have panicked.
@@ -227,8 +227,8 @@ impl Worker {
 
     /// Runs one event loop iteration and catches a panic, so that the remaining work continues in the next
     /// one. After too many consecutive panics, the worker panics and the router exits.
-    fn contained_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        match catch_unwind(AssertUnwindSafe(|| self.turn(cx))) {
+    fn contained_iteration(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match catch_unwind(AssertUnwindSafe(|| self.iteration(cx))) {
             Ok(polled) => {
                 self.panics = 0;
                 #[cfg(test)]
@@ -251,7 +251,7 @@ impl Worker {
         }
     }
 
-    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn iteration(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.core.set_time(self.time());
         if self.looked_at == self.tokens.len() {
             self.tokens.clear();
@@ -277,7 +277,7 @@ impl Worker {
                 }
                 Token::Timer => {
                     self.timer_waker.taken();
-                    // The timer may have fired after this turn read the clock. It fires only once, so an idle
+                    // The timer may have fired after this iteration read the clock. It fires only once, so an idle
                     // worker would never see that the deadline has passed.
                     self.core.set_time(self.time());
                 }
@@ -291,7 +291,7 @@ impl Worker {
         }
         self.readers.serve(&mut self.core, &mut self.scratch);
         self.on_time();
-        self.core.end_turn();
+        self.core.end_iteration();
         self.core.finish_reload();
         let spins = self.spins(sockets);
         self.arm(spins, cx);
@@ -316,9 +316,9 @@ impl Worker {
         reason = "the thread has nothing else to do, and no runtime's timer is as fine"
     )]
     fn batch_delay(&mut self, sockets: usize) {
-        let ended = self.core.batch_delay.should_time_turn().then(|| self.time());
+        let ended = self.core.batch_delay.should_time_iteration().then(|| self.time());
         let core = &mut self.core;
-        if let Some(wait) = core.batch_delay.after_turn(sockets, core.now, ended)
+        if let Some(wait) = core.batch_delay.after_iteration(sockets, core.now, ended)
             && core.ready.is_empty()
         {
             core.sessions.counters.batch_delays.add(1);
@@ -387,7 +387,7 @@ impl Worker {
             ..
         } = self;
         let mut cx = Context::from_waker(&self.listener_waker.1);
-        for _ in 0..ACCEPTS_PER_TURN {
+        for _ in 0..ACCEPTS_PER_ITERATION {
             let accepted = match next_client(listener.as_ref(), unix.as_ref(), tls.as_ref(), &mut cx) {
                 Poll::Ready(Ok((Accepted::Tls(stream), peer))) => match core.settings.tls.accept(stream) {
                     Some(session) => Poll::Ready(Ok((Socket::Tls(Box::new(session)), peer))),
@@ -515,9 +515,9 @@ impl Future for Worker {
         // Disable tokio's cooperative budget. The worker has the thread to itself, and limits the work of
         // each loop iteration itself.
         let worker = self.get_mut();
-        let turn = std::pin::pin!(tokio::task::coop::unconstrained(std::future::poll_fn(|cx| {
-            worker.contained_turn(cx)
+        let iteration = std::pin::pin!(tokio::task::coop::unconstrained(std::future::poll_fn(|cx| {
+            worker.contained_iteration(cx)
         })));
-        turn.poll(cx)
+        iteration.poll(cx)
     }
 }

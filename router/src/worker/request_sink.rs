@@ -29,7 +29,7 @@ use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{FROM_PEER, Op, OwnedRequest, ReplyFormat, RequestRef};
 
 /// Maximum reads from one server in one event loop iteration, so that other connections are not starved.
-const READS_PER_TURN: usize = 16;
+const READS_PER_ITERATION: usize = 16;
 /// A longer reply to a line of a multiget is passed on value by value.
 const GATHERED_MAX_BYTES: usize = 256 << 10;
 
@@ -378,7 +378,7 @@ impl Core {
 
     /// Reads from a server and delivers its replies.
     pub(super) fn read_server(&mut self, id: ServerId, scratch: &mut [u8]) {
-        for _ in 0..READS_PER_TURN {
+        for _ in 0..READS_PER_ITERATION {
             let Some(upstream) = self.servers.get_mut(id) else {
                 return;
             };

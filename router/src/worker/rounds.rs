@@ -46,7 +46,7 @@ fn plain(client: &Client) -> Option<BorrowedFd<'_>> {
     }
 }
 
-/// The clients that are ready in this turn, and the buffers for their requests.
+/// The clients that are ready in this iteration, and the buffers for their requests.
 #[derive(Default)]
 pub(super) struct Readers {
     ready: ArrayVec<u32, TRANSFERS_MAX>,

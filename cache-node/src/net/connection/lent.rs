@@ -15,7 +15,7 @@ impl<S: Socket> Connection<'_, S> {
         scratch.kept.long = scratch.replies.take_borrowed(&mut scratch.output);
         self.fit_socket(scratch.kept.long.as_ref().map_or(0, |long| long.unsent_bytes()));
         if self.doing == AfterFlush::Serving {
-            self.turn_requests = self.node.config.requests_per_turn;
+            self.burst_requests = self.node.config.requests_per_turn;
         }
     }
 

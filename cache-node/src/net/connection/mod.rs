@@ -71,8 +71,8 @@ where
         is_kept: false,
         is_bulky: false,
         doing: AfterFlush::Reading,
-        turn_requests: 0,
-        last_turns: LAST_TURNS,
+        burst_requests: 0,
+        last_polls: LAST_POLLS,
         fetches: node.flash.as_ref().map(|_flash| Box::default()),
         reservation: None,
         part: PartSize::FIRST,
@@ -101,7 +101,7 @@ const UNRESERVED_FETCH_BYTES: usize = 16 << 10;
 const WRITE_KEEP_BYTES: usize = 512 << 10;
 /// How often a connection yields before it closes at a stop. It exceeds tokio's `event_interval`, so requests that
 /// have arrived are noticed.
-const LAST_TURNS: u8 = 200;
+const LAST_POLLS: u8 = 200;
 
 /// The future that serves one client connection. It is written by hand, so that all work between two waits
 /// runs in one call with buffers borrowed from the thread. A waiting connection needs only the memory of
@@ -127,9 +127,9 @@ pub(crate) struct Connection<'n, S: Socket> {
     is_bulky: bool,
     doing: AfterFlush,
     /// Number of requests served since the connection last waited or yielded.
-    turn_requests: usize,
+    burst_requests: usize,
     /// How often the connection may still yield for more input while the node stops.
-    last_turns: u8,
+    last_polls: u8,
     /// Pending flash reads, if the node has a flash tier.
     fetches: Option<Box<Fetches>>,
     reservation: Option<Box<Reservation<'n>>>,
@@ -253,7 +253,7 @@ impl Connection<'_, TcpStream> {
                 return this.advance(task, scratch);
             }
             replies.extend_from_slice(&scratch.output);
-            this.turn_requests = 0;
+            this.burst_requests = 0;
             if this.stream.poll_read_ready(task).is_ready() {
                 task.waker().wake_by_ref();
             }
@@ -364,19 +364,19 @@ impl<S: Socket> Connection<'_, S> {
                 AfterFlush::Draining => match self.read(task, scratch)? {
                     Poll::Ready(0) => return Poll::Ready(Ok(ConnectionEnd::Closed)),
                     Poll::Ready(_) => {}
-                    Poll::Pending if self.last_turns == 0 => {
+                    Poll::Pending if self.last_polls == 0 => {
                         self.doing = AfterFlush::Closing(CloseCause::Asked);
                         continue;
                     }
                     Poll::Pending => {
-                        self.last_turns -= 1;
-                        return self.yield_turn(task);
+                        self.last_polls -= 1;
+                        return self.end_burst(task);
                     }
                 },
-                AfterFlush::Serving if self.turn_requests >= self.node.config.requests_per_turn => {
+                AfterFlush::Serving if self.burst_requests >= self.node.config.requests_per_turn => {
                     // Yield, so that a client that never stops sending cannot starve other connections.
                     self.counters.conn_yields.add(1);
-                    return self.yield_turn(task);
+                    return self.end_burst(task);
                 }
                 AfterFlush::Serving if self.node.connection_memory.is_short() => {
                     ready!(self.await_socket_room(task, scratch))?;
@@ -416,8 +416,8 @@ impl<S: Socket> Connection<'_, S> {
     }
 
     /// Lets other connections run first. The client must not count as idle meanwhile, or a stop would close it.
-    fn yield_turn<T>(&mut self, task: &task::Context<'_>) -> Poll<T> {
-        self.turn_requests = 0;
+    fn end_burst<T>(&mut self, task: &task::Context<'_>) -> Poll<T> {
+        self.burst_requests = 0;
         self.client.set_state(State::Reading);
         task.waker().wake_by_ref();
         Poll::Pending
@@ -431,7 +431,7 @@ impl<S: Socket> Connection<'_, S> {
             reservation.ticket.note_waiting();
         }
         self.note_progress(0);
-        self.turn_requests = 0;
+        self.burst_requests = 0;
         self.client.set_state(State::Queued);
         Poll::Pending
     }
@@ -444,7 +444,7 @@ impl<S: Socket> Connection<'_, S> {
         }
         let room = self.stream.poll_room(task);
         if room.is_pending() {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
             self.client.set_state(State::Writing);
         }
         room
@@ -479,7 +479,7 @@ impl<S: Socket> Connection<'_, S> {
     #[inline(always)]
     fn execute(&mut self, scratch: &mut Buffers) {
         let served = self.serve(scratch);
-        self.turn_requests += served.requests;
+        self.burst_requests += served.requests;
         if served.consumed > upload::LARGE_REQUEST_BYTES && served.requests == 1 {
             self.short_reads = upload::SHORT_READS;
         }
@@ -500,7 +500,7 @@ impl<S: Socket> Connection<'_, S> {
                 if scratch.output.len() > REPLIES_HIGH_BYTES {
                     // Large replies cost as much as many small requests, so they use up the connection's
                     // turn.
-                    self.turn_requests = self.node.config.requests_per_turn;
+                    self.burst_requests = self.node.config.requests_per_turn;
                 }
                 AfterFlush::Serving
             }
@@ -516,7 +516,7 @@ impl<S: Socket> Connection<'_, S> {
         }
         scratch.keep_rest(additional);
         if self.doing == AfterFlush::Reading {
-            if self.turn_requests >= self.node.config.requests_per_turn {
+            if self.burst_requests >= self.node.config.requests_per_turn {
                 self.doing = AfterFlush::Serving;
             } else if scratch.kept.rest.is_empty() && self.node.is_draining() {
                 self.doing = AfterFlush::Draining;
@@ -537,7 +537,7 @@ impl<S: Socket> Connection<'_, S> {
             })
         });
         if reservation.ticket.poll_admitted(task.waker()).is_pending() {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
             self.client.set_state(State::Queued);
             return Poll::Pending;
         }
@@ -570,7 +570,7 @@ impl<S: Socket> Connection<'_, S> {
             room = &mut room[..SMALL_STEP_BYTES];
         }
         let Poll::Ready(read) = self.stream.poll_receive(task, room) else {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
             self.client.set_state(if scratch.kept.rest.is_empty() {
                 State::Idle
             } else {
@@ -614,7 +614,7 @@ impl<S: Socket> Connection<'_, S> {
         let len = rest.room().len().min(bytes_max);
         let room = &mut rest.room()[..len];
         let Poll::Ready(read) = self.stream.poll_receive(task, room) else {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
             self.client.set_state(State::Reading);
             return Poll::Pending;
         };
@@ -760,7 +760,7 @@ impl<S: Socket> Connection<'_, S> {
     /// Records the result of a write that must make progress.
     fn note_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         let Poll::Ready(written) = written? else {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
             self.client.set_state(State::Writing);
             return Poll::Pending;
         };
@@ -793,7 +793,7 @@ impl<S: Socket> Connection<'_, S> {
         };
         let fetched = fetches.poll(drives, task);
         if fetched.is_pending() {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
         }
         fetched
     }
@@ -839,7 +839,7 @@ impl<S: Socket> Connection<'_, S> {
                 Poll::Pending
             }
             StreamProgress::Soon => {
-                self.turn_requests = 0;
+                self.burst_requests = 0;
                 Poll::Pending
             }
             StreamProgress::Later => {
@@ -860,7 +860,7 @@ impl<S: Socket> Connection<'_, S> {
     fn drain_socket(&mut self, task: &mut task::Context<'_>) -> Poll<io::Result<()>> {
         let drained = self.stream.poll_drain(task);
         if drained.is_pending() {
-            self.turn_requests = 0;
+            self.burst_requests = 0;
             self.client.set_state(State::Writing);
         }
         drained

@@ -621,7 +621,7 @@ async fn a_declared_value_length_allocates_nothing_until_the_data_arrives() {
 }
 
 #[tokio::test]
-async fn a_long_turn_is_broken_up() {
+async fn a_long_burst_is_broken_up() {
     let mut served = connect(1 << 20, |config| config.requests_per_turn = 10);
     served.pipe.write_all(&b"mn\r\n".repeat(95)).await.unwrap();
     served.expect(&b"MN\r\n".repeat(95)).await;

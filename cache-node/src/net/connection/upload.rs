@@ -17,7 +17,7 @@ pub(super) const LARGE_REQUEST_BYTES: usize = MISSING_BYTES_MIN + SMALL_STEP_BYT
 /// It ends that after this many requests that needed a second read for less.
 pub(super) const SHORT_READS: u8 = 4;
 /// A connection lets others run after it has read this much of a value.
-const TURN_BYTES: usize = 1 << 20;
+const BURST_BYTES: usize = 1 << 20;
 
 /// The result of one read for an upload: the bytes of the value, and those after it.
 type Received = Result<Poll<io::Result<(usize, usize)>>, StoreError>;
@@ -66,14 +66,14 @@ impl<S: Socket> Connection<'_, S> {
         scratch: &mut Buffers,
     ) -> Poll<io::Result<bool>> {
         let now = self.node.store.seconds(self.node.now());
-        let mut turn_bytes = 0;
+        let mut burst_bytes = 0;
         while let Some(upload) = self
             .upload
             .as_deref_mut()
             .filter(|upload| upload.missing_bytes() > 0)
         {
-            if turn_bytes >= TURN_BYTES {
-                return self.yield_turn(task);
+            if burst_bytes >= BURST_BYTES {
+                return self.end_burst(task);
             }
             // What follows the value is appended to the head of its request.
             scratch.input.append(scratch.kept.rest.pending());
@@ -82,7 +82,7 @@ impl<S: Socket> Connection<'_, S> {
             let (own, after) = match received {
                 Ok(Poll::Ready(read)) => read?,
                 Ok(Poll::Pending) => {
-                    self.turn_requests = 0;
+                    self.burst_requests = 0;
                     self.client.set_state(State::Uploading);
                     return Poll::Pending;
                 }
@@ -106,7 +106,7 @@ impl<S: Socket> Connection<'_, S> {
             }
             self.counters.bytes_read.add((own + after) as u64);
             self.client.progressed_at(now);
-            turn_bytes += own;
+            burst_bytes += own;
         }
         self.client.set_state(State::Reading);
         Poll::Ready(Ok(true))

@@ -217,7 +217,7 @@ impl Records {
             .known()
             .filter(|known| is_busy && known.table.sessions().len() > FEW_SESSIONS)
         {
-            self.await_turn(&known.table).await;
+            self.await_slot(&known.table).await;
         }
         loop {
             let writing = self.writing.lock().await;
@@ -259,13 +259,13 @@ impl Records {
                 let why = format!("ConfigMap {}: other routers keep writing first", self.map.name());
                 return Err(StoreError::Unreachable(why));
             }
-            self.await_turn(&known.table).await;
+            self.await_slot(&known.table).await;
         }
     }
 
     /// After a change, all routers write at once. If they spread over a span in which each one's write fits several
     /// times, the number of tries does not grow with their number.
-    async fn await_turn(&self, table: &Table) {
+    async fn await_slot(&self, table: &Table) {
         let writers = u32::try_from(table.sessions().len()).unwrap_or(u32::MAX);
         let span = self.map.write_time().saturating_mul(writers.saturating_mul(2));
         sleep(span.clamp(SPAN_MIN, SPAN_MAX).mul_f64(host::random::unit())).await;

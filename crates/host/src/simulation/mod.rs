@@ -44,7 +44,7 @@ use world::{Event, World, with};
 const BEGINNING: Duration = Duration::from_secs(1_800_000_000);
 /// If the scheduler runs processes more often than this while simulated time stands still, it reports a busy
 /// loop.
-const TURNS_AT_ONCE_MAX: u32 = 200_000;
+const POLLS_AT_ONCE_MAX: u32 = 200_000;
 
 /// The fixed settings of one simulation run.
 #[derive(Debug, Clone, Default)]
@@ -96,12 +96,12 @@ pub fn run<T: 'static>(setup: Setup, main: impl Future<Output = T> + 'static) ->
 
 fn run_ready_processes(scheduler: &Waker) {
     with(|world| world.begin_round(scheduler));
-    while let Some((machine, mut tasks, waker)) = with(World::next_turn) {
+    while let Some((machine, mut tasks, waker)) = with(World::next_poll) {
         let _ = pin!(&mut tasks).poll(&mut Context::from_waker(&waker));
-        let (ended, turns) = with(|world| world.end_turn(machine, tasks));
+        let (ended, polls) = with(|world| world.end_poll(machine, tasks));
         // The tasks' destructors use the simulation's state, so that state must not be borrowed here.
         drop(ended);
-        assert!(turns < TURNS_AT_ONCE_MAX, "{} is in a busy loop", machine.name());
+        assert!(polls < POLLS_AT_ONCE_MAX, "{} is in a busy loop", machine.name());
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) struct World {
     began: Instant,
     events: BTreeMap<(Instant, u64), Event>,
     serial: u64,
-    turns_at_once: u32,
+    polls_at_once: u32,
 }
 
 /// Ends the simulation when it is dropped.
@@ -83,7 +83,7 @@ impl World {
             began: now,
             events: BTreeMap::new(),
             serial: 0,
-            turns_at_once: 0,
+            polls_at_once: 0,
         }));
         IS_RUNNING.set(true);
         Installed
@@ -117,7 +117,7 @@ impl World {
         self.wakeups.is_awake.store(true, Ordering::Relaxed);
         let now = tokio::time::Instant::now().into_std();
         if now > self.now {
-            (self.now, self.turns_at_once) = (now, 0);
+            (self.now, self.polls_at_once) = (now, 0);
         }
         while let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
             match due.remove() {
@@ -129,7 +129,7 @@ impl World {
 
     /// Chooses the next simulated process to run, and moves its tasks out of its machine so that they can be
     /// polled.
-    pub(super) fn next_turn(&mut self) -> Option<(Machine, LocalSet, Waker)> {
+    pub(super) fn next_poll(&mut self) -> Option<(Machine, LocalSet, Waker)> {
         let mut deferred = std::mem::take(&mut self.wakeups.lock().deferred);
         deferred.sort_by_key(|task| task.serial);
         for task in deferred {
@@ -155,13 +155,13 @@ impl World {
 
     /// Returns a process's tasks to its machine after they ran. Returns the tasks to drop, and the number of
     /// runs since simulated time last advanced.
-    pub(super) fn end_turn(&mut self, machine: Machine, tasks: LocalSet) -> (Vec<LocalSet>, u32) {
+    pub(super) fn end_poll(&mut self, machine: Machine, tasks: LocalSet) -> (Vec<LocalSet>, u32) {
         match &mut self.machines[machine.0] {
             state if state.is_alive => state.tasks = Some(tasks),
             _ => self.ended.push(tasks),
         }
-        self.turns_at_once += 1;
-        (std::mem::take(&mut self.ended), self.turns_at_once)
+        self.polls_at_once += 1;
+        (std::mem::take(&mut self.ended), self.polls_at_once)
     }
 }
 

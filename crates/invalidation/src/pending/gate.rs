@@ -36,7 +36,7 @@ pub struct ServerBacklog {
     /// Wakes the tasks that wait for a change of the server's state in the ledger.
     pub(crate) changed: Notify,
     /// Locked while the server's keys are listed and deleted, so that only one such sweep runs at a time.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) exclusive: tokio::sync::Mutex<()>,
     pub(crate) client_queues: Arc<ClientQueues>,
 }
 
@@ -54,7 +54,7 @@ impl ServerBacklog {
             work: Notify::new(),
             clearing: Notify::new(),
             changed: Notify::new(),
-            turn: tokio::sync::Mutex::default(),
+            exclusive: tokio::sync::Mutex::default(),
             client_queues: Arc::default(),
         }
     }

@@ -58,7 +58,7 @@ impl Ledger {
         mut order: SweepOrder,
     ) -> Swept {
         let gate = self.replica(server);
-        let _turn = gate.turn.lock().await;
+        let _exclusive = gate.exclusive.lock().await;
         if order.epoch.is_none() && rings.keeps_nothing() {
             // Number the attempts, so that a `cache-node` drops the `flush_all` of one that has timed out.
             order.epoch = Some((self.run.clone(), self.state.lock().new_id()));
@@ -215,9 +215,9 @@ impl Deleter {
                 }),
                 Due::NotOwned(rings) => Target::NotOwned(&**rings),
             };
-            let turn = self.gate.turn.lock().await;
+            let exclusive = self.gate.exclusive.lock().await;
             let swept = self.forget(&server, target, &owner, &report).await;
-            drop(turn);
+            drop(exclusive);
             match swept {
                 Ok(()) => self.end_refusals(Work::KeySets),
                 Err(error) => self.rest(Work::KeySets, &server, &error, &mut failures).await,

@@ -16,8 +16,8 @@ use crate::pending::state::PATTERNS_MAX_BYTES;
 /// How often [`Ledger::record_matching`] records its patterns while the servers change.
 const ROUNDS: usize = 3;
 /// How long a delete by pattern waits for room, and how often it polls.
-const TURN_PATIENCE: Duration = Duration::from_secs(10);
-const TURN_TICK: Duration = Duration::from_millis(50);
+const LOCK_PATIENCE: Duration = Duration::from_secs(10);
+const LOCK_TICK: Duration = Duration::from_millis(50);
 
 /// Why a delete by pattern is not confirmed.
 #[derive(Debug, thiserror::Error)]
@@ -41,20 +41,20 @@ impl Ledger {
         }
         // Half of the room stays free for truncated tables, which cannot wait.
         let is_full = |pending| pending > 0 && pending + needed > PATTERNS_MAX_BYTES / 2;
-        let until = clock::now() + TURN_PATIENCE;
+        let until = clock::now() + LOCK_PATIENCE;
         loop {
-            let turn = self.pattern_turn.lock().await;
+            let exclusive = self.pattern_lock.lock().await;
             match self.server_where(is_full) {
                 None => {
                     self.record_matching(patterns).await?;
-                    drop(turn);
+                    drop(exclusive);
                     self.await_opening().await;
                     return Ok(());
                 }
                 Some(server) if clock::now() >= until => return Err(MatchingError::NoRoom(server)),
-                Some(_) => drop(turn),
+                Some(_) => drop(exclusive),
             }
-            sleep(TURN_TICK).await;
+            sleep(LOCK_TICK).await;
         }
     }
 

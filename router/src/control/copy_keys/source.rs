@@ -289,9 +289,9 @@ impl Source {
         };
         let lanes = (CONNECTIONS_MAX / 2 / (moves.targets() + 1)).clamp(1, LANES_MAX);
         let connections = (lanes * (moves.targets() + 1) + 1).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
-        let _turn = tokio::select! {
+        let _permits = tokio::select! {
             biased;
-            turn = self.allowance.connections.acquire_many(u32::try_from(connections).unwrap_or(1)) => turn,
+            permits = self.allowance.connections.acquire_many(u32::try_from(connections).unwrap_or(1)) => permits,
             () = self.copying.stopped() => return Ok(Copies::default()),
         };
         let is_exact = stats.contains_key("contents_id");

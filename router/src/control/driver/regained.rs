@@ -1,4 +1,4 @@
-//! Marks the keys as stale that pools [regain by a switch of routes](crate::control::regained).
+//! Marks the keys that pools [regain by a switch of routes](crate::control::regained) as stale.
 
 use coordination::records::internal::RouterState;
 use tracing::info;

@@ -26,7 +26,7 @@ pub(in crate::control) struct Past {
     /// Whether it has used the new machine before.
     pub was_left: bool,
     /// Whether another server's name now leads to the old machine.
-    pub is_old_claimed: bool,
+    pub is_old_taken: bool,
     /// The old machine has answered a request within this time.
     pub answered_within: Option<Duration>,
 }
@@ -139,7 +139,7 @@ impl Inquiry {
                 continue;
             };
             // A server that wants to join at the machine in use waits for this answer.
-            let blocks_change = !question.has_begun && is_claimed(facts, address, &question.used);
+            let blocks_change = !question.has_begun && is_taken(facts, address, &question.used);
             match question.step(now) {
                 Step::Replace { empties } if facts.is_replaceable(address, &facts.seen.followed) => {
                     replaced.insert(address.clone(), (question.answer[0], empties));
@@ -163,7 +163,7 @@ impl Inquiry {
                 let left = in_use.left().get(address);
                 let past = Past {
                     was_left: left.is_some_and(|left| question.answer.iter().any(|ip| left.contains(ip))),
-                    is_old_claimed: is_claimed(facts, address, &question.used),
+                    is_old_taken: is_taken(facts, address, &question.used),
                     answered_within: self.answers.within(address, now),
                 };
                 let (server, answer) = (Arc::clone(server), question.answer.clone());
@@ -236,7 +236,7 @@ impl Inquiry {
 
 /// Whether the name of another server leads to `used`. The IP address of a pod that has ended may already belong to
 /// another one.
-fn is_claimed(facts: &Facts<'_>, address: &str, used: &[IpAddr]) -> bool {
+fn is_taken(facts: &Facts<'_>, address: &str, used: &[IpAddr]) -> bool {
     let mut others = facts.listed_addresses().into_iter();
     others.any(|other| {
         other != address

@@ -1,7 +1,7 @@
 //! What a handle does with requests, as plain data. Every [`Blueprint`](super::Blueprint) states it.
 //!
 //! From these statements the router finds where the keys of each pool lie, and which promises the routes keep. A
-//! statement must not claim more than its handle does. The simulation holds route trees to the result.
+//! statement must not guarantee more than its handle does. The simulation holds route trees to the result.
 
 use crate::wire::request::Op;
 

@@ -93,8 +93,8 @@ impl RandomPlacementRoute {
         let count = self.servers.len();
         let start = host::random::below(count);
         let mut last = None;
-        for turn in 0..count {
-            let chosen = (start + turn) % count;
+        for offset in 0..count {
+            let chosen = (start + offset) % count;
             if last.is_some() {
                 cx.count_failover();
             }

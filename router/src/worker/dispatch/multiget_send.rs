@@ -307,7 +307,7 @@ impl Core {
         let (value_bytes, window_bytes) = (upstream.window.value_bytes(), upstream.window.limit_bytes());
         self.expected.len_bytes += value_bytes;
         self.expected.is_enough |= self.expected.len_bytes >= WINDOWS_MAX * window_bytes;
-        // Other clients get their turns between the lines.
+        // Other clients are served between the lines.
         let is_full = 2 * retrieval.keys_of(line.part) * value_bytes >= window_bytes;
         let out = upstream.out();
         out.extend_from_slice(b" ");

@@ -5,8 +5,8 @@
 //! | `Write` | the next request names a key that an earlier write, a task, still has | the end of that task |
 //! | `AllWrites` | the next request is a flush, or the client has too many such tasks | the end of the last one |
 //! | `Clearing` | a delete by prefix covers a key of the next request. Once for each server | the ledger's ack |
-//! | `Memory` | there is no room for a long request | its turn among the uploads |
-//! | `Server` | the client fills the queue of a server | `relieve_queues`, in each turn |
+//! | `Memory` | there is no room for a long request | room among the uploads |
+//! | `Server` | the client fills the queue of a server | `relieve_queues`, in each iteration |
 //! | `Portion` | a multiget has keys left | the next portion, or a failure |
 //! | `Relay` | a reply is streamed | the end of the stream |
 //! | `Dropped` | a value is dropped. Once for each reply slot | the reply for that slot |
@@ -16,7 +16,7 @@
 //! too many outstanding or unread replies, and goes on as they leave.
 //!
 //! A paused client goes on only when it is flushed, so a release outside a flush must also mark the client. In the
-//! simulation, `worker/audit.rs` checks this after each turn.
+//! simulation, `worker/audit.rs` checks this after each iteration.
 
 use bytes::Bytes;
 

@@ -230,13 +230,13 @@ impl Follower {
         self.random ^= self.random >> 17;
         self.random ^= self.random << 5;
         let hash = KeyHash::of(key);
-        let is_turn = self.random & (self.every / self.stride - 1) == 0;
+        let is_sampled = self.random & (self.every / self.stride - 1) == 0;
         let weight = match sample.cover(hash) {
-            Cover::Whole if is_turn => Some(f64::from(self.every)),
+            Cover::Whole if is_sampled => Some(f64::from(self.every)),
             Cover::OneIn(keys) => Some(f64::from(self.stride) * f64::from(keys)),
             Cover::Whole | Cover::Outside => None,
         };
-        if is_turn {
+        if is_sampled {
             sample.count_read(hash);
         }
         if at > self.credited {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use crate::wire::ids::ClientId;
 
-/// A client's claim on memory.
+/// A client's reservation of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reservation {
     None,
@@ -35,7 +35,7 @@ pub(crate) struct Reservations {
 
 impl Reservations {
     /// Reserves `bytes` for a client, or queues it behind the others.
-    pub(crate) fn claim(&mut self, client: ClientId, bytes: usize, room: Room) -> Reservation {
+    pub(crate) fn reserve(&mut self, client: ClientId, bytes: usize, room: Room) -> Reservation {
         if self.waiting.is_empty() && self.fits(bytes, room) {
             self.reserved_bytes += bytes;
             return Reservation::Admitted { bytes };
@@ -48,7 +48,7 @@ impl Reservations {
         room.is_some_and(|room_bytes| self.reserved_bytes == 0 || self.reserved_bytes + bytes <= room_bytes)
     }
 
-    /// Admits the client that has waited longest, if its claim fits now.
+    /// Admits the client that has waited longest, if its reservation fits now.
     pub(crate) fn next(&mut self, room: Room) -> Option<(ClientId, Reservation)> {
         let &(client, bytes) = self.waiting.front()?;
         self.fits(bytes, room).then(|| {
@@ -93,10 +93,10 @@ mod tests {
         let mut clients: Arena<(), ClientTag> = Arena::new();
         let ids = [(); 4].map(|()| clients.insert_with(|_| ()));
         let (mut line, room) = (Reservations::default(), Some(100));
-        let huge = line.claim(ids[0], 500, room);
+        let huge = line.reserve(ids[0], 500, room);
         assert_eq!(huge, Reservation::Admitted { bytes: 500 });
         for (id, bytes) in ids[1..].iter().zip([60, 60, 10]) {
-            assert_eq!(line.claim(*id, bytes, room), Reservation::Waiting);
+            assert_eq!(line.reserve(*id, bytes, room), Reservation::Waiting);
         }
         assert_eq!(line.next(room), None);
         line.end(huge);

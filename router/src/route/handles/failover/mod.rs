@@ -311,7 +311,7 @@ impl FailoverRoute {
         let group = request.op.group();
         let policy = &self.settings.policy;
         let chosen = self.children[0].chosen(&request.hashed);
-        let mut turns = policy.turns(&request.hashed, &self.failures, chosen);
+        let mut candidates = policy.candidates(&request.hashed, &self.failures, chosen);
         let mut asked = Rc::clone(&request);
         let mut errors = 0;
         let mut failed_domains: Vec<FailureDomain> = Vec::new();
@@ -335,7 +335,7 @@ impl FailoverRoute {
                 let domain = || self.domain_of(child, &request);
                 !failed_domains.is_empty() && domain().is_some_and(|domain| failed_domains.contains(&domain))
             };
-            let Some(child) = turns.next(shunned) else {
+            let Some(child) = candidates.next(shunned) else {
                 break None;
             };
             if last.is_some() {
@@ -474,8 +474,11 @@ impl Route for FailoverRoute {
 
     fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let chosen = self.children[0].chosen(request.hashed);
-        let mut turns = self.settings.policy.turns(request.hashed, &self.failures, chosen);
-        let children = std::iter::from_fn(|| turns.next(|_| false));
+        let mut candidates = self
+            .settings
+            .policy
+            .candidates(request.hashed, &self.failures, chosen);
+        let children = std::iter::from_fn(|| candidates.next(|_| false));
         Some(children.map(|child| &self.children[child]).collect())
     }
 }

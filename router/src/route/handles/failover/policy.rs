@@ -168,12 +168,12 @@ impl Policy {
     /// Returns the order in which to try the children for `key`. `failures` holds each child's consecutive
     /// failures. `chosen` is the server index that the first child's hash picked, when the other children are
     /// those servers.
-    pub(super) fn turns<'t>(
+    pub(super) fn candidates<'t>(
         &'t self,
         key: &'t [u8],
         failures: &[Cell<u32>],
         chosen: Option<usize>,
-    ) -> Turns<'t> {
+    ) -> Candidates<'t> {
         let count = failures.len();
         let mut order: Vec<usize> = (0..count).collect();
         match &self.order {
@@ -181,7 +181,7 @@ impl Policy {
             Order::LeastFailures => order[1..].sort_by_key(|index| failures[*index].get()),
             Order::Deterministic(placement) => {
                 let chosen = chosen.filter(|_| !self.again).map(|place| place + 1);
-                return Turns {
+                return Candidates {
                     left: self.max_tries.min(count),
                     order: Rest::Salted(Salted {
                         placement,
@@ -200,7 +200,7 @@ impl Policy {
                 order[1..].sort_by_key(|index| std::cmp::Reverse(score(index)));
             }
         }
-        Turns {
+        Candidates {
             left: self.max_tries,
             order: Rest::ErrorList(order.into_iter()),
         }
@@ -224,7 +224,7 @@ impl Policy {
 }
 
 /// An iterator over a failover route's children, in the order in which they are tried.
-pub(super) struct Turns<'t> {
+pub(super) struct Candidates<'t> {
     left: usize,
     order: Rest<'t>,
 }
@@ -253,7 +253,7 @@ const SALTS_MAX: u32 = 100;
 /// failure domain. After that, it accepts any untried child.
 const SALTS_FOR_A_DOMAIN: u32 = 75;
 
-impl Turns<'_> {
+impl Candidates<'_> {
     /// Returns the next child to try. A child for which `shunned` is true is used only if no other is found.
     pub(super) fn next(&mut self, mut shunned: impl FnMut(usize) -> bool) -> Option<usize> {
         self.left = self.left.checked_sub(1)?;

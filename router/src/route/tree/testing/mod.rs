@@ -189,7 +189,7 @@ impl Recording {
             begun.expect("a request for one key");
         }
         for _ in 0..20_000 {
-            if !stage.turn() {
+            if !stage.iterate() {
                 break;
             }
         }

@@ -30,7 +30,7 @@ pub(super) struct TestCall<'t, 's> {
     tree: &'t Recording,
     calls: std::cell::RefMut<'t, RequestTable>,
     script: Script<'s>,
-    turns: HashMap<String, usize>,
+    replies_given: HashMap<String, usize>,
     sent: VecDeque<Sent>,
     pending_writes: Vec<PendingWrite>,
     tasks: usize,
@@ -126,7 +126,7 @@ impl<'t, 's> TestCall<'t, 's> {
             tree,
             calls: tree.calls.borrow_mut(),
             script,
-            turns: HashMap::new(),
+            replies_given: HashMap::new(),
             sent: VecDeque::new(),
             pending_writes: Vec::new(),
             tasks: 0,
@@ -158,7 +158,7 @@ impl<'t, 's> TestCall<'t, 's> {
     }
 
     /// Polls the tasks and answers the sent requests. Returns false if nothing is left to do.
-    pub(super) fn turn(&mut self) -> bool {
+    pub(super) fn iterate(&mut self) -> bool {
         run_tasks(self);
         let mut busy = false;
         for pending_writes in std::mem::take(&mut self.pending_writes) {
@@ -209,14 +209,14 @@ impl<'t, 's> TestCall<'t, 's> {
                 return without_claims(reply(&nodes.answer(name, wire), sent.expect), sent.expect);
             }
         };
-        let turn = self.turns.entry(name.clone()).or_insert(0);
+        let given = self.replies_given.entry(name.clone()).or_insert(0);
         let (_, lines) = says
             .iter()
             .find(|(server, _)| server == name)
             .unwrap_or_else(|| panic!("{name} was asked {wire} and has nothing to say"));
         let lines = lines.strip_prefix(&["pending"]).unwrap_or(lines);
-        let said = lines.get(*turn).or(lines.last()).expect("a reply");
-        *turn += 1;
+        let said = lines.get(*given).or(lines.last()).expect("a reply");
+        *given += 1;
         reply(said, sent.expect)
     }
 }
