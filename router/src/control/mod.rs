@@ -1,7 +1,7 @@
 //! The only place where the configuration and the servers of a running router change.
 //!
 //! The crate `control` decides each step from the records. This module observes, and carries the steps out. A router
-//! without a coordinator keeps its records in a store of its own, and works like any other.
+//! without a coordinator keeps its records in a store of its own, and differs as [`control::internal::Deployment`] says.
 //!
 //! ```text
 //! file, admin API ─▶ handle ─▶ command ┐             ┌─▶ store of records (coordination::link)

@@ -1,5 +1,15 @@
 //! The control loop: the only task that changes a running router's configuration and servers. After every
-//! event and once a second, it asks the crate `control` what to do.
+//! event and once a second, it asks the crate `control` what to do. `ARCHITECTURE.md` follows one change through it.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | this one | waits for events, and runs one iteration after each |
+//! | `commands`, `sources`, `hosts` | turn admin requests, discovery and DNS into desired state |
+//! | `join`, `follow`, `gate` | apply the records: build the routes, save them, switch the workers, and confirm |
+//! | `work` | starts and ends the jobs |
+//! | `progress` | shows how far a change has come, and answers the admin requests that wait |
+//! | `start` | goes on from the state file |
+//! | the others | each gives one part of [`Driver`] its inputs, and carries out its decisions |
 
 mod state;
 
