@@ -102,6 +102,8 @@ fn every_option_of_memcached_is_carried_out_ignored_or_refused_with_a_reason() {
         "--unix-mask=700",
         "--conn-limit=5",
     ];
+    let folder = tempfile::tempdir().unwrap();
+    let flash = format!("ext_path={}:1G", folder.path().join("items").display());
     let options = [
         "maxconns_fast",
         "hashpower=20",
@@ -149,7 +151,7 @@ fn every_option_of_memcached_is_carried_out_ignored_or_refused_with_a_reason() {
         "ext_wbuf_size=4",
         "ext_threads=1",
         "ext_io_depth=1",
-        "ext_path=/x:1G",
+        &flash,
         "ext_item_size=512",
         "ext_item_age=1",
         "ext_low_ttl=1",
