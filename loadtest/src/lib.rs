@@ -1,7 +1,7 @@
 //! Changes a cache cluster under load, measures cold against warm hit rate, and compares both with a
 //! prediction.
 //!
-//! A run loads a `scenario` (TOML). `conduct` executes it on a simulated cluster, then on a real one
+//! A run loads a `scenario` (TOML). `runner` executes it on a simulated cluster, then on a real one
 //! (`fleet`, `cluster`, `drive`). `measure` produces an `Outcome`, and `report` writes the report and
 //! verdict. `live` shows progress.
 
@@ -33,10 +33,14 @@ pub mod cluster;
 pub mod drive;
 pub mod report;
 
-pub mod conduct;
+pub mod runner;
 
 pub mod live;
 
 pub mod command;
 
 pub mod cli;
+
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::runner as conduct;

@@ -15,13 +15,13 @@ use axum::routing::get;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::clock;
-use crate::conduct::{Observer, Progress};
 use crate::former;
 use crate::measure::metrics::{METRICS, View};
 use crate::measure::outcome::Outcome;
 use crate::number::{count, percent, seconds, short_count, whole};
 use crate::report::page;
 use crate::report::table::wrapped;
+use crate::runner::{Observer, Progress};
 
 /// The live page's data is kept up to date for this long after the last HTTP request.
 const ATTENTION: Duration = Duration::from_secs(5);
@@ -318,7 +318,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{line, logged, plain, state};
-    use crate::conduct::Progress;
+    use crate::runner::Progress;
 
     #[test]
     fn the_state_comes_first_and_goes_by_misses() {

@@ -6,11 +6,11 @@ use std::fmt::Write as _;
 use service::amount::time_text;
 
 use crate::cluster::{Behaviour, Cluster};
-use crate::conduct::jitter_range;
 use crate::exit::Exit;
 use crate::number::{count, whole_time};
 use crate::program;
 use crate::report::table::wrapped;
+use crate::runner::jitter_range;
 use crate::scenario::{Length, Loop, Mode, Overrides, Scenario, builtin, check_only, load};
 
 /// The arguments of `loadtest check`.

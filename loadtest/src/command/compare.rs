@@ -121,8 +121,8 @@ pub(super) fn conclude(
 #[cfg(test)]
 mod tests {
     use super::{Comparison, Group, shorten};
-    use crate::conduct::{prepare, simulate};
     use crate::report::end_card;
+    use crate::runner::{prepare, simulate};
     use crate::scenario::{Overrides, from_text};
 
     #[test]

@@ -13,12 +13,12 @@ use tokio::task::LocalSet;
 use super::{own_cluster, refuse};
 use crate::access::AccessArgs;
 use crate::cluster::Cluster;
-use crate::conduct::{self, Meter, Prepared, Purpose, RunError, Stage};
 use crate::exit::Exit;
 use crate::live::{Live, Show};
 use crate::measure::outcome::Outcome;
 use crate::report::compare::Group;
 use crate::report::{self, Artefacts, Verdict, end_card};
+use crate::runner::{self, Meter, Prepared, Purpose, RunError, Stage};
 use crate::scenario::{self, Diagnostic, Length, Scenario, threshold};
 use crate::{former, program};
 
@@ -231,7 +231,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         let page = (!args.dry_run).then(|| args.out.join("comparison.html"));
         let firsts: Vec<&Scenario> = groups.iter().map(|(_, scenarios)| &scenarios[0]).collect();
         let longer = (groups.len() > 1)
-            .then(|| conduct::over_whole_periods(&firsts))
+            .then(|| runner::over_whole_periods(&firsts))
             .flatten();
         let longer = finished
             .iter()
@@ -359,13 +359,13 @@ fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
 
 /// Simulates a scenario and judges its thresholds.
 pub(super) fn simulate(scenario: &Scenario) -> Result<Outcome, Exit> {
-    simulate_prepared(scenario, conduct::prepare(scenario).map_err(report_run_error)?)
+    simulate_prepared(scenario, runner::prepare(scenario).map_err(report_run_error)?)
 }
 
 /// Like [`simulate`], with keys that were prepared before.
 pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<Outcome, Exit> {
     prepared.meter = Some(Meter::new().into());
-    let mut outcome = conduct::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
+    let mut outcome = runner::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
     outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
     Ok(outcome)
 }
@@ -464,9 +464,9 @@ fn one(
                 kept: args.keep_cluster.then(RefCell::default),
             };
             let mut prepared =
-                prepared.map_or_else(|| conduct::prepare_for(scenario, Purpose::RealRun), Ok)?;
+                prepared.map_or_else(|| runner::prepare_for(scenario, Purpose::RealRun), Ok)?;
             prepared.meter = matches!(args.view, Show::Auto | Show::Plain).then(|| Meter::new().into());
-            let mut outcome = conduct::run_prepared(scenario, prepared, &stage).await?;
+            let mut outcome = runner::run_prepared(scenario, prepared, &stage).await?;
             // Drop the live view to clear the terminal before printing.
             drop(stage.observer);
             outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);

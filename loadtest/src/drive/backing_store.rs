@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 
 use rand::RngExt;
 
-use super::shell::nanos;
+use super::io_driver::nanos;
 use crate::scenario::Backend;
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::Random;

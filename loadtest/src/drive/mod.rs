@@ -1,13 +1,17 @@
-//! Generates load and processes replies. The cores (`hammer`, `lookaside`, `backing_store`) hold the logic
-//! and receive the time as an argument. `shell` owns the sockets and timers.
+//! Generates load and processes replies. The cores (`load_generator`, `lookaside`, `backing_store`) hold the
+//! logic and receive the time as an argument. `io_driver` owns the sockets and timers.
 
 pub mod backing_store;
-pub mod hammer;
+pub mod io_driver;
+pub mod load_generator;
 pub mod lookaside;
-pub mod shell;
 pub mod source;
 mod timer;
 pub(crate) mod warm_plan;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{io_driver as shell, load_generator as hammer};
 
 #[cfg(test)]
 mod tests;

@@ -13,8 +13,8 @@ use tokio::task::LocalSet;
 
 use super::{Bench, BenchError};
 use crate::clock;
-use crate::drive::hammer::{Hammer, Plan, Tally, Task, thread_seed};
-use crate::drive::shell::{Shell, nanos};
+use crate::drive::io_driver::{Shell, nanos};
+use crate::drive::load_generator::{Hammer, Plan, Tally, Task, thread_seed};
 use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use self::drive::{Crew, Work};
 use self::result::{BenchResult, Slice};
 use crate::cluster::procfs;
-use crate::drive::hammer::Plan;
+use crate::drive::load_generator::Plan;
 use crate::exit::Exit;
 use crate::former::bench::{BenchFlags, Sweep, length};
 use crate::program;
@@ -148,7 +148,7 @@ enum BenchError {
     #[error("{source}: {cause}", cause = source.source)]
     Connect {
         #[from]
-        source: crate::drive::shell::ConnectError,
+        source: crate::drive::io_driver::ConnectError,
     },
     #[error("{target}: {errors} of {keys} keys could not be stored before the test")]
     Load { target: String, errors: u64, keys: u64 },

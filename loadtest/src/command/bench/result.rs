@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{Bench, Work};
-use crate::drive::hammer::Tally;
+use crate::drive::load_generator::Tally;
 use crate::exit::Exit;
 use crate::measure::histogram::Latencies;
 use crate::measure::outcome::{Percentiles, ratio};

@@ -15,7 +15,6 @@ use self::plan::{Plan, is_installed};
 use self::site::Site;
 use self::way::Way;
 use super::{refuse, run};
-use crate::conduct::Prepared;
 use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Outcome, Recovery, ratio};
@@ -25,6 +24,7 @@ use crate::report::cold_warm::{Cost, of_hashes, sentences};
 use crate::report::compare::{Comparison, Group};
 use crate::report::table::wrapped;
 use crate::report::{self, Artefacts, Verdict, kept, outlook, page};
+use crate::runner::Prepared;
 use crate::scenario::{Bytes, Scenario};
 use crate::workload::fit::Outlook;
 

@@ -6,13 +6,13 @@ use cluster::HashKind;
 
 use super::ResizeArgs;
 use super::way::Way;
-use crate::conduct::recorded_memory_bytes;
 use crate::measure::caveat::Caveat;
 use crate::number::{bytes, count, percent, three_digits};
 use crate::program;
 use crate::record::about::About;
 use crate::record::copies::Copies;
 use crate::record::file::Recorded;
+use crate::runner::recorded_memory_bytes;
 use crate::scenario::Scenario;
 use crate::workload::trace::{Op, Trace};
 

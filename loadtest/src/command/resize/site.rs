@@ -5,8 +5,8 @@ use service::amount::time_text;
 
 use super::ResizeArgs;
 use super::way::Way;
-use crate::conduct::{self, Meter, Prepared, Purpose, item_bytes, mean_life};
 use crate::number::{bytes, count, percent, short_count, whole};
+use crate::runner::{self, Meter, Prepared, Purpose, item_bytes, mean_life};
 use crate::scenario::Scenario;
 use crate::workload::fit::{ALPHA, Cause, Fit, Numbers, Outlook};
 
@@ -173,7 +173,7 @@ impl<'a> Site<'a> {
             let scenario = self.before_change()?;
             let mut prepared = self.prepared(&scenario)?;
             prepared.meter = Some(meter.clone());
-            let outcome = conduct::simulate(&scenario, &prepared)?;
+            let outcome = runner::simulate(&scenario, &prepared)?;
             let missed = 1.0 - outcome.measured.measured_totals().hit_rate().unwrap_or(0.0);
             if (missed - wanted).abs() < best.0 {
                 best = ((missed - wanted).abs(), self.fit);
@@ -200,7 +200,7 @@ impl<'a> Site<'a> {
     pub(super) fn prepared(&self, scenario: &Scenario) -> Result<Prepared, String> {
         let reads = if self.is_simulated { READS.1 } else { READS.0 };
         let mut prepared =
-            conduct::prepare_for(scenario, Purpose::Reads(reads)).map_err(|why| why.to_string())?;
+            runner::prepare_for(scenario, Purpose::Reads(reads)).map_err(|why| why.to_string())?;
         prepared.advises = false;
         Ok(prepared)
     }

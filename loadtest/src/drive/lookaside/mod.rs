@@ -5,12 +5,12 @@
 //! of its key is resent after the fill. In an open loop, clients are independent, so concurrent misses each
 //! read the backing store.
 
+mod control;
 mod fate;
-mod hear;
 mod history;
-mod orders;
 mod presence;
 mod replay;
+mod replies;
 mod send;
 mod ttl;
 mod warm_start;
@@ -29,7 +29,7 @@ pub(crate) use self::replay::{Held, Script};
 use self::replay::{Preload, TraceTime};
 use self::warm_start::WarmStart;
 use super::backing_store::BackingStore;
-use super::shell::{At, Core, Failure, Lines};
+use super::io_driver::{At, Core, Failure, Lines};
 use super::source::{Request, Source};
 use crate::measure::miss_reason::{Home, Owner};
 use crate::measure::recorder::{GetEnd, Recorder};

@@ -13,7 +13,7 @@ use cache_node::embedded::Jitter;
 use super::send::Store;
 use super::ttl::jittered;
 use super::{Fate, Kind, Lookaside, Ticket};
-use crate::drive::shell::Lines;
+use crate::drive::io_driver::Lines;
 use crate::drive::source::Source;
 use crate::workload::arrival::Nanos;
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::ttl::draw;
 use super::{Fate, KeyState, Kind, Lookaside, NO_TTL, Sight, Ticket};
-use crate::drive::shell::{Item, Lines};
+use crate::drive::io_driver::{Item, Lines};
 use crate::drive::source::{Op, Request};
 use crate::measure::miss_reason::Home;
 use crate::scenario::Fill;

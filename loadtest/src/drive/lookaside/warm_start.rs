@@ -7,7 +7,7 @@ use cache_node::embedded::Jitter;
 use super::send::Store;
 use super::ttl::{earliest_expiry, jittered};
 use super::{Kind, Lookaside, Ticket};
-use crate::drive::shell::{Failure, Lines};
+use crate::drive::io_driver::{Failure, Lines};
 use crate::drive::warm_plan::{Plan, Requests, State};
 use crate::scenario::Fill;
 use crate::workload::arrival::Nanos;

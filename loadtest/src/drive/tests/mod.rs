@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use self::fake::Fake;
 use super::backing_store::BackingStore;
+use super::io_driver::testing::Bench;
 use super::lookaside::{Lookaside, Map, Pace, Setup};
-use super::shell::testing::Bench;
 use super::source::Source;
 use crate::measure::recorder::Recorder;
 use crate::scenario::{Backend, Fill, Latency, Mix};

@@ -1,8 +1,8 @@
 //! Tests of request pacing, with a stalled server and with arrivals beyond the in-flight limit.
 
 use super::{Fake, MS, a_thousand_a_second, begin, client, evenly, keys};
-use crate::drive::hammer::{Hammer, Plan, Task};
-use crate::drive::shell::testing::Bench;
+use crate::drive::io_driver::testing::Bench;
+use crate::drive::load_generator::{Hammer, Plan, Task};
 use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 

@@ -1,7 +1,7 @@
 //! Records a run's measurements: totals, phases, one row per second of each phase, and steps of 1,000 gets that
 //! restart at every event. The caller passes in the time.
 
-mod hindsight;
+mod amendments;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use client::ReplyKind;
 use rand::RngExt;
 
 pub use self::tally::Tally;
-use super::shell::{At, Core, Failure, Item, Lines};
+use super::io_driver::{At, Core, Failure, Item, Lines};
 use crate::workload::arrival::{Nanos, Schedule};
 use crate::workload::keyspace::write_key;
 use crate::workload::seed::{Random, mix};

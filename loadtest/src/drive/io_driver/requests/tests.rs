@@ -3,7 +3,7 @@
 use client::ReplyKind;
 
 use super::{Item, Requests};
-use crate::drive::shell::{At, Core, Failure, Lines};
+use crate::drive::io_driver::{At, Core, Failure, Lines};
 use crate::workload::arrival::Nanos;
 
 const AT: At = At { now: 0, line: 0 };

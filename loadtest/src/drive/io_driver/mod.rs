@@ -7,9 +7,9 @@
 //!          alarm task  -------------------------------------------^
 //! ```
 
+mod connections;
 mod line;
 mod requests;
-mod wires;
 
 use std::cell::{Ref, RefCell, RefMut};
 use std::io;
@@ -22,11 +22,11 @@ use client::ReplyKind;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use self::connections::{Line, Orders};
+pub use self::connections::{Lines, Wires};
 use self::line::keep_connected;
 pub use self::requests::Item;
 use self::requests::Requests;
-use self::wires::{Line, Orders};
-pub use self::wires::{Lines, Wires};
 use super::timer::Alarm;
 use crate::access::Endpoint;
 use crate::clock;

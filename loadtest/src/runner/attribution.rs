@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use super::lookout::CHANGE_SECONDS;
+use super::observer::CHANGE_SECONDS;
 use super::run::Run;
 use super::timeline::{Fired, Price};
 use super::world::World;
-use crate::drive::shell::nanos;
+use crate::drive::io_driver::nanos;
 use crate::measure::causes::{self, Findings, Kind, Loss, Notice};
 use crate::measure::miss_reason::Reason;
 use crate::measure::outcome::{EventSummary, Recovery};

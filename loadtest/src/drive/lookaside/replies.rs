@@ -5,7 +5,7 @@ use super::send::Store;
 use super::ttl::earliest_expiry;
 use super::{BACKOFF, BackendRead, EXAMPLES_MAX, Kind, Lookaside, Return, Sight, Ticket, Waiting, Why};
 use crate::drive::backing_store::Answer;
-use crate::drive::shell::{At, Core as _, Lines};
+use crate::drive::io_driver::{At, Core as _, Lines};
 use crate::measure::miss_reason::{LastStore, Reason, classify};
 use crate::measure::recorder::GetEnd;
 use crate::scenario::Fill;

@@ -285,9 +285,9 @@ impl Recording {
 
 #[cfg(test)]
 mod tests {
-    use crate::conduct::{prepare, simulated};
     use crate::forecast::{Cache, Capacity};
     use crate::record::HEADER;
+    use crate::runner::{prepare, simulated};
     use crate::scenario::{Overrides, from_text};
     use crate::workload::popularity::Popularity;
     use crate::workload::seed::stream;

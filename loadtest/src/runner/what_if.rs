@@ -416,11 +416,11 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
 
 #[cfg(test)]
 mod tests {
-    use crate::conduct::{prepare, simulate};
     use crate::measure::effect::Stretch;
     use crate::measure::metrics::{View, find};
     use crate::measure::outcome::Outcome;
     use crate::report::end_card;
+    use crate::runner::{prepare, simulate};
     use crate::scenario::{Overrides, from_text};
 
     /// Simulates `event` on a full cache: `nodes` servers of 1 MiB each, for 4 MB of items.
@@ -633,7 +633,7 @@ mod tests {
             ..Stretch::default()
         };
         let with: Vec<Stretch> = (0..).zip([0, 0, 0, 500, 1_000, 0, 0, 0]).map(stretch).collect();
-        let with = crate::conduct::Course {
+        let with = crate::runner::Course {
             stretches: with,
             pools: Vec::new(),
         };

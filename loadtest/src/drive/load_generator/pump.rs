@@ -2,7 +2,7 @@
 //! open-loop schedule.
 
 use super::{Hammer, Op, Task, Ticket};
-use crate::drive::shell::Lines;
+use crate::drive::io_driver::Lines;
 use crate::workload::arrival::Nanos;
 
 /// Maximum in-flight sets per connection during the initial fill.

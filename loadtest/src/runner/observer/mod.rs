@@ -6,7 +6,7 @@
 //! | the router's admin address | restarts, flushes and deletes by prefix anywhere, and the routers' reasons for misses |
 //! | the servers that a scenario names | their restarts, flushes and evictions |
 
-mod diary;
+mod event_log;
 mod reports;
 
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use service::admin::Token;
 use tokio::task::JoinSet;
 
-pub(super) use self::diary::{CHANGE_SECONDS, Diary};
+pub(super) use self::event_log::{CHANGE_SECONDS, Diary};
 use crate::access::{Connection, Endpoint};
 use crate::cluster::{Cluster, PATIENCE, http};
 

@@ -1,7 +1,7 @@
 //! A test harness that runs a core without sockets, in virtual time.
 
+use super::connections::{Line, Orders, Wires};
 use super::requests::Requests;
-use super::wires::{Line, Orders, Wires};
 use super::{At, Core, Failure};
 use crate::workload::arrival::Nanos;
 

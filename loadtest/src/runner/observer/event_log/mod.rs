@@ -16,7 +16,7 @@ const CLUES_MAX: usize = 500_000;
 /// timeout, and one that a router has found in the statistics of a server.
 const LEAD: [f64; 3] = [1.5, 5.0, 15.0];
 /// A change of servers may move keys for this many seconds after its notice.
-pub(in crate::conduct) const CHANGE_SECONDS: f64 = 5.0;
+pub(in crate::runner) const CHANGE_SECONDS: f64 = 5.0;
 /// An outage is over after this many seconds without an error.
 const CALM_SECONDS: f64 = 1.0;
 /// The routers' counts of reasons are up to this many seconds old.
@@ -50,8 +50,8 @@ struct Counters {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::conduct) struct Diary {
-    pub(in crate::conduct) sightings: Sightings,
+pub(in crate::runner) struct Diary {
+    pub(in crate::runner) sightings: Sightings,
     /// The addresses of the router's servers by name.
     members: Option<BTreeMap<String, String>>,
     errors: HashMap<String, u64>,

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::wires::Orders;
+use super::connections::Orders;
 use super::{At, Core, Failure, Inner, State};
 use crate::access::Endpoint;
 

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use super::lookout::{self, Diary};
+use super::observer::{self, Diary};
 use super::watch::{self, SharedWatch, Watch};
 use super::world::{TICK, World, lookaside};
 use super::{Prepared, Progress, RunError, Stage};
 use crate::clock;
 use crate::cluster::proxy::Passage;
 use crate::cluster::{Behaviour, Cluster, Memory, Needs, Pool, changes_pool, procfs};
+use crate::drive::io_driver::{Shell, nanos};
 use crate::drive::lookaside::Lookaside;
-use crate::drive::shell::{Shell, nanos};
 use crate::fleet::Fleet;
 use crate::measure::causes::Sightings;
 use crate::measure::outcome::Outcome;
@@ -100,7 +100,7 @@ impl<'a> Real<'a> {
             .tasks
             .spawn_local(watch::watch(Rc::clone(&world.watch), epoch));
         if scenario.cluster.mode == Mode::Attach {
-            world.diary = Some(lookout::start(&world.cluster, epoch, &mut world.tasks));
+            world.diary = Some(observer::start(&world.cluster, epoch, &mut world.tasks));
             world.watch.borrow_mut().count_from_now();
             if any(changes_pool) && world.cluster.is_routed() {
                 world.first_pool = Some(world.cluster.pool().await?);

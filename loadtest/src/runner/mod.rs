@@ -5,12 +5,12 @@
 //! Run (timeline, fleet, events) ─▶ World: Real (processes, sockets, the clock) or Simulated (in-memory stores, virtual time)
 //! ```
 
+mod attribution;
 mod build;
 mod events;
-mod hindsight;
 mod jitter;
-mod lookout;
 mod meter;
+mod observer;
 mod periods;
 mod real;
 mod recording;
@@ -47,7 +47,7 @@ use self::world::World;
 use crate::access::Access;
 use crate::clock;
 use crate::cluster::{Behaviour, Cluster, ClusterError};
-use crate::drive::shell::ConnectError;
+use crate::drive::io_driver::ConnectError;
 use crate::measure::caveat::Caveat;
 use crate::measure::effect::Stretch;
 use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
@@ -161,7 +161,7 @@ pub(crate) async fn run_prepared(
         Err(why) => Some(why),
     };
     run.drive().await;
-    let remarks = hindsight::explain(&mut run);
+    let remarks = attribution::explain(&mut run);
     // Node restart times depend on the machine and the routers. Simulate again with the measured times.
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()

@@ -13,7 +13,7 @@ use super::timeline::{Fired, Later, Step};
 use super::world::World;
 use crate::cluster::Memory;
 use crate::cluster::proxy::Passage;
-use crate::drive::shell::nanos;
+use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::event::{BACK_EMPTY, BACK_WITH_ITEMS};
 use crate::measure::outcome::EventSummary;

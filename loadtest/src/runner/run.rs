@@ -11,7 +11,7 @@ use super::timeline::{Fired, Later, Pool};
 use super::world::{TICK, World};
 use super::{Prepared, Progress, facts, left_out};
 use crate::cluster::Behaviour;
-use crate::drive::shell::nanos;
+use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::causes::Notice;
 use crate::measure::event::happened;

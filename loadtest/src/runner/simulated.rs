@@ -19,8 +19,8 @@ use super::world::{TICK, World, lookaside};
 use super::{Prepared, Progress, RunError};
 use crate::cluster::proxy::Passage;
 use crate::cluster::{Behaviour, GUTTER_EXPTIME, Memory};
+use crate::drive::io_driver::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::drive::lookaside::{Lookaside, Ticket};
-use crate::drive::shell::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::fleet::{Fleet, Holders};
 use crate::forecast::{Cache, Capacity};
 use crate::measure::causes::Sightings;
@@ -720,8 +720,8 @@ impl World for Simulated {
 
 #[cfg(test)]
 mod tests {
-    use crate::conduct::{prepare, simulated};
     use crate::measure::outcome::ThresholdEnd;
+    use crate::runner::{prepare, simulated};
     use crate::scenario::{Overrides, from_text, load, threshold};
 
     /// Simulates `builtin:metastable` with this database capacity. Returns the hit rates before the flush and
@@ -790,7 +790,7 @@ mod tests {
                 ..Overrides::default()
             };
             let scenario = load("builtin:metastable", &overrides).unwrap();
-            let outcome = crate::conduct::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
+            let outcome = crate::runner::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
             let protected = outcome
                 .protected
                 .as_ref()
@@ -912,7 +912,7 @@ mod tests {
                 threshold = [{{ expr = "hit_rate.min >= 0.5" }}]"#
             );
             let scenario = from_text("network.toml", &text, &Overrides::default()).unwrap();
-            let mut outcome = crate::conduct::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
+            let mut outcome = crate::runner::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
             outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
             let card = Vec::from_iter(crate::report::end_card(&outcome).split_whitespace()).join(" ");
             let (headline, answers) = card.split_once("What happened").unwrap();
