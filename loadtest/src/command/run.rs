@@ -181,9 +181,9 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
     for case in cases {
         let mut overrides = args.overrides.clone();
         overrides.set.extend(case.iter().cloned());
-        let scenarios = (0..args.repeat).map(|turn| {
+        let scenarios = (0..args.repeat).map(|repetition| {
             let mut scenario = load(&overrides)?;
-            scenario.seed += u64::from(turn);
+            scenario.seed += u64::from(repetition);
             Ok(scenario)
         });
         groups.push((

@@ -139,19 +139,19 @@ impl Plan {
     pub(crate) fn advance(&self, round: u32, key: u32, state: &mut State, random: &mut Random) -> Requests {
         let group = self.groups[key as usize] as usize;
         let (rates, chances) = (self.traffic.groups[group].rates, self.chances[group]);
-        let (end, luck) = (self.end_of(round), random.random::<f64>());
+        let (end, draw) = (self.end_of(round), random.random::<f64>());
         let start = end - self.round_seconds();
         let was_present = state.is_present(start);
         if round == 0 || chances.is_restless {
-            *state = match luck {
+            *state = match draw {
                 _ if self.traffic.refills(rates) == 0.0 => State::Unknown,
-                luck if luck < chances.present => {
+                draw if draw < chances.present => {
                     State::Until(end + self.traffic.draw_life_left(rates, random))
                 }
                 _ if random.random::<f64>() < chances.deleted => State::Deleted,
                 _ => State::Until(f64::NEG_INFINITY),
             };
-            let store = state.is_present(end) && luck >= chances.evicted;
+            let store = state.is_present(end) && draw >= chances.evicted;
             let is_read = store && random.random::<f64>() < -(-rates.reads * self.round_seconds()).exp_m1();
             return Requests {
                 delete: was_present && !store,
@@ -159,13 +159,13 @@ impl Plan {
                 reads: is_read.into(),
             };
         }
-        if luck <= chances.quiet {
+        if draw <= chances.quiet {
             return Requests {
                 delete: was_present && !state.is_present(end),
                 ..Requests::default()
             };
         }
-        let mut requests = self.follow(rates, start - luck.ln() / rates.all(), end, state, random);
+        let mut requests = self.follow(rates, start - draw.ln() / rates.all(), end, state, random);
         requests.delete = was_present && (requests.delete || !state.is_present(end));
         requests
     }

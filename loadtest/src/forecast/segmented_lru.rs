@@ -228,9 +228,9 @@ mod tests {
             assert!(lru.get(key, 0.0) && lru.get(key, 0.0));
         }
         // Each of the ten hot keys is read again after every 40 new items.
-        for (turn, now) in (0..4_000_u32).map(|turn| (u64::from(turn), f64::from(turn) / 100.0)) {
-            lru.set(1_000 + turn, 1, f64::INFINITY, now);
-            assert!(turn % 4 != 0 || lru.get(turn / 4 % 10, now), "{turn}");
+        for (step, now) in (0..4_000_u32).map(|step| (u64::from(step), f64::from(step) / 100.0)) {
+            lru.set(1_000 + step, 1, f64::INFINITY, now);
+            assert!(step % 4 != 0 || lru.get(step / 4 % 10, now), "{step}");
         }
         assert!(!lru.get(1_000, 60.0));
         assert_eq!(lru.weight(), 100);

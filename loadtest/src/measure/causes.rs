@@ -91,7 +91,7 @@ pub(crate) struct Clue {
 
 /// What a run has seen of its cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sightings {
+pub(crate) struct Observations {
     pub(crate) notices: Vec<Notice>,
     pub(crate) clues: Vec<Clue>,
     /// Whether the run gets the routers' events, or the statistics of every server.

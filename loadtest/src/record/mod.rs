@@ -608,10 +608,10 @@ mod tests {
     #[test]
     fn a_share_of_the_keys_is_kept_with_all_their_requests() {
         let mut recording = Recording::new(Names::keeping(0.25));
-        for turn in 0..3 {
+        for second in 0..3 {
             for key in 0..4_000 {
                 recording.hear(&format!(
-                    "ts={turn}.{key} type=item_get key=k{key} status=found size=5"
+                    "ts={second}.{key} type=item_get key=k{key} status=found size=5"
                 ));
             }
         }

@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_claims_no_capacity_that_it_did_not_find() {
+    fn a_search_reports_no_capacity_that_it_did_not_find() {
         let search = |simulated, rate| {
             headline(&Outcome {
                 simulated,

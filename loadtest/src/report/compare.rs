@@ -85,9 +85,9 @@ struct Figure {
     wave: f64,
     /// Whether the runs had the same requests. `within` then lacks the chance that lies in the keys.
     has_one_draw: bool,
-    /// Stands for the keys that each server has. `luck` is how much the figure can change with other keys.
+    /// Stands for the keys that each server has. `placement_noise` is how much the figure can change with other keys.
     placement: u64,
-    luck: f64,
+    placement_noise: f64,
     /// The lost hits that `passing_reads` leaves out as lasting. 0 for other metrics.
     lasting: f64,
     /// What one request of the run counts for, if it was a sample.
@@ -262,7 +262,7 @@ fn has_copies(run: &Outcome) -> bool {
 }
 
 /// Names the groups that have a run that did not pass or read outdated values, with a space after each sentence.
-fn doubts(groups: &[Group]) -> String {
+fn failure_notes(groups: &[Group]) -> String {
     let doubt = |group: &Group| {
         let mut verdicts = group.runs.iter().map(Verdict::of);
         let stale: u64 = group.runs.iter().map(costs::unexpected_stale_reads).sum();
@@ -335,7 +335,7 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
     Some(Figure {
         mean,
         placement: placement(first),
-        luck: luck(first, phase, metric, mean),
+        placement_noise: placement_noise(first, phase, metric, mean),
         lasting: lasting.sum(),
         one_in: first.one_in(),
         within: student.map(|student| student * (variance / n).sqrt()),
@@ -357,7 +357,7 @@ fn placement(run: &Outcome) -> u64 {
 }
 
 /// The part of a figure that depends on which keys a stopped server had. 0 if no server was away.
-fn luck(run: &Outcome, phase: &str, metric: &Metric, figure: f64) -> f64 {
+fn placement_noise(run: &Outcome, phase: &str, metric: &Metric, figure: f64) -> f64 {
     let is_meant = |name: &str| phase.is_empty() || name == phase;
     let mut outages = changes(run);
     outages.retain(|event| matches!(event.action.as_str(), "stop_node" | "network" | "outage"));
@@ -452,7 +452,7 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
     };
     let assumed = match before.placement == now.placement {
         true => assumed,
-        false => assumed.max(before.luck + now.luck),
+        false => assumed.max(before.placement_noise + now.placement_noise),
     };
     let noise = match before.within.zip(now.within) {
         Some((one, other)) if before.has_one_draw || now.has_one_draw => assumed.max(one + other),
@@ -621,7 +621,7 @@ impl Comparison {
             [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
-        let first_words = doubts(groups) + &warnings(groups);
+        let first_words = failure_notes(groups) + &warnings(groups);
         comparison.sentence = format!("{first_words}{sentence}");
         let mut runs = groups.iter().flat_map(|group| &group.runs);
         if groups.len() > 1
@@ -646,7 +646,11 @@ impl Comparison {
         let differs = best(&other).is_some() && best(self) != best(&other);
         if self.is_about_hits() && (self.advice.is_some() || differs) {
             let why = "The items expire in waves, so these figures depend on where the runs end.";
-            self.sentence = format!("{}In a longer simulation, {}", doubts(groups), other.sentence);
+            self.sentence = format!(
+                "{}In a longer simulation, {}",
+                failure_notes(groups),
+                other.sentence
+            );
             self.advice = Some(format!(
                 "{} That is the result of a longer simulation. {why}",
                 other.better_one(longer)
@@ -814,7 +818,7 @@ impl Comparison {
             }
         }
         if groups.len() > 1 {
-            let problems = doubts(groups) + &warnings(groups);
+            let problems = failure_notes(groups) + &warnings(groups);
             let advice = match &self.advice {
                 Some(advice) => problems + advice,
                 None if problems.is_empty() => self.better_one(groups),

@@ -48,7 +48,7 @@ impl<'a> Expectations<'a> {
 }
 
 /// Rewrites `81.8 % > 90.0 %` as measured and expected values, so that a failed threshold does not read as a
-/// false claim.
+/// false statement.
 fn measured(detail: &str) -> String {
     if let Some((why, comparison)) = detail.split_once(": ") {
         return format!("{why}: {}", measured(comparison));
@@ -77,7 +77,7 @@ mod tests {
     use super::measured;
 
     #[test]
-    fn a_failed_comparison_is_not_shown_as_a_claim() {
+    fn a_failed_comparison_is_not_shown_as_a_fact() {
         assert_eq!(
             measured("81.8 % > 90.0 %"),
             "measured 81.8 %, expected above 90.0 %"

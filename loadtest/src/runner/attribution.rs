@@ -23,19 +23,19 @@ const MOST_PERCENT: usize = 90;
 
 /// Completes the events and the reasons of a finished run. Returns what the reader must know about them.
 pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
-    let Some(mut sightings) = run.world.sightings().map(|sightings| sightings.clone()) else {
+    let Some(mut observations) = run.world.observations().map(|observations| observations.clone()) else {
         return Vec::new();
     };
     // A router that has answered every request was only slow, or this machine was.
     if run.world.core().recorder.totals().failed() == 0 {
         let is_of_router =
             |notice: &Notice| notice.summary().is_outage_of_router() || notice.label == "the router is back";
-        sightings.notices.retain(|notice| !is_of_router(notice));
+        observations.notices.retain(|notice| !is_of_router(notice));
     }
-    let events = merged(std::mem::take(&mut run.fired), &sightings.notices);
+    let events = merged(std::mem::take(&mut run.fired), &observations.notices);
     let notices: Vec<Notice> = events.iter().filter_map(|(notice, _)| notice.clone()).collect();
     let (losses, are_all) = run.world.with(|core, _| core.take_losses());
-    let findings = causes::explain(&losses, &notices, &sightings.clues);
+    let findings = causes::explain(&losses, &notices, &observations.clues);
     let evicted = findings
         .causes
         .iter()
@@ -92,7 +92,7 @@ pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
             "So many reads missed that the run has examined only the first ones. More hits were lost than the report says.",
         ),
         (
-            is_unknown && !sightings.is_complete,
+            is_unknown && !observations.is_complete,
             "The run could not read the routers' events, so it sees no restart or flush of a single server. For these events, the router needs --admin and this release of Hearth. If the router is on another machine, give its admin address to --router.",
         ),
     ];

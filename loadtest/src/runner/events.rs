@@ -295,7 +295,7 @@ impl<W: World> Run<'_, W> {
         gap: Time,
     ) -> Result<(), RunError> {
         let open = self.world.core().is_open_loop();
-        for (turn, number) in (0_u32..).zip(next.members()) {
+        for (position, number) in (0_u32..).zip(next.members()) {
             let stop = Action::StopNode {
                 node: NodeRef::Name(next.nodes[number].name.clone()),
                 zone: None,
@@ -304,9 +304,12 @@ impl<W: World> Run<'_, W> {
                 each: false,
                 gap: Time::default(),
             };
-            let pause = if open { (down.0 + gap.0) * turn } else { gap.0 };
-            self.schedule_step(if turn == 0 { Duration::ZERO } else { pause }, Step::Event(stop))
-                .await?;
+            let pause = if open { (down.0 + gap.0) * position } else { gap.0 };
+            self.schedule_step(
+                if position == 0 { Duration::ZERO } else { pause },
+                Step::Event(stop),
+            )
+            .await?;
         }
         Ok(())
     }

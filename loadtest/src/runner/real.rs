@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use super::observer::{self, Diary};
+use super::observer::{self, EventLog};
 use super::watch::{self, SharedWatch, Watch};
 use super::world::{TICK, World, lookaside};
 use super::{Prepared, Progress, RunError, Stage};
 use crate::clock;
 use crate::cluster::proxy::Passage;
 use crate::cluster::{Behaviour, Cluster, Memory, Needs, Pool, changes_pool, procfs};
-use crate::drive::io_driver::{Shell, nanos};
+use crate::drive::io_driver::{IoDriver, nanos};
 use crate::drive::lookaside::Lookaside;
 use crate::fleet::Fleet;
-use crate::measure::causes::Sightings;
+use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::scenario::{Action, Mode, Scenario};
 use crate::workload::arrival::Nanos;
@@ -40,7 +40,7 @@ const REPORT_SECONDS: f64 = 3.0;
 
 pub(super) struct Real<'a> {
     stage: &'a Stage,
-    shell: Shell<Lookaside>,
+    driver: IoDriver<Lookaside>,
     cluster: Cluster,
     connections: usize,
     /// The direct connections to nodes that were replaced. They stay open for the replies on their way.
@@ -48,7 +48,7 @@ pub(super) struct Real<'a> {
     keys: Arc<KeySpace>,
     watch: SharedWatch,
     /// What happens on a cluster that the run did not start, and the servers that it had at first.
-    diary: Option<Rc<RefCell<Diary>>>,
+    event_log: Option<Rc<RefCell<EventLog>>>,
     first_pool: Option<Pool>,
     /// The servers as the routers last got them.
     fleet: Fleet,
@@ -80,13 +80,13 @@ impl<'a> Real<'a> {
         let core = lookaside(scenario, prepared, behaviour, &fleet, cluster.is_routed())?;
         let mut world = Self {
             stage,
-            shell: Shell::new(core, epoch, scenario.load.timeout.0)?,
+            driver: IoDriver::new(core, epoch, scenario.load.timeout.0)?,
             cluster,
             connections: usize::try_from(scenario.load.connections).unwrap_or(1),
             replaced_lines: Vec::new(),
             keys: Arc::clone(&prepared.keys),
             watch: Rc::new(RefCell::new(Watch::default())),
-            diary: None,
+            event_log: None,
             first_pool: None,
             fleet: fleet.clone(),
             tasks: JoinSet::new(),
@@ -100,7 +100,7 @@ impl<'a> Real<'a> {
             .tasks
             .spawn_local(watch::watch(Rc::clone(&world.watch), epoch));
         if scenario.cluster.mode == Mode::Attach {
-            world.diary = Some(observer::start(&world.cluster, epoch, &mut world.tasks));
+            world.event_log = Some(observer::start(&world.cluster, epoch, &mut world.tasks));
             world.watch.borrow_mut().count_from_now();
             if any(changes_pool) && world.cluster.is_routed() {
                 world.first_pool = Some(world.cluster.pool().await?);
@@ -114,9 +114,11 @@ impl<'a> Real<'a> {
         } else {
             // Split the connections evenly between the routers. Their indices form one contiguous range.
             let share = world.connections.div_ceil(routers.len());
-            let targets = routers
-                .iter()
-                .map(|address| world.shell.add_endpoint(&world.cluster.endpoint(*address), share));
+            let targets = routers.iter().map(|address| {
+                world
+                    .driver
+                    .add_endpoint(&world.cluster.endpoint(*address), share)
+            });
             let lines = targets
                 .reduce(|all, next| all.start..next.end)
                 .expect("there are routers");
@@ -126,8 +128,8 @@ impl<'a> Real<'a> {
     }
 
     async fn open(&self, lines: Range<usize>) -> Result<(), RunError> {
-        self.shell.connected(lines.clone(), CONNECT_PATIENCE).await?;
-        self.shell.with(|core, _| core.map_mut().lines.push(lines));
+        self.driver.connected(lines.clone(), CONNECT_PATIENCE).await?;
+        self.driver.with(|core, _| core.map_mut().lines.push(lines));
         Ok(())
     }
 
@@ -135,7 +137,7 @@ impl<'a> Real<'a> {
     async fn connect(&self, number: usize) -> Result<(), RunError> {
         let share = self.connections.div_ceil(self.cluster.nodes().len()).max(1);
         let endpoint = self.cluster.endpoint(self.cluster.nodes()[number].front());
-        self.open(self.shell.add_endpoint(&endpoint, share)).await
+        self.open(self.driver.add_endpoint(&endpoint, share)).await
     }
 
     /// Says what the run's own events leave changed on a cluster that it did not start.
@@ -164,22 +166,22 @@ impl World for Real<'_> {
     const IS_REAL: bool = true;
 
     fn now(&self) -> Nanos {
-        self.shell.now()
+        self.driver.now()
     }
 
     fn core(&self) -> Ref<'_, Lookaside> {
-        self.shell.core()
+        self.driver.core()
     }
 
     fn with<R>(&self, change: impl FnOnce(&mut Lookaside, Nanos) -> R) -> R {
-        self.shell.with(change)
+        self.driver.with(change)
     }
 
     async fn wait(&mut self, until: Nanos) {
         let patience = Duration::from_nanos(until.saturating_sub(self.now())).min(TICK);
         let (mut interrupt, began) = (self.stage.interrupt.clone(), clock::now());
         tokio::select! {
-            () = self.shell.attention() => {}
+            () = self.driver.attention() => {}
             () = tokio::time::sleep(patience) => {}
             _ = interrupt.wait_for(|interrupted| *interrupted) => {}
         }
@@ -231,9 +233,9 @@ impl World for Real<'_> {
         self.watch.borrow_mut().follow(&self.cluster);
         if !self.cluster.is_routed() {
             self.replaced_lines
-                .push(self.shell.core().map().lines[number].clone());
+                .push(self.driver.core().map().lines[number].clone());
             self.connect(number).await?;
-            self.shell.with(|core, _| {
+            self.driver.with(|core, _| {
                 let lines = &mut core.map_mut().lines;
                 let new = lines.pop().expect("just opened");
                 lines[number] = new;
@@ -252,7 +254,7 @@ impl World for Real<'_> {
 
     async fn stop_replaced(&mut self) {
         for lines in self.replaced_lines.drain(..) {
-            self.shell.remove_target(lines);
+            self.driver.remove_target(lines);
         }
         self.cluster.stop_replaced().await;
     }
@@ -262,7 +264,7 @@ impl World for Real<'_> {
     }
 
     async fn touch(&mut self, fleet: &Fleet, keys: &[u32], ttl: Option<u32>) -> Result<(), RunError> {
-        let owners = Arc::clone(&self.shell.core().map().owners);
+        let owners = Arc::clone(&self.driver.core().map().owners);
         let (has_copies, mut scratch) = (fleet.replicas().is_some(), Vec::new());
         let nodes = fleet.members().into_iter().map(|number| {
             let theirs = keys
@@ -345,13 +347,15 @@ impl World for Real<'_> {
         }
     }
 
-    fn sightings(&self) -> Option<Ref<'_, Sightings>> {
-        Some(Ref::map(self.diary.as_ref()?.borrow(), |diary| &diary.sightings))
+    fn observations(&self) -> Option<Ref<'_, Observations>> {
+        Some(Ref::map(self.event_log.as_ref()?.borrow(), |event_log| {
+            &event_log.observations
+        }))
     }
 
     async fn final_sample(&mut self) {
         // The cluster may not have reported the cause of the last misses yet.
-        let last_loss = self.shell.core().last_loss().unwrap_or(f64::NEG_INFINITY);
+        let last_loss = self.driver.core().last_loss().unwrap_or(f64::NEG_INFINITY);
         if let Ok(until) = Duration::try_from_secs_f64(last_loss + REPORT_SECONDS) {
             self.pause(nanos(until)).await;
         }

@@ -307,7 +307,7 @@ impl<'a, W: World> Run<'a, W> {
 
     /// A mark for each event that the run has seen on a cluster of others, until the run has explained them.
     fn seen(&self) -> Vec<EventSummary> {
-        let Some(sightings) = self.world.sightings().filter(|_| !self.is_explained) else {
+        let Some(observations) = self.world.observations().filter(|_| !self.is_explained) else {
             return Vec::new();
         };
         let mark = |notice: &Notice| EventSummary {
@@ -316,7 +316,7 @@ impl<'a, W: World> Run<'a, W> {
             at_get: self.world.core().recorder.get_at(notice.at),
             ..notice.summary()
         };
-        sightings.notices.iter().map(mark).collect()
+        observations.notices.iter().map(mark).collect()
     }
 
     /// The completed fraction of the run: by requests or by time if all phases allow it, and otherwise by phases.

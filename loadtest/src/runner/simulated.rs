@@ -23,7 +23,7 @@ use crate::drive::io_driver::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::fleet::{Fleet, Holders};
 use crate::forecast::{Cache, Capacity};
-use crate::measure::causes::Sightings;
+use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Curves;
 use crate::scenario::{RouterSpec, Scenario};
@@ -707,7 +707,7 @@ impl World for Simulated {
 
     async fn final_sample(&mut self) {}
 
-    fn sightings(&self) -> Option<Ref<'_, Sightings>> {
+    fn observations(&self) -> Option<Ref<'_, Observations>> {
         None
     }
 

@@ -15,7 +15,7 @@ use crate::drive::backing_store::BackingStore;
 use crate::drive::io_driver::nanos;
 use crate::drive::lookaside::{Lookaside, Map, Setup};
 use crate::fleet::Fleet;
-use crate::measure::causes::Sightings;
+use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Recorder;
 use crate::scenario::{Mode, Scenario};
@@ -66,7 +66,7 @@ pub(super) trait World {
     fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
     async fn final_sample(&mut self);
     /// What has happened so far on a cluster that the run did not start. `None` for other clusters.
-    fn sightings(&self) -> Option<Ref<'_, Sightings>>;
+    fn observations(&self) -> Option<Ref<'_, Observations>>;
     /// Adds results specific to the real or simulated cluster.
     fn complete(&self, outcome: &mut Outcome);
 }

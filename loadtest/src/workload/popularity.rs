@@ -29,7 +29,7 @@ pub struct Popularity {
     /// Without it, keys are numbered by their rank.
     shuffle: Option<Permutation>,
     /// The offset added to a rank before it is mapped to a key.
-    turn: u64,
+    rotation: u64,
     /// Whether keys are ranked by how recently they were written.
     recent: bool,
 }
@@ -75,7 +75,7 @@ impl Popularity {
             keys: keys.max(1),
             ranks: Ranks::Uniform,
             shuffle: Some(Permutation::new(keys, seed)),
-            turn: 0,
+            rotation: 0,
             recent: false,
         }
     }
@@ -89,7 +89,7 @@ impl Popularity {
             keys: keys.max(1),
             ranks: Ranks::Zipf { zipf, alpha },
             shuffle: Some(Permutation::new(keys, seed)),
-            turn: 0,
+            rotation: 0,
             recent: false,
         })
     }
@@ -121,7 +121,7 @@ impl Popularity {
             keys,
             ranks: Ranks::Histogram(buckets.into_iter().map(slice).collect()),
             shuffle: Some(Permutation::new(keys, seed)),
-            turn: 0,
+            rotation: 0,
             recent: false,
         })
     }
@@ -249,7 +249,7 @@ impl Popularity {
     /// Returns the number of the key that has this popularity rank.
     #[must_use]
     pub fn key_of_rank(&self, rank: u64) -> u64 {
-        let place = (rank + self.turn) % self.keys;
+        let place = (rank + self.rotation) % self.keys;
         self.shuffle
             .as_ref()
             .map_or(place, |shuffle| shuffle.apply(place))
@@ -259,7 +259,7 @@ impl Popularity {
     pub fn shift(&mut self, shift: Shift) {
         match shift {
             // The key that had rank `r` moves to rank `r + by`.
-            Shift::Rotate(by) => self.turn = (self.turn + self.keys - by % self.keys) % self.keys,
+            Shift::Rotate(by) => self.rotation = (self.rotation + self.keys - by % self.keys) % self.keys,
             Shift::Reshuffle => {
                 let shuffle = self
                     .shuffle

@@ -1,4 +1,4 @@
-//! The benchmark's load threads. Each has its own runtime, `Shell` and `Hammer`, and runs one job at a time.
+//! The benchmark's load threads. Each has its own runtime, `IoDriver` and `LoadGenerator`, and runs one job at a time.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -13,8 +13,8 @@ use tokio::task::LocalSet;
 
 use super::{Bench, BenchError};
 use crate::clock;
-use crate::drive::io_driver::{Shell, nanos};
-use crate::drive::load_generator::{Hammer, Plan, Tally, Task, thread_seed};
+use crate::drive::io_driver::{IoDriver, nanos};
+use crate::drive::load_generator::{LoadGenerator, Plan, Tally, Task, thread_seed};
 use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 
@@ -44,7 +44,7 @@ pub(super) enum Work {
     },
 }
 
-struct Order {
+struct Job {
     target: usize,
     work: Work,
 }
@@ -52,8 +52,8 @@ struct Order {
 type Answer = Result<Tally, BenchError>;
 
 /// The pool of load threads. Dropping it stops them.
-pub(super) struct Crew {
-    orders: Vec<tokio_mpsc::UnboundedSender<Order>>,
+pub(super) struct LoadThreads {
+    jobs: Vec<tokio_mpsc::UnboundedSender<Job>>,
     answers: mpsc::Receiver<Answer>,
     threads: Vec<JoinHandle<()>>,
     /// How long to wait for a thread's result beyond the job's planned duration.
@@ -73,19 +73,19 @@ struct ThreadConfig {
     epoch: Instant,
 }
 
-impl Crew {
+impl LoadThreads {
     pub(super) fn start(bench: &Bench, versions: Vec<Arc<[AtomicU32]>>) -> Result<Self, BenchError> {
         let epoch = clock::now();
         let (answer, answers) = mpsc::channel();
-        let mut crew = Self {
-            orders: Vec::new(),
+        let mut load_threads = Self {
+            jobs: Vec::new(),
             answers,
             threads: Vec::new(),
             patience: GRACE + bench.timeout * 16,
         };
         for number in 0..bench.threads as u64 {
-            let (order, mut orders) = tokio_mpsc::unbounded_channel();
-            let seat = ThreadConfig {
+            let (sender, mut jobs) = tokio_mpsc::unbounded_channel();
+            let config = ThreadConfig {
                 number,
                 threads: bench.threads as u64,
                 connections: bench.connections,
@@ -104,24 +104,24 @@ impl Crew {
                         .enable_all()
                         .build()
                         .and_then(|runtime| {
-                            LocalSet::new().block_on(&runtime, run_thread(seat, &mut orders, &answer))
+                            LocalSet::new().block_on(&runtime, run_thread(config, &mut jobs, &answer))
                         });
                     if let Err(error) = ended {
-                        // The send fails only if the `Crew` was already dropped.
+                        // The send fails only if the `LoadThreads` was already dropped.
                         let _ = answer.send(Err(error.into()));
                     }
                 })?;
-            crew.orders.push(order);
-            crew.threads.push(thread);
+            load_threads.jobs.push(sender);
+            load_threads.threads.push(thread);
         }
-        Ok(crew)
+        Ok(load_threads)
     }
 
     /// Runs `work` against `target` on all load threads and returns the sum of their counters.
     pub(super) fn work(&self, target: usize, work: Work) -> Result<Tally, BenchError> {
-        for order in &self.orders {
-            order
-                .send(Order { target, work })
+        for sender in &self.jobs {
+            sender
+                .send(Job { target, work })
                 .map_err(|_closed| BenchError::Gone)?;
         }
         let lasting = match work {
@@ -130,7 +130,7 @@ impl Crew {
             Work::Connect | Work::Fill | Work::Requests { .. } => Duration::from_secs(86_400),
         };
         let mut total = Tally::default();
-        for _ in &self.orders {
+        for _ in &self.jobs {
             let tally = self
                 .answers
                 .recv_timeout(lasting + self.patience)
@@ -141,9 +141,9 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
+impl Drop for LoadThreads {
     fn drop(&mut self) {
-        self.orders.clear();
+        self.jobs.clear();
         for thread in self.threads.drain(..) {
             // Ignore the join error, because a panicking thread has already printed its message to stderr.
             let _ = thread.join();
@@ -153,28 +153,28 @@ impl Drop for Crew {
 
 /// The main loop of a load thread.
 async fn run_thread(
-    seat: ThreadConfig,
-    orders: &mut tokio_mpsc::UnboundedReceiver<Order>,
+    config: ThreadConfig,
+    jobs: &mut tokio_mpsc::UnboundedReceiver<Job>,
     answer: &mpsc::Sender<Answer>,
 ) -> std::io::Result<()> {
-    let random = stream(thread_seed(seat.seed, seat.number), "bench keys", 0);
-    let hammer = Hammer::new(seat.plan.clone(), random, seat.versions.clone());
-    let shell = Shell::new(hammer, seat.epoch, seat.timeout)?;
-    let mut lines: Vec<Option<Range<usize>>> = vec![None; seat.addresses.len()];
+    let random = stream(thread_seed(config.seed, config.number), "bench keys", 0);
+    let generator = LoadGenerator::new(config.plan.clone(), random, config.versions.clone());
+    let driver = IoDriver::new(generator, config.epoch, config.timeout)?;
+    let mut lines: Vec<Option<Range<usize>>> = vec![None; config.addresses.len()];
     let mut slices = 0;
-    while let Some(order) = orders.recv().await {
+    while let Some(job) = jobs.recv().await {
         slices += 1;
-        let target_lines = lines[order.target]
-            .get_or_insert_with(|| shell.add_target(seat.addresses[order.target], seat.connections))
+        let target_lines = lines[job.target]
+            .get_or_insert_with(|| driver.add_target(config.addresses[job.target], config.connections))
             .clone();
-        let result = if matches!(order.work, Work::Connect) {
-            let connected = shell.connected(target_lines, CONNECT_PATIENCE).await;
+        let result = if matches!(job.work, Work::Connect) {
+            let connected = driver.connected(target_lines, CONNECT_PATIENCE).await;
             connected.map(|()| Tally::default()).map_err(BenchError::from)
         } else {
-            let task = task(&seat, order.work, shell.now(), slices);
-            shell.with(|hammer, _| hammer.start(order.target, target_lines, task));
-            shell.attention().await;
-            Ok(shell.with(|hammer, _| std::mem::take(&mut hammer.tally)))
+            let task = task(&config, job.work, driver.now(), slices);
+            driver.with(|generator, _| generator.start(job.target, target_lines, task));
+            driver.attention().await;
+            Ok(driver.with(|generator, _| std::mem::take(&mut generator.tally)))
         };
         if answer.send(result).is_err() {
             break;
@@ -184,12 +184,12 @@ async fn run_thread(
 }
 
 /// Returns one load thread's share of the benchmark job.
-fn task(seat: &ThreadConfig, work: Work, now: u64, slice: u64) -> Task {
+fn task(config: &ThreadConfig, work: Work, now: u64, slice: u64) -> Task {
     match work {
         Work::Connect => Task::Idle,
         Work::Fill => Task::Fill {
-            next: seat.number,
-            step: seat.threads,
+            next: config.number,
+            step: config.threads,
         },
         Work::Closed { lasting } => Task::Closed {
             until: now + nanos(lasting),
@@ -197,13 +197,13 @@ fn task(seat: &ThreadConfig, work: Work, now: u64, slice: u64) -> Task {
         },
         Work::Requests { per_connection } => Task::Closed {
             until: u64::MAX,
-            left: per_connection.saturating_mul(seat.connections as u64),
+            left: per_connection.saturating_mul(config.connections as u64),
         },
         Work::Open { lasting, rate } => {
             // Each thread runs a Poisson process at its share of the rate. Together they form one Poisson
             // process at the full rate.
-            let random = stream(thread_seed(seat.seed, seat.number), "bench arrivals", slice);
-            let schedule = Schedule::new(Arrival::Poisson, rate / seat.threads as f64, now, random);
+            let random = stream(thread_seed(config.seed, config.number), "bench arrivals", slice);
+            let schedule = Schedule::new(Arrival::Poisson, rate / config.threads as f64, now, random);
             Task::Open {
                 until: now + nanos(lasting),
                 schedule: Box::new(schedule),

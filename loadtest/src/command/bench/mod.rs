@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-use self::drive::{Crew, Work};
+use self::drive::{LoadThreads, Work};
 use self::result::{BenchResult, Slice};
 use crate::cluster::procfs;
 use crate::drive::load_generator::Plan;
@@ -322,11 +322,11 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
     // The benchmarked servers may share their items, as a server and its proxy do. So they all use the same
     // table of key versions.
     let versions: Arc<[AtomicU32]> = (0..keys).map(|_| AtomicU32::new(0)).collect();
-    let crew = Crew::start(bench, vec![versions; bench.targets.len()])?;
+    let load_threads = LoadThreads::start(bench, vec![versions; bench.targets.len()])?;
     for (number, target) in bench.targets.iter().enumerate() {
-        crew.work(number, Work::Connect)?;
+        load_threads.work(number, Work::Connect)?;
         let errors = if bench.fills {
-            crew.work(number, Work::Fill)?.errors
+            load_threads.work(number, Work::Fill)?.errors
         } else {
             0
         };
@@ -336,7 +336,7 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
         }
     }
     if let Some(sweep) = bench.sweep.filter(|_| bench.drives) {
-        return sweep::drive(bench, &crew, sweep);
+        return sweep::drive(bench, &load_threads, sweep);
     }
     let mut result = BenchResult::new(bench);
     if !bench.drives {
@@ -345,21 +345,21 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
     if bench.rounds > 1 {
         // Run one unmeasured round to warm up connections, caches and branch predictors.
         for number in 0..bench.targets.len() {
-            crew.work(number, bench.work)?;
+            load_threads.work(number, bench.work)?;
         }
     }
     for round in 0..bench.rounds {
-        for turn in 0..bench.targets.len() {
+        for position in 0..bench.targets.len() {
             // Rotate the order of the servers in each round.
-            let number = (turn + round) % bench.targets.len();
-            result.add(number, slice(bench, &crew, number, bench.work)?);
+            let number = (position + round) % bench.targets.len();
+            result.add(number, slice(bench, &load_threads, number, bench.work)?);
         }
     }
     Ok(result)
 }
 
 /// Runs the load against one server for one timed measurement, and records server and client CPU time.
-fn slice(bench: &Bench, crew: &Crew, number: usize, work: Work) -> Result<Slice, BenchError> {
+fn slice(bench: &Bench, load_threads: &LoadThreads, number: usize, work: Work) -> Result<Slice, BenchError> {
     let pids = &bench.targets[number].pids;
     let of_all = |of: fn(u32) -> Option<u64>| {
         let sum = pids.iter().map(|pid| of(*pid)).sum::<Option<u64>>();
@@ -367,7 +367,7 @@ fn slice(bench: &Bench, crew: &Crew, number: usize, work: Work) -> Result<Slice,
     };
     let own = || procfs::cpu_nanos(std::process::id());
     let (server_before, own_before, start) = (of_all(procfs::cpu_nanos), own(), crate::clock::now());
-    let tally = crew.work(number, work)?;
+    let tally = load_threads.work(number, work)?;
     let elapsed = start.elapsed();
     let spent = |after: Option<u64>, before: Option<u64>| Some(after?.saturating_sub(before?));
     Ok(Slice {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::drive::{Crew, Work};
+use super::drive::{LoadThreads, Work};
 use super::result::{BenchResult, Slice};
 use super::{Bench, BenchError, slice};
 use crate::former::bench::Sweep;
@@ -15,12 +15,16 @@ const PRECISION: f64 = 0.02;
 const TRIES_MAX: usize = 7;
 
 /// Benchmarks the first server at a series of request rates.
-pub(super) fn drive(bench: &Bench, crew: &Crew, sweep: Sweep) -> Result<BenchResult, BenchError> {
+pub(super) fn drive(
+    bench: &Bench,
+    load_threads: &LoadThreads,
+    sweep: Sweep,
+) -> Result<BenchResult, BenchError> {
     let lasting = match bench.work {
         Work::Closed { lasting } | Work::Open { lasting, .. } => lasting,
         Work::Connect | Work::Fill | Work::Requests { .. } => Duration::from_secs(10),
     };
-    let at = |rate: f64| slice(bench, crew, 0, Work::Open { lasting, rate });
+    let at = |rate: f64| slice(bench, load_threads, 0, Work::Open { lasting, rate });
     let mut result = BenchResult::of_rates(bench);
     match sweep {
         Sweep::Scan { from, to, step } => {
@@ -33,7 +37,7 @@ pub(super) fn drive(bench: &Bench, crew: &Crew, sweep: Sweep) -> Result<BenchRes
         Sweep::Search { quantile, below_us } => {
             let found = search(below_us, |rate| {
                 let slice = match rate {
-                    None => slice(bench, crew, 0, Work::Closed { lasting })?,
+                    None => slice(bench, load_threads, 0, Work::Closed { lasting })?,
                     Some(rate) => at(rate)?,
                 };
                 let reached = slice.tally.requests as f64 / slice.elapsed.as_secs_f64();

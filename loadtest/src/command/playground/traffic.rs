@@ -19,8 +19,8 @@ struct Kind {
     value_len: usize,
     /// 0 for items that stay.
     ttl_seconds: u32,
-    gets_per_turn: usize,
-    /// The chance in each turn that an item changes, so that its key is deleted.
+    gets_per_tick: usize,
+    /// The chance in each tick that an item changes, so that its key is deleted.
     changes: f64,
 }
 
@@ -31,7 +31,7 @@ const KINDS: [Kind; 3] = [
         keys: 1500,
         value_len: 200,
         ttl_seconds: 0,
-        gets_per_turn: 9,
+        gets_per_tick: 9,
         changes: 0.3,
     },
     Kind {
@@ -39,7 +39,7 @@ const KINDS: [Kind; 3] = [
         keys: 1500,
         value_len: 1500,
         ttl_seconds: 0,
-        gets_per_turn: 11,
+        gets_per_tick: 11,
         changes: 0.0,
     },
     Kind {
@@ -47,15 +47,15 @@ const KINDS: [Kind; 3] = [
         keys: 200,
         value_len: 12_000,
         ttl_seconds: 30,
-        gets_per_turn: 4,
+        gets_per_tick: 4,
         changes: 0.0,
     },
 ];
-/// The chance in each turn that somebody searches for something new, and how long the result is kept.
+/// The chance in each tick that somebody searches for something new, and how long the result is kept.
 const SEARCHES: f64 = 0.2;
 const SEARCH_TTL_SECONDS: u32 = 60;
 /// With this, the client reads almost 500 keys a second.
-const TURN: Duration = Duration::from_millis(50);
+const TICK: Duration = Duration::from_millis(50);
 const SKEW: f64 = 0.7;
 
 /// Sends requests until the future is dropped. After an error, it connects again.
@@ -64,7 +64,7 @@ pub(super) async fn send(router: SocketAddr) {
     loop {
         // Users may stop servers to see what happens, so errors are expected.
         let _error = browse(router, &mut random, &mut is_filled).await;
-        tokio::time::sleep(TURN).await;
+        tokio::time::sleep(TICK).await;
     }
 }
 
@@ -84,13 +84,13 @@ async fn browse(router: SocketAddr, random: &mut Random, is_filled: &mut bool) -
         }
     }
     *is_filled = true;
-    let mut turns = tokio::time::interval(TURN);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        turns.tick().await;
+        ticks.tick().await;
         for kind in &KINDS {
             let ranks = Zipf::new(kind.keys.into(), SKEW).expect("a positive number of keys");
-            for _ in 0..kind.gets_per_turn {
+            for _ in 0..kind.gets_per_tick {
                 let key = format!("{}:{}", kind.prefix, random.sample::<f64, _>(ranks));
                 read(&mut connection, &key, kind.ttl_seconds, kind.value_len).await?;
             }

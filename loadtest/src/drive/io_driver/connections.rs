@@ -1,4 +1,4 @@
-//! The shell's connections. Each is called a line, has an index, and is flushed once per turn.
+//! The I/O driver's connections. Each is flushed once per iteration. A connection's index is called `line`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use crate::workload::arrival::Nanos;
 
 /// All connections of a load generator, by index.
 #[derive(Debug)]
-pub struct Wires<T> {
+pub struct Connections<T> {
     pub(super) lines: Vec<Line<T>>,
     pub(super) dirty: Vec<usize>,
     pub(super) rejected: Vec<(usize, T)>,
@@ -29,13 +29,13 @@ pub(super) struct Line<T> {
     pub(super) dirty: bool,
     /// Tells the connection's task to keep serving, to reconnect (the connection is stuck) or to exit (its
     /// target was removed).
-    pub(super) orders: Orders,
+    pub(super) command: Command,
     pub(super) waker: Option<Waker>,
     pub(super) last_error: Option<io::Error>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Orders {
+pub(super) enum Command {
     Serve,
     Break,
     End,
@@ -54,7 +54,7 @@ pub trait Lines<T> {
     fn delete(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos);
 }
 
-impl<T: Copy> Wires<T> {
+impl<T: Copy> Connections<T> {
     /// Returns whether this connection is established.
     #[must_use]
     pub fn is_up(&self, line: usize) -> bool {
@@ -91,7 +91,7 @@ impl<T: Copy> Wires<T> {
     }
 }
 
-impl<T: Copy> Lines<T> for Wires<T> {
+impl<T: Copy> Lines<T> for Connections<T> {
     fn get(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos) {
         let mut once = Some(ticket);
         let one = |out: &mut BytesMut| {
@@ -156,12 +156,12 @@ impl<T: Copy> Line<T> {
                     break;
                 }
                 Err(_) => {
-                    self.orders = self.orders.or_break();
+                    self.command = self.command.or_break();
                     break;
                 }
             }
         }
-        if self.blocked || self.orders != Orders::Serve {
+        if self.blocked || self.command != Command::Serve {
             self.wake();
         }
     }
@@ -173,7 +173,7 @@ impl<T: Copy> Line<T> {
     }
 }
 
-impl Orders {
+impl Command {
     pub(super) fn or_break(self) -> Self {
         if self == Self::Serve { Self::Break } else { self }
     }

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::connections::Orders;
+use super::connections::Command;
 use super::{At, Core, Failure, Inner, State};
 use crate::access::Endpoint;
 
@@ -29,18 +29,18 @@ pub(super) async fn keep_connected<C: Core>(inner: Rc<Inner<C>>, number: usize, 
                 pause = RECONNECT_MIN;
                 {
                     let mut state = inner.state.borrow_mut();
-                    state.wires.lines[number].socket = Some(write);
-                    state.wires.lines[number].up = true;
+                    state.connections.lines[number].socket = Some(write);
+                    state.connections.lines[number].up = true;
                     let now = inner.now();
-                    inner.turn(&mut state, now);
+                    inner.iterate(&mut state, now);
                 }
                 inner.connected.notify_waiters();
                 let error = serve(&inner, number, read).await;
                 inner.hang_up(number, error);
             }
-            Err(error) => inner.state.borrow_mut().wires.lines[number].last_error = Some(error),
+            Err(error) => inner.state.borrow_mut().connections.lines[number].last_error = Some(error),
         }
-        if inner.state.borrow().wires.lines[number].orders == Orders::End {
+        if inner.state.borrow().connections.lines[number].command == Command::End {
             return;
         }
         tokio::time::sleep(pause).await;
@@ -58,8 +58,8 @@ async fn serve<C: Core>(inner: &Inner<C>, number: usize, mut read: OwnedReadHalf
     poll_fn(|cx| {
         loop {
             let state = &mut inner.state.borrow_mut();
-            let line = &mut state.wires.lines[number];
-            if line.orders != Orders::Serve {
+            let line = &mut state.connections.lines[number];
+            if line.command != Command::Serve {
                 return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
             }
             if line.blocked && read.as_ref().poll_write_ready(cx).is_ready() {
@@ -77,12 +77,16 @@ async fn serve<C: Core>(inner: &Inner<C>, number: usize, mut read: OwnedReadHalf
                 Poll::Ready(Err(error)) => return Poll::Ready(error),
                 Poll::Ready(Ok(_)) => {
                     let now = inner.now();
-                    let State { core, wires, .. } = &mut **state;
-                    let heard = wires.lines[number].requests.read(core, At { now, line: number });
+                    let State {
+                        core, connections, ..
+                    } = &mut **state;
+                    let heard = connections.lines[number]
+                        .requests
+                        .read(core, At { now, line: number });
                     if let Err(broken) = heard {
                         return Poll::Ready(io::Error::new(io::ErrorKind::InvalidData, broken));
                     }
-                    inner.turn(state, now);
+                    inner.iterate(state, now);
                 }
             }
         }
@@ -105,13 +109,15 @@ impl<C: Core> Inner<C> {
     fn hang_up(&self, number: usize, error: io::Error) {
         let now = self.now();
         let mut state = self.state.borrow_mut();
-        let State { core, wires, .. } = &mut *state;
-        let line = &mut wires.lines[number];
+        let State {
+            core, connections, ..
+        } = &mut *state;
+        let line = &mut connections.lines[number];
         line.socket = None;
         line.up = false;
         line.blocked = false;
-        if line.orders == Orders::Break {
-            line.orders = Orders::Serve;
+        if line.command == Command::Break {
+            line.command = Command::Serve;
         }
         let why = if error.kind() == io::ErrorKind::InvalidData {
             Failure::Nonsense
@@ -121,6 +127,6 @@ impl<C: Core> Inner<C> {
         tracing::debug!(address = %line.address, %error, "connection ended");
         line.last_error = Some(error);
         line.requests.reset(why, core, At { now, line: number });
-        self.turn(&mut state, now);
+        self.iterate(&mut state, now);
     }
 }

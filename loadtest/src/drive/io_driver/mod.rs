@@ -22,8 +22,8 @@ use client::ReplyKind;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use self::connections::{Line, Orders};
-pub use self::connections::{Lines, Wires};
+use self::connections::{Command, Line};
+pub use self::connections::{Connections, Lines};
 use self::line::keep_connected;
 pub use self::requests::Item;
 use self::requests::Requests;
@@ -31,6 +31,10 @@ use super::timer::Alarm;
 use crate::access::Endpoint;
 use crate::clock;
 use crate::workload::arrival::Nanos;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{Connections as Wires, IoDriver as Shell};
 
 /// Interval between checks for timed-out requests.
 const TIMEOUT_TICK: Nanos = 10_000_000;
@@ -87,7 +91,7 @@ pub trait Core {
 }
 
 /// Runs a load generator (`Core`) over real sockets. Dropping it closes all connections.
-pub struct Shell<C: Core> {
+pub struct IoDriver<C: Core> {
     inner: Rc<Inner<C>>,
     tasks: RefCell<JoinSet<()>>,
 }
@@ -103,7 +107,7 @@ struct Inner<C: Core> {
 
 struct State<C: Core> {
     core: C,
-    wires: Wires<C::Ticket>,
+    connections: Connections<C::Ticket>,
     /// The time for which the timer is currently armed.
     alarm_at: Nanos,
     timeouts_at: Nanos,
@@ -117,7 +121,7 @@ pub struct ConnectError {
     pub source: io::Error,
 }
 
-impl<C: Core + 'static> Shell<C> {
+impl<C: Core + 'static> IoDriver<C> {
     /// Creates the I/O driver for a load generator, without connections. Must be called inside a `LocalSet`.
     /// Times count from `epoch`, and a request fails after `timeout`.
     pub fn new(core: C, epoch: Instant, timeout: Duration) -> io::Result<Self> {
@@ -127,7 +131,7 @@ impl<C: Core + 'static> Shell<C> {
             alarm: Alarm::new()?,
             state: RefCell::new(State {
                 core,
-                wires: Wires {
+                connections: Connections {
                     lines: Vec::new(),
                     dirty: Vec::new(),
                     rejected: Vec::new(),
@@ -139,7 +143,7 @@ impl<C: Core + 'static> Shell<C> {
             connected: Notify::new(),
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn_local(ring(Rc::clone(&inner)));
+        tasks.spawn_local(run_alarm(Rc::clone(&inner)));
         Ok(Self {
             inner,
             tasks: RefCell::new(tasks),
@@ -155,16 +159,16 @@ impl<C: Core + 'static> Shell<C> {
     /// Like `add_target`, for a server that may need TLS or a login.
     pub fn add_endpoint(&self, endpoint: &Endpoint, connections: usize) -> Range<usize> {
         let mut state = self.inner.state.borrow_mut();
-        let first = state.wires.lines.len();
+        let first = state.connections.lines.len();
         for line in first..first + connections {
-            state.wires.lines.push(Line {
+            state.connections.lines.push(Line {
                 requests: Requests::default(),
                 address: endpoint.address,
                 up: false,
                 socket: None,
                 blocked: false,
                 dirty: false,
-                orders: Orders::Serve,
+                command: Command::Serve,
                 waker: None,
                 last_error: None,
             });
@@ -180,8 +184,8 @@ impl<C: Core + 'static> Shell<C> {
     /// Closes these connections permanently. Their pending requests fail.
     pub fn remove_target(&self, lines: Range<usize>) {
         let mut state = self.inner.state.borrow_mut();
-        for line in &mut state.wires.lines[lines] {
-            line.orders = Orders::End;
+        for line in &mut state.connections.lines[lines] {
+            line.command = Command::End;
             line.wake();
         }
     }
@@ -193,11 +197,11 @@ impl<C: Core + 'static> Shell<C> {
             let notified = self.inner.connected.notified();
             {
                 let mut state = self.inner.state.borrow_mut();
-                let Some(down) = lines.clone().find(|line| !state.wires.is_up(*line)) else {
+                let Some(down) = lines.clone().find(|line| !state.connections.is_up(*line)) else {
                     return Ok(());
                 };
                 if clock::now() >= deadline {
-                    let line = &mut state.wires.lines[down];
+                    let line = &mut state.connections.lines[down];
                     let source = line
                         .last_error
                         .take()
@@ -221,12 +225,12 @@ impl<C: Core + 'static> Shell<C> {
     }
 
     /// Applies `change` to the load generator, then sends any resulting requests. `change` must not call
-    /// methods of this `Shell`.
+    /// methods of this `IoDriver`.
     pub fn with<R>(&self, change: impl FnOnce(&mut C, Nanos) -> R) -> R {
         let now = self.inner.now();
         let mut state = self.inner.state.borrow_mut();
         let result = change(&mut state.core, now);
-        self.inner.turn(&mut state, now);
+        self.inner.iterate(&mut state, now);
         result
     }
 
@@ -262,27 +266,27 @@ impl<C: Core> Inner<C> {
 
     /// Runs after every call into the load generator: sends due requests, flushes, checks timeouts and rearms
     /// the timer.
-    fn turn(&self, state: &mut RefMut<'_, State<C>>, now: Nanos) {
+    fn iterate(&self, state: &mut RefMut<'_, State<C>>, now: Nanos) {
         let State {
             core,
-            wires,
+            connections,
             alarm_at,
             timeouts_at,
         } = &mut **state;
-        core.pump(now, wires);
+        core.pump(now, connections);
         let mut wakeup = core.next_wakeup().unwrap_or(Nanos::MAX);
-        if !wires.rejected.is_empty() {
+        if !connections.rejected.is_empty() {
             // The load generator may react to a rejected request by sending another. That one is handled in the
-            // next call of `turn`.
-            for (line, ticket) in std::mem::take(&mut wires.rejected) {
+            // next call of `iterate`.
+            for (line, ticket) in std::mem::take(&mut connections.rejected) {
                 core.failed(At { now, line }, ticket, Failure::Disconnected);
             }
             wakeup = wakeup.min(now + REJECTED_PAUSE);
         }
-        wires.flush();
+        connections.flush();
         if now >= *timeouts_at {
             *timeouts_at = now + TIMEOUT_TICK;
-            give_up(core, wires, now, self.timeout);
+            give_up(core, connections, now, self.timeout);
         }
         wakeup = wakeup.min(*timeouts_at);
         if wakeup < *alarm_at {
@@ -298,23 +302,23 @@ impl<C: Core> Inner<C> {
     }
 }
 
-fn give_up<C: Core>(core: &mut C, wires: &mut Wires<C::Ticket>, now: Nanos, timeout: Nanos) {
+fn give_up<C: Core>(core: &mut C, connections: &mut Connections<C::Ticket>, now: Nanos, timeout: Nanos) {
     let Some(before) = now.checked_sub(timeout) else {
         return;
     };
-    for (number, line) in wires.lines.iter_mut().enumerate() {
+    for (number, line) in connections.lines.iter_mut().enumerate() {
         line.requests.give_up(before, core, At { now, line: number });
         if let Some(oldest) = line.requests.oldest()
             && now - oldest > timeout.saturating_mul(STUCK_TIMEOUTS)
         {
-            line.orders = line.orders.or_break();
+            line.command = line.command.or_break();
             line.wake();
         }
     }
 }
 
 /// The timer task, which runs the load generator each time the timer fires.
-async fn ring<C: Core>(inner: Rc<Inner<C>>) {
+async fn run_alarm<C: Core>(inner: Rc<Inner<C>>) {
     loop {
         if let Err(error) = inner.alarm.rung().await {
             tracing::error!(%error, "the alarm is broken");
@@ -323,7 +327,7 @@ async fn ring<C: Core>(inner: Rc<Inner<C>>) {
         let mut state = inner.state.borrow_mut();
         state.alarm_at = Nanos::MAX;
         let now = inner.now();
-        inner.turn(&mut state, now);
+        inner.iterate(&mut state, now);
     }
 }
 

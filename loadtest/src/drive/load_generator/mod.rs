@@ -19,6 +19,10 @@ use crate::workload::keyspace::write_key;
 use crate::workload::seed::{Random, mix};
 use crate::workload::value::{Codec, Mismatch};
 
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::LoadGenerator as Hammer;
+
 /// The benchmark workload, which is the same for every target.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -77,7 +81,7 @@ enum Op {
 }
 
 /// The benchmark load generator of one thread.
-pub struct Hammer {
+pub struct LoadGenerator {
     plan: Plan,
     random: Random,
     codec: Codec,
@@ -96,7 +100,7 @@ pub struct Hammer {
     pub tally: Tally,
 }
 
-impl Hammer {
+impl LoadGenerator {
     #[must_use]
     pub fn new(plan: Plan, random: Random, versions: Vec<Arc<[AtomicU32]>>) -> Self {
         Self {
@@ -132,16 +136,16 @@ impl Hammer {
         self.random.random_range(0..self.plan.keys)
     }
 
-    fn send_next(&mut self, line: usize, intended: Nanos, now: Nanos, wires: &mut impl Lines<Ticket>) {
+    fn send_next(&mut self, line: usize, intended: Nanos, now: Nanos, connections: &mut impl Lines<Ticket>) {
         let set = self.plan.set_share > 0.0
             && (self.plan.set_share >= 1.0 || self.random.random::<f64>() < self.plan.set_share);
         if set {
             let key = self.pick();
-            self.send_set(line, key, Op::Set, intended, now, wires);
+            self.send_set(line, key, Op::Set, intended, now, connections);
         } else if self.plan.multiget <= 1 {
             let key = self.pick();
             self.write_key(key);
-            wires.get(
+            connections.get(
                 line,
                 &self.scratch,
                 Ticket {
@@ -162,7 +166,7 @@ impl Hammer {
                 plan, batch, scratch, ..
             } = self;
             let mut keys = batch.iter().copied();
-            wires.multiget(
+            connections.multiget(
                 line,
                 |out| {
                     let key = keys.next()?;
@@ -191,7 +195,7 @@ impl Hammer {
         op: Op,
         intended: Nanos,
         now: Nanos,
-        wires: &mut impl Lines<Ticket>,
+        connections: &mut impl Lines<Ticket>,
     ) {
         let version = self.version(key).fetch_add(1, Ordering::Relaxed) + 1;
         let value_len = self.plan.value_len;
@@ -210,7 +214,7 @@ impl Hammer {
             sent: now,
             op,
         };
-        wires.set(
+        connections.set(
             line,
             &item,
             |out| codec.write(out, key, version, now, value_len),
@@ -271,7 +275,7 @@ impl Hammer {
     }
 }
 
-impl Core for Hammer {
+impl Core for LoadGenerator {
     type Ticket = Ticket;
 
     fn value(&mut self, at: At, ticket: Ticket, flags: u32, data: &[u8]) {
@@ -312,12 +316,12 @@ impl Core for Hammer {
         self.close(at, ticket);
     }
 
-    fn pump(&mut self, now: Nanos, wires: &mut impl Lines<Ticket>) {
+    fn pump(&mut self, now: Nanos, connections: &mut impl Lines<Ticket>) {
         match self.task {
             Task::Idle => return,
-            Task::Fill { .. } => self.fill(now, wires),
-            Task::Closed { .. } => self.pump_closed(now, wires),
-            Task::Open { .. } => self.pump_open(now, wires),
+            Task::Fill { .. } => self.fill(now, connections),
+            Task::Closed { .. } => self.pump_closed(now, connections),
+            Task::Open { .. } => self.pump_open(now, connections),
         }
         if self.open_total == 0 && self.exhausted(now) {
             self.task = Task::Idle;

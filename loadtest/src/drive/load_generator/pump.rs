@@ -1,15 +1,15 @@
 //! Decides when the benchmark sends its next request: during the initial fill, in a closed loop, or on an
 //! open-loop schedule.
 
-use super::{Hammer, Op, Task, Ticket};
+use super::{LoadGenerator, Op, Task, Ticket};
 use crate::drive::io_driver::Lines;
 use crate::workload::arrival::Nanos;
 
 /// Maximum in-flight sets per connection during the initial fill.
 const FILL_BATCH: usize = 64;
 
-impl Hammer {
-    pub(super) fn fill(&mut self, now: Nanos, wires: &mut impl Lines<Ticket>) {
+impl LoadGenerator {
+    pub(super) fn fill(&mut self, now: Nanos, connections: &mut impl Lines<Ticket>) {
         for line in self.lines.clone() {
             while self.open[line] < FILL_BATCH {
                 let Task::Fill { next, step } = &mut self.task else {
@@ -20,14 +20,14 @@ impl Hammer {
                     return;
                 }
                 *next += *step;
-                self.send_set(line, key, Op::Fill, now, now, wires);
+                self.send_set(line, key, Op::Fill, now, now, connections);
                 self.open[line] += 1;
                 self.open_total += 1;
             }
         }
     }
 
-    pub(super) fn pump_closed(&mut self, now: Nanos, wires: &mut impl Lines<Ticket>) {
+    pub(super) fn pump_closed(&mut self, now: Nanos, connections: &mut impl Lines<Ticket>) {
         for line in self.lines.clone() {
             if self.open[line] > 0 {
                 continue;
@@ -40,12 +40,12 @@ impl Hammer {
                     return;
                 }
                 *left -= 1;
-                self.send_next(line, now, now, wires);
+                self.send_next(line, now, now, connections);
             }
         }
     }
 
-    pub(super) fn pump_open(&mut self, now: Nanos, wires: &mut impl Lines<Ticket>) {
+    pub(super) fn pump_open(&mut self, now: Nanos, connections: &mut impl Lines<Ticket>) {
         loop {
             let Task::Open {
                 until,
@@ -70,7 +70,7 @@ impl Hammer {
             } else {
                 self.lines.start
             };
-            self.send_next(line, intended, now, wires);
+            self.send_next(line, intended, now, connections);
         }
     }
 

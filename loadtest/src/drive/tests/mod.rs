@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use self::fake::Fake;
 use super::backing_store::BackingStore;
-use super::io_driver::testing::Bench;
+use super::io_driver::testing::TestDriver;
 use super::lookaside::{Lookaside, Map, Pace, Setup};
 use super::source::Source;
 use crate::measure::recorder::Recorder;
@@ -72,8 +72,8 @@ fn keys(count: u32) -> KeySpace {
     KeySpace::numbered(count, &Distribution::Fixed(6.0), &lens, 1)
 }
 
-/// Runs a closed loop until it sends nothing more. In each turn, the fake servers reply to all requests.
-fn run_dry(bench: &mut Bench<Lookaside>, fakes: &mut [Fake], mut now: u64) -> u64 {
+/// Runs a closed loop until it sends nothing more. In each iteration, the fake servers reply to all requests.
+fn run_dry(bench: &mut TestDriver<Lookaside>, fakes: &mut [Fake], mut now: u64) -> u64 {
     for _ in 0..1_000_000 {
         let sent = bench.pump(now);
         now += MS / 10;
@@ -130,11 +130,11 @@ fn a_thousand_a_second(max_in_flight: usize) -> Pace {
 }
 
 /// Sets up the client and three fake servers. The client will send requests until `mark` have been issued.
-fn begin(mut core: Lookaside, pace: Pace, mark: u64) -> (Bench<Lookaside>, [Fake; 3]) {
+fn begin(mut core: Lookaside, pace: Pace, mark: u64) -> (TestDriver<Lookaside>, [Fake; 3]) {
     core.start(pace, 0);
     core.set_mark(mark);
     (
-        Bench::new(core, 3),
+        TestDriver::new(core, 3),
         [Fake::default(), Fake::default(), Fake::default()],
     )
 }

@@ -1,15 +1,15 @@
 //! Tests of request pacing, with a stalled server and with arrivals beyond the in-flight limit.
 
 use super::{Fake, MS, a_thousand_a_second, begin, client, evenly, keys};
-use crate::drive::io_driver::testing::Bench;
-use crate::drive::load_generator::{Hammer, Plan, Task};
+use crate::drive::io_driver::testing::TestDriver;
+use crate::drive::load_generator::{LoadGenerator, Plan, Task};
 use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 
 /// Runs the generator on one connection against a server that replies instantly, except that it stalls from 1
 /// s to 2 s.
-fn frozen(core: Hammer) -> Hammer {
-    let mut bench = Bench::new(core, 1);
+fn frozen(core: LoadGenerator) -> LoadGenerator {
+    let mut bench = TestDriver::new(core, 1);
     let mut fake = Fake::default();
     let mut unanswered = Vec::new();
     for tick in 0..=40_000_u64 {
@@ -23,7 +23,7 @@ fn frozen(core: Hammer) -> Hammer {
     bench.core
 }
 
-fn hammer() -> Hammer {
+fn generator() -> LoadGenerator {
     let plan = Plan {
         key_prefix: b"k".to_vec(),
         key_len: 8,
@@ -34,12 +34,12 @@ fn hammer() -> Hammer {
         pipeline: 1,
     };
     let versions = (0..100).map(|_| std::sync::atomic::AtomicU32::new(0)).collect();
-    Hammer::new(plan, stream(1, "bench keys", 0), vec![versions])
+    LoadGenerator::new(plan, stream(1, "bench keys", 0), vec![versions])
 }
 
 #[test]
 fn an_open_loop_tells_what_users_waited_while_a_closed_loop_omits_it() {
-    let mut open = hammer();
+    let mut open = generator();
     let schedule = Schedule::new(Arrival::Constant, 1000.0, 0, stream(1, "arrivals", 0));
     open.start(
         0,
@@ -61,7 +61,7 @@ fn an_open_loop_tells_what_users_waited_while_a_closed_loop_omits_it() {
     );
     assert!(response.max_us.abs_diff(1_000_000) < 2_000, "{}", response.max_us);
 
-    let mut closed = hammer();
+    let mut closed = generator();
     closed.start(
         0,
         0..1,

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use service::admin::Token;
 use tokio::task::JoinSet;
 
-pub(super) use self::event_log::{CHANGE_SECONDS, Diary};
+pub(super) use self::event_log::{CHANGE_SECONDS, EventLog};
 use crate::access::{Connection, Endpoint};
 use crate::cluster::{Cluster, PATIENCE, http};
 
@@ -32,15 +32,15 @@ const POOLS_BYTES_MAX: usize = 1 << 20;
 const ROUTER: &str = "the router";
 
 #[derive(Clone)]
-struct Lookout {
-    diary: Rc<RefCell<Diary>>,
+struct ClusterObserver {
+    event_log: Rc<RefCell<EventLog>>,
     epoch: Instant,
 }
 
-/// Starts the tasks that write the diary. Its times count from `epoch`.
-pub(super) fn start(cluster: &Cluster, epoch: Instant, tasks: &mut JoinSet<()>) -> Rc<RefCell<Diary>> {
-    let lookout = Lookout {
-        diary: Rc::default(),
+/// Starts the tasks that write the event log. Its times count from `epoch`.
+pub(super) fn start(cluster: &Cluster, epoch: Instant, tasks: &mut JoinSet<()>) -> Rc<RefCell<EventLog>> {
+    let observer = ClusterObserver {
+        event_log: Rc::default(),
         epoch,
     };
     let router = cluster.router_addresses().first().copied();
@@ -48,27 +48,27 @@ pub(super) fn start(cluster: &Cluster, epoch: Instant, tasks: &mut JoinSet<()>) 
     for node in servers.clone() {
         let (name, endpoint) = (node.name.clone(), cluster.endpoint(node.address));
         tasks.spawn_local(
-            lookout
+            observer
                 .clone()
                 .follow_stats(Some(name), endpoint, router.is_none()),
         );
     }
-    lookout.diary.borrow_mut().sightings.is_complete = servers.count() > 0;
+    observer.event_log.borrow_mut().observations.is_complete = servers.count() > 0;
     if let Some(router) = router {
-        tasks.spawn_local(lookout.clone().follow_servers(cluster.endpoint(router)));
+        tasks.spawn_local(observer.clone().follow_servers(cluster.endpoint(router)));
         tasks.spawn_local(
-            lookout
+            observer
                 .clone()
                 .follow_stats(None, cluster.endpoint(router), false),
         );
     }
     if let Some((admin, token)) = cluster.admin() {
-        tasks.spawn_local(lookout.clone().follow_events(admin, token.cloned()));
+        tasks.spawn_local(observer.clone().follow_events(admin, token.cloned()));
     }
-    lookout.diary
+    observer.event_log
 }
 
-impl Lookout {
+impl ClusterObserver {
     fn now(&self) -> f64 {
         self.epoch.elapsed().as_secs_f64()
     }
@@ -82,12 +82,12 @@ impl Lookout {
             })
             .await;
             if let Some(name) = server.as_ref().filter(|_| notes_silence) {
-                self.diary
+                self.event_log
                     .borrow_mut()
                     .server_health(name, stats.is_err(), self.now());
             }
             if let Ok(stats) = stats {
-                self.diary
+                self.event_log
                     .borrow_mut()
                     .stats(server.as_deref(), &stats, self.now());
             }
@@ -108,13 +108,13 @@ impl Lookout {
                 false => Ok(None),
             };
             let answer = ask(&router, &mut kept, SILENCE, question).await;
-            self.diary
+            self.event_log
                 .borrow_mut()
                 .health(ROUTER, answer.is_err(), self.now());
             if let Ok(Some((pools, servers))) = answer {
-                let mut diary = self.diary.borrow_mut();
-                diary.pools(&pools, self.now());
-                diary.servers(&servers, self.now());
+                let mut event_log = self.event_log.borrow_mut();
+                event_log.pools(&pools, self.now());
+                event_log.servers(&servers, self.now());
             }
             tokio::time::sleep(QUICK).await;
         }
@@ -124,7 +124,7 @@ impl Lookout {
         loop {
             let answer = http::request("GET", &admin, "/cluster/misses", "", token.as_ref()).await;
             if let Some(misses) = answer.ok().and_then(|text| serde_json::from_str(&text).ok()) {
-                self.diary.borrow_mut().misses(misses, self.now());
+                self.event_log.borrow_mut().misses(misses, self.now());
             }
             tokio::time::sleep(SLOW).await;
         }

@@ -6,7 +6,7 @@ use admin_api::misses::Misses;
 use servers::internal::Process;
 
 use super::reports::{Known, Report};
-use crate::measure::causes::{Clue, Kind, Notice, Sightings};
+use crate::measure::causes::{Clue, Kind, Notice, Observations};
 use crate::measure::miss_reason::Reason;
 
 /// The most notices and clues of a run. Later ones are dropped, and their misses have an unknown reason.
@@ -50,8 +50,8 @@ struct Counters {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::runner) struct Diary {
-    pub(in crate::runner) sightings: Sightings,
+pub(in crate::runner) struct EventLog {
+    pub(in crate::runner) observations: Observations,
     /// The addresses of the router's servers by name.
     members: Option<BTreeMap<String, String>>,
     errors: HashMap<String, u64>,
@@ -68,7 +68,7 @@ pub(in crate::runner) struct Diary {
     misses: Option<(f64, Misses)>,
 }
 
-impl Diary {
+impl EventLog {
     fn note(
         &mut self,
         kind: Option<Kind>,
@@ -77,7 +77,7 @@ impl Diary {
         at: f64,
         lead: f64,
     ) -> Option<usize> {
-        let notices = &mut self.sightings.notices;
+        let notices = &mut self.observations.notices;
         let until = match kind {
             Some(Kind::Outage | Kind::Absence) => f64::INFINITY,
             Some(Kind::Change) => at + CHANGE_SECONDS,
@@ -102,7 +102,7 @@ impl Diary {
         let earlier = earlier.filter_map(|known| Some((known.0.distance(&report)?, known)));
         if let Some((_, (known, notice))) = earlier.min_by(|a, b| a.0.total_cmp(&b.0)) {
             known.confirm(report);
-            let notice = &mut self.sightings.notices[*notice];
+            let notice = &mut self.observations.notices[*notice];
             (notice.action, notice.label) = known.words();
             return;
         }
@@ -116,15 +116,15 @@ impl Diary {
             .flatten()
             .filter_map(|name| self.returns.get(name));
         if let Some(back) = returns.copied().find(|back| now - back < RETURN_SECONDS) {
-            let notice = &mut self.sightings.notices[notice];
+            let notice = &mut self.observations.notices[notice];
             (notice.at, notice.lead) = (back, 0.0);
         }
         self.reports.push((report, notice));
     }
 
     fn clue(&mut self, reason: Reason, from: f64, until: f64) {
-        if self.sightings.clues.len() < CLUES_MAX {
-            self.sightings.clues.push(Clue { reason, from, until });
+        if self.observations.clues.len() < CLUES_MAX {
+            self.observations.clues.push(Clue { reason, from, until });
         }
     }
 
@@ -172,7 +172,7 @@ impl Diary {
 
     fn end_outage(&mut self, name: &str, now: f64) {
         if let Some(notice) = self.outages.remove(name).and_then(|outage| outage.notice) {
-            self.sightings.notices[notice].until = now;
+            self.observations.notices[notice].until = now;
         }
     }
 
@@ -278,7 +278,7 @@ impl Diary {
 
     /// Takes the routers' answer to `GET /cluster/misses`.
     pub(super) fn misses(&mut self, misses: Misses, now: f64) {
-        self.sightings.is_complete = true;
+        self.observations.is_complete = true;
         for report in self.known.news(&misses, now) {
             // The run sees a change of the list by itself, and names its servers.
             if report.kind != Kind::Change || !self.has_change_near(now) {
@@ -302,14 +302,14 @@ impl Diary {
     }
 
     fn has_change_near(&self, now: f64) -> bool {
-        let mut notices = self.sightings.notices.iter();
+        let mut notices = self.observations.notices.iter();
         notices.any(|notice| notice.kind == Some(Kind::Change) && now - notice.at < LEAD[2])
     }
 
     /// A change that the routers have reported just before the run saw the new list.
     fn routers_change_near(&mut self, now: f64) -> Option<&mut Notice> {
         let mut changes = self
-            .sightings
+            .observations
             .notices
             .iter_mut()
             .filter(|notice| notice.kind == Some(Kind::Change));

@@ -1,6 +1,6 @@
 use serde_json::{from_value, json};
 
-use super::{Diary, Stats};
+use super::{EventLog, Stats};
 use crate::measure::event::happened;
 
 const ALL: &str = "A client emptied all servers (flush_all)";
@@ -18,9 +18,9 @@ enum Answer {
 }
 use Answer::{Events, Flushes, Server};
 
-/// The diary after these answers, each with its second.
-fn after(answers: &[(u32, Answer)]) -> Diary {
-    let mut diary = Diary::default();
+/// The event log after these answers, each with its second.
+fn after(answers: &[(u32, Answer)]) -> EventLog {
+    let mut event_log = EventLog::default();
     let first = [
         Flushes(None, 0),
         Flushes(Some("a"), 0),
@@ -33,23 +33,23 @@ fn after(answers: &[(u32, Answer)]) -> Diary {
             Flushes(server, count) => {
                 let stats = [("cmd_flush", count), ("uptime", second)];
                 let stats = stats.map(|(name, number)| (name.to_owned(), number.to_string()));
-                diary.stats(server, &stats.into(), now);
+                event_log.stats(server, &stats.into(), now);
             }
             Events(events) => {
                 let events = events.iter().map(|(at, text, kind)| {
                     json!({"at": 1000 + at, "text": text, "times": 1, "price": {"kind": kind}})
                 });
                 let misses = json!({"now_unix": 1000 + second, "events": Vec::from_iter(events)});
-                diary.misses(from_value(misses).unwrap(), now);
+                event_log.misses(from_value(misses).unwrap(), now);
             }
-            Server(line) => diary.servers(&Stats::from([("b".to_owned(), line.to_owned())]), now),
+            Server(line) => event_log.servers(&Stats::from([("b".to_owned(), line.to_owned())]), now),
         }
     }
-    diary
+    event_log
 }
 
 fn told(answers: &[(u32, Answer)]) -> Vec<String> {
-    let notices = after(answers).sightings.notices;
+    let notices = after(answers).observations.notices;
     notices.iter().map(|notice| happened(&notice.summary())).collect()
 }
 
@@ -123,7 +123,7 @@ fn a_restart_that_is_reported_after_the_return_belongs_to_the_outage() {
         told(&answers),
         ["b stopped answering", "b is back", "b restarted empty"]
     );
-    let notices = after(&answers).sightings.notices;
+    let notices = after(&answers).observations.notices;
     assert!(notices[2].at < notices[0].until, "{notices:?}");
 }
 
@@ -135,7 +135,7 @@ fn a_server_that_has_never_worked_in_the_run_was_down_from_the_start() {
         told(&[(0, Server("up; found:7")), (2, Server("up; found:7 timeout:2"))]),
         down
     );
-    let mut diary = Diary::default();
-    diary.server_health("b", true, 1.0);
-    assert_eq!(happened(&diary.sightings.notices[0].summary()), down[0]);
+    let mut event_log = EventLog::default();
+    event_log.server_health("b", true, 1.0);
+    assert_eq!(happened(&event_log.observations.notices[0].summary()), down[0]);
 }
