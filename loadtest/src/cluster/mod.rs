@@ -33,6 +33,7 @@ use self::proxy::Proxy;
 pub use self::routing::GUTTER_EXPTIME;
 use crate::access::{Access, Endpoint};
 use crate::fleet::Fleet;
+use crate::measure::description::{self, ClusterDescription, Routing};
 use crate::scenario::{ClusterSpec, Mode, Nodes, RouterSpec, name_of};
 
 /// An error while starting or changing the cluster.
@@ -248,34 +249,28 @@ impl Cluster {
         if let Some(RouterSpec::Running(router)) = &spec.router
             && spec.has_only_router()
         {
-            return format!("the running cluster behind {router}");
+            return description::behind_router(router);
         }
-        let nodes = match &spec.nodes {
-            Nodes::Started(count) => format!("{count} nodes of {}", crate::number::bytes(spec.node.memory.0)),
-            Nodes::Running(nodes) => format!("{} running nodes", nodes.len()),
+        let (servers, memory_bytes) = match &spec.nodes {
+            Nodes::Started(count) => (*count, Some(spec.node.memory.0)),
+            Nodes::Running(nodes) => (nodes.len(), None),
         };
-        let program = spec
-            .node
-            .program
-            .as_ref()
-            .map_or_else(String::new, |path| format!(" ({})", path.display()));
-        let router = match &spec.router {
-            None => "no router",
-            Some(_) if spec.replicated => "replicated by a router",
-            Some(_) => "a router",
+        let routing = match &spec.router {
+            None => Routing::Direct,
+            Some(_) if spec.replicated => Routing::Replicated,
+            Some(_) => Routing::Sharded,
         };
-        let mode = if spec.mode == Mode::Embedded {
-            ", in this process"
-        } else {
-            ""
-        };
-        let copies = match (spec.copies, spec.zones) {
-            (1, 1) => String::new(),
-            (1, zones) => format!(" in {zones} zones"),
-            (copies, 1) => format!(" with {copies} copies"),
-            (copies, zones) => format!(" with {copies} copies in {zones} zones"),
-        };
-        format!("{nodes}{program}{copies}, {router}, hash {}{mode}", spec.hash)
+        ClusterDescription {
+            servers,
+            memory_bytes,
+            program: spec.node.program.as_deref(),
+            copies: spec.copies,
+            zones: spec.zones,
+            routing,
+            hash: &spec.hash.to_string(),
+            is_embedded: spec.mode == Mode::Embedded,
+        }
+        .to_string()
     }
 }
 

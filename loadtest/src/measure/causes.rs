@@ -4,6 +4,7 @@
 //! happened since then. The cause is an event of that time, or an eviction if a server has counted one. Without
 //! either, the reason stays unknown.
 
+use super::label::Label;
 use super::miss_reason::Reason;
 use super::outcome::EventSummary;
 
@@ -61,7 +62,7 @@ pub(crate) struct Notice {
     pub(crate) kind: Option<Kind>,
     /// The action and the label of the event in a report.
     pub(crate) action: &'static str,
-    pub(crate) label: String,
+    pub(crate) label: Label,
     /// When the event was noticed. It may have begun up to `lead` seconds earlier.
     pub(crate) at: f64,
     pub(crate) lead: f64,
@@ -74,7 +75,7 @@ impl Notice {
     pub(crate) fn summary(&self) -> EventSummary {
         EventSummary {
             action: self.action.to_owned(),
-            label: self.label.clone(),
+            label: self.label.to_string(),
             at_seconds: self.at,
             ..EventSummary::default()
         }
@@ -306,7 +307,7 @@ mod tests {
         Notice {
             kind: Some(kind),
             action: "",
-            label: String::new(),
+            label: super::Label::Text(String::new()),
             at,
             lead: 3.0,
             until,

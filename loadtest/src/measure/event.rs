@@ -1,21 +1,11 @@
 //! Describes an event in a short clause, such as "node5 joined". Reports use it after "when" and as a chart
 //! label.
 
+use super::label::{Label, Restart, Target};
 use super::outcome::EventSummary;
 
 /// A clause names at most this many kinds of overlapping events.
 const NAMED_MAX: usize = 3;
-
-/// The ends of the label of a stop whose servers come back.
-pub(crate) const BACK_EMPTY: &str = " (back empty)";
-pub(crate) const BACK_WITH_ITEMS: &str = " (back with items)";
-
-/// Splits a label into its action with its servers, and its end. The end is empty unless the servers come back.
-fn parts(label: &str) -> (&str, &'static str) {
-    let mut ends = [BACK_EMPTY, BACK_WITH_ITEMS].into_iter();
-    ends.find_map(|end| Some((label.strip_suffix(end)?, end)))
-        .unwrap_or((label, ""))
-}
 
 /// Describes `event`, which is one of `events`, together with the later events that share its price.
 pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -> String {
@@ -24,27 +14,20 @@ pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -
         .skip_while(|other| !std::ptr::eq(*other, event))
         .skip(1);
     let later = later.filter(|other| other.is_change() && !other.is_announcement());
-    let mut all = vec![event.clone()];
+    let mut all = vec![(event.action.as_str(), event.typed_label())];
     for other in later.take_while(|other| other.shares_price()) {
-        let servers = |event: &EventSummary| {
-            let servers = parts(&event.label)
-                .0
-                .strip_prefix(&event.action.replace('_', " "))?;
-            (!servers.is_empty() && !servers.starts_with(" zone ") && servers != " the router")
-                .then(|| servers.to_owned())
-        };
-        let end = parts(&other.label).1;
-        let alike = all
-            .iter_mut()
-            .find(|one| one.action == other.action && parts(&one.label).1 == end && servers(one).is_some());
-        match (alike, servers(other)) {
-            (Some(alike), Some(more)) if !parts(&alike.label).0.ends_with(&more) => {
-                alike.label.insert_str(alike.label.len() - end.len(), &more);
+        let label = other.typed_label();
+        let alike = all.iter_mut().find(|(action, one)| {
+            *action == other.action && one.restart() == label.restart() && !one.servers().is_empty()
+        });
+        match (alike, label.servers()) {
+            (Some((_, alike)), more @ [_, ..]) if !alike.servers().ends_with(more) => {
+                more.iter().for_each(|name| alike.add_server(name));
             }
-            _ => all.push(other.clone()),
+            _ => all.push((other.action.as_str(), label)),
         }
     }
-    let mut clauses: Vec<String> = all.iter().map(happened).collect();
+    let mut clauses: Vec<String> = all.iter().map(|(action, label)| clause(action, label)).collect();
     if clauses.len() > NAMED_MAX {
         let more = clauses.split_off(NAMED_MAX - 1).len();
         clauses.push(format!("{more} more events followed"));
@@ -57,17 +40,16 @@ pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -
 
 #[must_use]
 pub fn happened(event: &EventSummary) -> String {
-    let action = event.action.replace('_', " ");
-    let (label, end) = parts(&event.label);
-    let servers: Vec<&str> = label
-        .strip_prefix(&action)
-        .unwrap_or_default()
-        .split_whitespace()
-        .collect();
+    clause(&event.action, &event.typed_label())
+}
+
+/// Describes an event with this action and this label.
+pub(crate) fn clause(action: &str, label: &Label) -> String {
+    let servers = label.servers();
     let with = |did: &str| {
-        let names = match &servers[..] {
+        let names = match servers {
             [] => "a server".to_owned(),
-            [one] => (*one).to_owned(),
+            [one] => one.clone(),
             [others @ .., last] => format!("{} and {last}", others.join(", ")),
         };
         match did.strip_prefix("was ").filter(|_| servers.len() > 1) {
@@ -75,34 +57,39 @@ pub fn happened(event: &EventSummary) -> String {
             None => format!("{names} {did}"),
         }
     };
-    match event.action.as_str() {
+    match action {
         "add_node" => with("joined"),
         "remove_node" => with("left"),
-        "stop_node" if servers.first() == Some(&"zone") => match end {
-            BACK_WITH_ITEMS => format!("{} restarted with its items", servers.join(" ")),
-            _ => format!("{} was lost", servers.join(" ")),
+        "stop_node" => match (label.target(), label.restart()) {
+            (Some(zone @ Target::Zone(_)), Some(Restart::WithItems)) => {
+                format!("{zone} restarted with its items")
+            }
+            (Some(zone @ Target::Zone(_)), _) => format!("{zone} was lost"),
+            (_, Some(Restart::Empty)) => with("restarted empty"),
+            (_, Some(Restart::WithItems)) if servers.len() > 1 => with("restarted with their items"),
+            (_, Some(Restart::WithItems)) => with("restarted with its items"),
+            (_, None) => with("stopped"),
         },
-        "stop_node" if end == BACK_EMPTY => with("restarted empty"),
-        "stop_node" if end == BACK_WITH_ITEMS && servers.len() > 1 => with("restarted with their items"),
-        "stop_node" if end == BACK_WITH_ITEMS => with("restarted with its items"),
-        "stop_node" => with("stopped"),
         "start_node" => with("started again"),
         "replace_node" => with("was replaced"),
         "flush" if servers.is_empty() => "all servers were emptied".to_owned(),
         "flush" => with("was emptied"),
         "network" if !servers.is_empty() => with("lost its network"),
-        "outage" if event.is_outage_of_router() => "the router stopped answering".to_owned(),
+        "outage" if label.target() == Some(&Target::Router) => "the router stopped answering".to_owned(),
         "outage" => with("stopped answering"),
         "down" => with("was down from the start"),
         "warmup_route" if servers.is_empty() => "the old servers left".to_owned(),
         "warmup_route" => "new servers joined".to_owned(),
         "expire" => "keys expired".to_owned(),
         "popularity" => "other keys became popular".to_owned(),
-        "set_hash" => format!("the hash changed to {}", event.label.trim_start_matches("hash ")),
-        "load" => format!("the load changed to {}", event.label),
+        "set_hash" => match label {
+            Label::Hash(name) => format!("the hash changed to {name}"),
+            other => format!("the hash changed to {other}"),
+        },
+        "load" => format!("the load changed to {label}"),
         "backend" => "the database changed".to_owned(),
         "exec" => "the command ran".to_owned(),
-        _ => event.label.clone(),
+        _ => label.to_string(),
     }
 }
 

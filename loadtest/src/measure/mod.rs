@@ -3,12 +3,15 @@
 
 pub(crate) mod causes;
 pub(crate) mod caveat;
+pub(crate) mod description;
 pub mod effect;
 pub mod event;
 pub mod histogram;
+pub(crate) mod label;
 pub mod metrics;
 pub mod miss_reason;
 pub mod outcome;
 pub mod recorder;
 pub mod recovery;
+pub(crate) mod remedy;
 mod scale;

@@ -6,6 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::description::is_replay;
+use super::label::{Label, Target};
+
 /// The version of the `run.json` schema. Increment it when a field is changed or removed, but not when one is
 /// added.
 pub const SCHEMA_VERSION: u32 = 2;
@@ -72,7 +75,7 @@ impl Outcome {
     /// its times depend on the machine.
     #[must_use]
     pub fn is_replay(&self) -> bool {
-        self.workload.starts_with("trace")
+        is_replay(&self.workload)
     }
 
     /// Takes back the reason "evicted" if no server has evicted anything. The reason of those misses is then unknown.
@@ -364,13 +367,17 @@ impl EventSummary {
         is_change(&self.action)
     }
 
+    pub(crate) fn typed_label(&self) -> Label {
+        Label::parse(&self.action, &self.label)
+    }
+
     pub(crate) fn is_outage_of_router(&self) -> bool {
-        self.label == "outage the router"
+        self.typed_label() == Label::new("outage", Target::Router)
     }
 
     /// Whether the event only announces a rolling restart. Each server's stop follows as an event of its own.
     pub(crate) fn is_announcement(&self) -> bool {
-        self.label == "stop node"
+        self.typed_label() == Label::new("stop_node", Target::NONE)
     }
 
     /// Whether the event overlaps the change before it, which then has the figures of both.
@@ -512,15 +519,6 @@ pub struct Generator {
     pub was_starved: bool,
     /// CPU seconds that the load generator used during the run.
     pub cpu_seconds: f64,
-}
-
-impl Generator {
-    /// The reason in `late` of a run that had fewer requests or other values than its site.
-    pub(crate) const RESIZED: &str = "the run did not have the size of the site";
-
-    pub(crate) fn is_resized(&self) -> bool {
-        self.late.as_deref() == Some(Self::RESIZED)
-    }
 }
 
 /// The result of one request rate tried in a capacity search.

@@ -1,6 +1,5 @@
 //! Turns the outcome of a sample into that of its whole site.
 
-use super::caveat::Caveat;
 use super::outcome::{EventSummary, Figures, MissCounts, Outcome, Recovery, Span};
 
 #[derive(Clone, Copy)]
@@ -99,14 +98,5 @@ impl Outcome {
             // These belong to the processes of the sample.
             (row.rss_bytes, row.cpu_seconds) = (None, None);
         }
-    }
-
-    /// The requests that one request of the run stands for. Counts vary by chance as those of the sample do.
-    pub(crate) fn one_in(&self) -> f64 {
-        let number = Caveat::Sample.of(self).and_then(|text| {
-            let rest = text.strip_prefix(&Caveat::Sample.with(""))?;
-            rest.split(' ').next()?.replace(',', "").parse().ok()
-        });
-        number.unwrap_or(1.0)
     }
 }

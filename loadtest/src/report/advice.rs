@@ -3,8 +3,10 @@
 use super::costs::{self, TIMES_MAX, changes, long, times_words};
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
+use crate::measure::description::{ClusterFacts, Routing};
 use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ratio};
+use crate::measure::remedy::RemedyKind;
 use crate::number::{count, percent, whole};
 
 /// The report gives advice if evictions or expiry make more than this fraction of reads miss.
@@ -29,7 +31,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
         _ if costs::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);
-            let hint = match outcome.cluster.contains("no router") && !changes(outcome).is_empty() {
+            let hint = match ClusterFacts::parse(&outcome.cluster).routing == Routing::Direct && !changes(outcome).is_empty() {
                 true => " Without a router, a key can return to a server that still has its old value. Hearth's router deletes such values first.",
                 false => "",
             };
@@ -177,7 +179,7 @@ fn improvement(outcome: &Outcome) -> Vec<String> {
     let mut advice: Vec<String> = match &outcome.remedies {
         Some(remedies) => {
             let is_needless = |one: &Remedy| {
-                one.advice.contains("--copies 2") && copying_for(outcome, one.before - one.after).is_some()
+                RemedyKind::SecondCopy.matches(one) && copying_for(outcome, one.before - one.after).is_some()
             };
             remedies
                 .iter()
@@ -205,7 +207,7 @@ fn improvement(outcome: &Outcome) -> Vec<String> {
 pub(super) fn copying_for(outcome: &Outcome, second_copy_saves: f64) -> Option<&Remedy> {
     let mut remedies = outcome.remedies.iter().flatten();
     remedies.find(|one| {
-        one.advice.contains("router copy") && second_copy_saves < SECOND_COPY_SAVES * (one.before - one.after)
+        RemedyKind::CopyItems.matches(one) && second_copy_saves < SECOND_COPY_SAVES * (one.before - one.after)
     })
 }
 

@@ -14,6 +14,7 @@ use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
 use crate::former;
 use crate::measure::caveat::Caveat;
+use crate::measure::description::ClusterFacts;
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd};
 use crate::number::{count, three_digits, whole};
@@ -258,7 +259,7 @@ fn warnings(groups: &[Group]) -> String {
 
 /// Whether the servers of a run hold each key more than once.
 fn has_copies(run: &Outcome) -> bool {
-    run.cluster.contains(" copies") || run.cluster.contains("replicated")
+    ClusterFacts::parse(&run.cluster).has_copies
 }
 
 /// Names the groups that have a run that did not pass or read outdated values, with a space after each sentence.
@@ -351,9 +352,7 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
 
 /// A number that differs between runs with another seed, another hash or another number of servers.
 fn placement(run: &Outcome) -> u64 {
-    let servers = run.cluster.split(' ').next().unwrap_or_default();
-    let hash = run.cluster.split("hash ").nth(1).unwrap_or_default();
-    xxh3_64_with_seed(format!("{servers} {hash}").as_bytes(), run.seed)
+    xxh3_64_with_seed(ClusterFacts::parse(&run.cluster).placement.as_bytes(), run.seed)
 }
 
 /// The part of a figure that depends on which keys a stopped server had. 0 if no server was away.

@@ -2,7 +2,8 @@
 //! that they agree.
 
 use crate::measure::caveat::Caveat;
-use crate::measure::event::{happened, happened_together};
+use crate::measure::event::{clause, happened_together};
+use crate::measure::label::{Label, Target};
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, Row, ThresholdEnd, ThresholdResult, ratio};
 use crate::number::{count, seconds, three_digits};
 
@@ -97,17 +98,11 @@ pub(super) fn unknown_misses(outcome: &Outcome) -> Option<u64> {
 /// The servers that did not answer when the run began, as in `b and c were down from the start`.
 pub(super) fn down_from_start(outcome: &Outcome) -> Option<String> {
     let events = outcome.measured.events.iter();
-    let names: String = events
+    let names: Vec<String> = events
         .filter(|event| event.action == "down")
-        .filter_map(|event| event.label.strip_prefix("down"))
+        .flat_map(|event| event.typed_label().servers().to_vec())
         .collect();
-    (!names.is_empty()).then(|| {
-        happened(&EventSummary {
-            action: "down".to_owned(),
-            label: format!("down{names}"),
-            ..EventSummary::default()
-        })
-    })
+    (!names.is_empty()).then(|| clause("down", &Label::new("down", Target::Servers(names))))
 }
 
 /// Whether the run had changes, but too few reads to measure any of them.

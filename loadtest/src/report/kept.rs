@@ -185,8 +185,7 @@ fn axis(outcome: &Outcome, gets: &Range<i64>) -> String {
 }
 
 fn label(event: &EventSummary) -> String {
-    // The label of an event is its action, in two words, and the names of its servers.
-    let servers = event.label.split_whitespace().skip(2).count();
+    let servers = event.typed_label().servers().len();
     match (event.action.as_str(), servers) {
         ("add_node", 0 | 1) => "a server joins".to_owned(),
         ("add_node", _) => format!("{servers} servers join"),

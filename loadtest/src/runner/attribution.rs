@@ -9,6 +9,7 @@ use super::timeline::{Fired, Price};
 use super::world::World;
 use crate::drive::io_driver::nanos;
 use crate::measure::causes::{self, Findings, Kind, Loss, Notice};
+use crate::measure::label::Target;
 use crate::measure::miss_reason::Reason;
 use crate::measure::outcome::{EventSummary, Recovery};
 use crate::measure::recorder::Recorder;
@@ -28,8 +29,7 @@ pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
     };
     // A router that has answered every request was only slow, or this machine was.
     if run.world.core().recorder.totals().failed() == 0 {
-        let is_of_router =
-            |notice: &Notice| notice.summary().is_outage_of_router() || notice.label == "the router is back";
+        let is_of_router = |notice: &Notice| notice.label.target() == Some(&Target::Router);
         observations.notices.retain(|notice| !is_of_router(notice));
     }
     let events = merged(std::mem::take(&mut run.fired), &observations.notices);
@@ -145,7 +145,7 @@ fn own_notice(fired: &Fired) -> Option<Notice> {
     Some(Notice {
         kind: Some(kind),
         action,
-        label: fired.summary.label.clone(),
+        label: fired.label.clone(),
         at: fired.began_seconds,
         lead: 0.0,
         until: fired.summary.at_seconds + lasts,
@@ -174,7 +174,7 @@ fn place(
             (None, None) => continue,
             // There is no time before it with which to compare.
             (None, Some(notice)) if notice.kind == Some(Kind::Absence) => {
-                Fired::of_others(notice.summary(), None)
+                Fired::of_others(notice.summary(), notice.label.clone(), None)
             }
             (None, Some(notice)) => {
                 let at = findings.onsets[number].max(0.0);
@@ -205,6 +205,7 @@ fn place(
                         baseline: split.and_then(|split| split.baseline),
                         ..notice.summary()
                     },
+                    notice.label.clone(),
                     split.map(|split| split.epoch),
                 )
             }

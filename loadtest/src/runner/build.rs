@@ -13,6 +13,7 @@ use crate::clock;
 use crate::cluster::Behaviour;
 use crate::drive::lookaside::Pace;
 use crate::drive::source::{Lone, Source};
+use crate::measure::description;
 use crate::measure::outcome::Outcome;
 use crate::number;
 use crate::record::file::Recorded;
@@ -108,12 +109,8 @@ fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunEr
             let start = Start::of(&mut recorded, value_len_max);
             let trace = recorded.trace.amplified(times)?;
             let start = start.map(|start| start.amplified(times));
-            let describe = format!(
-                "trace {}, {} requests, {} keys",
-                trace.name,
-                number::count(trace.rows.len() as u64),
-                number::count(u64::from(trace.keys.len()))
-            );
+            let describe =
+                description::replay(&trace.name, trace.rows.len() as u64, u64::from(trace.keys.len()));
             let round = trace.rows.len();
             let rounds = repeat.then(|| rounds(scenario, &trace.rows));
             let mut trace = match (rounds, &start) {

@@ -15,7 +15,7 @@ use crate::cluster::Memory;
 use crate::cluster::proxy::Passage;
 use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
-use crate::measure::event::{BACK_EMPTY, BACK_WITH_ITEMS};
+use crate::measure::label::{Label, Restart, Target};
 use crate::measure::outcome::EventSummary;
 use crate::number::seconds;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
@@ -48,13 +48,13 @@ impl<W: World> Run<'_, W> {
         let mut fired = Fired {
             summary: EventSummary {
                 action: action.name().to_owned(),
-                label: action.name().replace('_', " "),
                 phase: self.phase.clone(),
                 at_seconds: self.world.now() as f64 / 1e9,
                 at_get: gets,
                 baseline,
                 ..EventSummary::default()
             },
+            label: Label::new(action.name(), Target::NONE),
             epoch: None,
             felt_after_seconds: 0.0,
             overlaps: self.is_in_event(),
@@ -68,6 +68,7 @@ impl<W: World> Run<'_, W> {
         if let Err(error) = self.carry_out(actions, &mut fired).await {
             fired.summary.error = Some(error.to_string());
         }
+        fired.summary.label = fired.label.to_string();
         let failed = fired
             .summary
             .error
@@ -114,7 +115,7 @@ impl<W: World> Run<'_, W> {
                 warm,
                 ..
             } => {
-                fired.summary.label = format!("stop node zone {zone}");
+                fired.label = Label::new("stop_node", Target::Zone(zone.clone()));
                 let mut numbers = next.members();
                 numbers.retain(|number| next.zone(*number) == zone && next.nodes[*number].reachable);
                 self.stop_nodes(next, &numbers, *down, *warm, fired).await
@@ -160,7 +161,7 @@ impl<W: World> Run<'_, W> {
             }
             Action::SetHash { hash } => {
                 next.hash = *hash;
-                fired.summary.label = format!("hash {hash}");
+                fired.label = Label::Hash(hash.to_string());
                 self.settle_on(next, RouterUpdate::Pool, fired).await
             }
             Action::WarmupRoute { on: true } => {
@@ -185,7 +186,7 @@ impl<W: World> Run<'_, W> {
                 let number = self.resolve(node, fired)?;
                 if let Some(delay) = delay {
                     let (name, delay) = (&next.nodes[number].name, seconds(delay.0.as_secs_f64()));
-                    fired.summary.label = format!("the network of {name} was delayed by {delay}");
+                    fired.label = Label::Text(format!("the network of {name} was delayed by {delay}"));
                 }
                 let passage = delay.map_or(Passage::Held, |delay| Passage::Delayed(delay.0));
                 self.world.set_passage(number, passage)?;
@@ -211,10 +212,8 @@ impl<W: World> Run<'_, W> {
                 Ok(())
             }
             Action::Load { rate, over } => {
-                fired.summary.label = format!(
-                    "{} requests/s",
-                    (rate * self.prepared.one_in() * 1e3).round() / 1e3
-                );
+                let site_rate = (rate * self.prepared.one_in() * 1e3).round() / 1e3;
+                fired.label = Label::Text(format!("{site_rate} requests/s"));
                 let from = self.world.core().rate().unwrap_or(*rate);
                 let steps = u32::try_from(over.0.as_millis() / RAMP_STEP.as_millis())
                     .unwrap_or(u32::MAX)
@@ -242,7 +241,7 @@ impl<W: World> Run<'_, W> {
                 self.world.exec(&self.fleet, cmd).await
             }
             Action::Mark { text } => {
-                fired.summary.label.clone_from(text);
+                fired.label = Label::Text(text.clone());
                 Ok(())
             }
         }
@@ -274,7 +273,8 @@ impl<W: World> Run<'_, W> {
         let Some(mut down) = down.map(|down| down.0) else {
             return Ok(());
         };
-        fired.summary.label += if warm { BACK_WITH_ITEMS } else { BACK_EMPTY };
+        let restart = if warm { Restart::WithItems } else { Restart::Empty };
+        fired.label.set_restart(restart);
         for &number in numbers {
             self.schedule_step(down, Step::Return(number, memory)).await?;
             if !self.world.core().is_open_loop() {
@@ -322,7 +322,7 @@ impl<W: World> Run<'_, W> {
             _ => down.next_back(),
         };
         let number = number.ok_or_else(|| RunError::NotThere("a stopped node".to_owned()))?;
-        fired.summary.label = format!("start node {}", self.fleet.nodes[number].name);
+        fired.label.add_server(&self.fleet.nodes[number].name);
         Box::pin(self.step(Step::Return(number, Memory::Cold))).await?;
         // The event itself marks the return.
         self.returns.pop();
@@ -415,7 +415,7 @@ impl<W: World> Run<'_, W> {
                 up.into_iter().max_by_key(|number| gets[*number]).unwrap_or(last)
             }
         };
-        fired.summary.label = format!("{} {}", fired.summary.label, self.fleet.nodes[number].name);
+        fired.label.add_server(&self.fleet.nodes[number].name);
         Ok(number)
     }
 
@@ -431,7 +431,7 @@ impl<W: World> Run<'_, W> {
         let number = next.add(spare.as_deref());
         self.world.start_node(next).await?;
         self.world.with(|core, _| core.map_mut().add_node());
-        fired.summary.label = format!("{} {}", fired.summary.label, next.nodes[number].name);
+        fired.label.add_server(&next.nodes[number].name);
         Ok(number)
     }
 
@@ -618,7 +618,7 @@ impl<W: World> Run<'_, W> {
             core.map_mut().unreachable[number] = false;
             core.assign(owners);
         });
-        let label = format!("{} is back", self.fleet.nodes[number].name);
+        let label = Label::Back(Target::server(&self.fleet.nodes[number].name)).to_string();
         self.world.log(&label);
         let at_get = self.world.core().recorder.totals().gets;
         self.returns.push(EventSummary {

@@ -6,7 +6,7 @@
 use super::site::{self, Site};
 use crate::cluster::{Behaviour, Cluster};
 use crate::measure::caveat::Caveat;
-use crate::measure::outcome::{Generator, Outcome};
+use crate::measure::outcome::Outcome;
 use crate::number::{count, percent, seconds, whole};
 use crate::scenario::{Action, Length, Loop, Offset, Scenario, UNSAMPLED_KEYS_MAX, UNSAMPLED_RATE_MAX};
 use crate::workload::keyspace::KeySpace;
@@ -206,11 +206,7 @@ impl Sample {
                 "The run repeats the site {} times with other keys, to see enough reads. Counts are those of one site.",
                 whole(1.0 / self.one_in)
             ),
-            one_in => Caveat::Sample.with(&format!(
-                "{} of the keys, with that share of the requests and of the memory. Counts are scaled back to the \
-                 whole site.",
-                whole(one_in)
-            )),
+            one_in => Caveat::sample(one_in),
         };
         if self.size_factor != 1.0 && !outcome.simulated {
             let size = percent(Some(self.size_factor));
@@ -227,7 +223,7 @@ impl Sample {
             .caveats
             .extend((!text.is_empty()).then(|| text.trim().to_owned()));
         if !outcome.simulated {
-            outcome.generator.late = Some(Generator::RESIZED.to_owned());
+            outcome.generator.set_resized();
         }
     }
 }

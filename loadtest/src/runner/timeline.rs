@@ -1,6 +1,7 @@
 //! Types for a run's fired events and for their scheduled follow-up steps.
 
 use crate::cluster::Memory;
+use crate::measure::label::Label;
 use crate::measure::outcome::{After, Effect, EventSummary, Recovery};
 use crate::scenario::{Action, Fill, OnError};
 use crate::workload::arrival::Nanos;
@@ -8,6 +9,8 @@ use crate::workload::arrival::Nanos;
 /// The record of one fired event.
 pub(super) struct Fired {
     pub summary: EventSummary,
+    /// The summary gets this label as text once the event has been carried out.
+    pub label: Label,
     /// The number of the measurement period (epoch) that this event started, if it started one.
     pub epoch: Option<usize>,
     /// Seconds until the event has its full effect, for example until the TTLs that it set run out.
@@ -24,10 +27,11 @@ pub(super) struct Fired {
 
 impl Fired {
     /// An event that the run has only seen.
-    pub(super) fn of_others(summary: EventSummary, epoch: Option<usize>) -> Self {
+    pub(super) fn of_others(summary: EventSummary, label: Label, epoch: Option<usize>) -> Self {
         Self {
             began_seconds: summary.at_seconds,
             summary,
+            label,
             epoch,
             felt_after_seconds: 0.0,
             overlaps: epoch.is_none(),

@@ -9,6 +9,7 @@ use super::{Course, Prepared, periods, simulated};
 use crate::cluster::EARLY_JITTER;
 use crate::measure::effect::{Lasting, Pair, Stretch, answered, sum};
 use crate::measure::outcome::{EventSummary, Figures, Outcome, Recovery, Remedy, Totals, is_change, ratio};
+use crate::measure::remedy::RemedyKind;
 use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
 
 /// More memory or longer TTLs are simulated as a remedy if evictions or expiry make more than this fraction
@@ -308,11 +309,7 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
         })
     {
         let other = with(scenario, |other| other.cluster.router.clone_from(&copying));
-        candidates.push((
-            "Let Hearth's router copy the items to their new server.",
-            Aim::Change,
-            other,
-        ));
+        candidates.push((RemedyKind::CopyItems.advice(), Aim::Change, other));
     }
     let restarts_empty = any(|action| {
         matches!(
@@ -345,11 +342,7 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
             other.cluster.router = copying;
             (other.cluster.copies, other.cluster.on_node_down) = (2, OnNodeDown::Miss);
         });
-        candidates.push((
-            "Keep two copies of each item (`router --copies 2`), so that another server can answer.",
-            Aim::Change,
-            other,
-        ));
+        candidates.push((RemedyKind::SecondCopy.advice(), Aim::Change, other));
     }
     if scenario.workload.fill == Fill::Lookaside
         && any(|action| matches!(action, Action::Expire { rank: Some(_) }))

@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 pub(super) use self::event_log::{CHANGE_SECONDS, EventLog};
 use crate::access::{Connection, Endpoint};
 use crate::cluster::{Cluster, PATIENCE, http};
+use crate::measure::label::Target;
 
 /// The pauses between two questions: one that a router answers by itself, and one that reaches all servers.
 const QUICK: Duration = Duration::from_millis(200);
@@ -29,7 +30,6 @@ const SLOW: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(1);
 /// The most bytes of a router's list of servers.
 const POOLS_BYTES_MAX: usize = 1 << 20;
-const ROUTER: &str = "the router";
 
 #[derive(Clone)]
 struct ClusterObserver {
@@ -110,7 +110,7 @@ impl ClusterObserver {
             let answer = ask(&router, &mut kept, SILENCE, question).await;
             self.event_log
                 .borrow_mut()
-                .health(ROUTER, answer.is_err(), self.now());
+                .health(Target::Router, answer.is_err(), self.now());
             if let Ok(Some((pools, servers))) = answer {
                 let mut event_log = self.event_log.borrow_mut();
                 event_log.pools(&pools, self.now());

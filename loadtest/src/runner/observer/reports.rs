@@ -6,6 +6,7 @@ use admin_api::build;
 use admin_api::misses::{About, Event, EventKind, Misses};
 
 use crate::measure::causes::Kind;
+use crate::measure::label::{Label, Target};
 
 /// Two sources date the same event at most this many seconds apart. An idle router asks its servers every ten.
 const SAME_EVENT_SECONDS: f64 = 15.0;
@@ -89,11 +90,11 @@ impl Report {
     }
 
     /// The action and the label of the event. A flush reads the same whichever source was first.
-    pub(super) fn words(&self) -> (&'static str, String) {
-        let names = self.servers.iter().flatten().map(|name| format!(" {name}"));
+    pub(super) fn words(&self) -> (&'static str, Label) {
+        let names = self.servers.iter().flatten().cloned();
         match &self.text {
-            Some(text) => ("seen", text.clone()),
-            None => ("flush", format!("flush{}", String::from_iter(names))),
+            Some(text) => ("seen", Label::Text(text.clone())),
+            None => ("flush", Label::new("flush", Target::Servers(names.collect()))),
         }
     }
 

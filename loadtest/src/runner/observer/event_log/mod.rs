@@ -7,6 +7,7 @@ use servers::internal::Process;
 
 use super::reports::{Known, Report};
 use crate::measure::causes::{Clue, Kind, Notice, Observations};
+use crate::measure::label::{Label, Target};
 use crate::measure::miss_reason::Reason;
 
 /// The most notices and clues of a run. Later ones are dropped, and their misses have an unknown reason.
@@ -73,7 +74,7 @@ impl EventLog {
         &mut self,
         kind: Option<Kind>,
         action: &'static str,
-        label: String,
+        label: Label,
         at: f64,
         lead: f64,
     ) -> Option<usize> {
@@ -129,29 +130,30 @@ impl EventLog {
     }
 
     /// Notes whether a server or the router has answered since the last call.
-    pub(super) fn health(&mut self, name: &str, has_trouble: bool, now: f64) {
+    pub(super) fn health(&mut self, target: Target, has_trouble: bool, now: f64) {
+        let name = &target.to_string();
         match (self.outages.get_mut(name), has_trouble) {
             (Some(outage), true) => outage.last_trouble = now,
             (Some(outage), false) if now - outage.last_trouble >= CALM_SECONDS => {
                 let back = outage.last_trouble;
                 self.end_outage(name, now);
                 self.unproven.remove(name);
-                self.returns.insert(name.to_owned(), back);
-                self.note(None, "mark", format!("{name} is back"), back, 0.0);
+                self.returns.insert(name.clone(), back);
+                self.note(None, "mark", Label::Back(target), back, 0.0);
             }
             (None, true) => {
                 let notice = match self.unproven.contains_key(name) && now < LEAD[2] {
-                    true => self.note(Some(Kind::Absence), "down", format!("down {name}"), 0.0, 0.0),
+                    true => self.note(Some(Kind::Absence), "down", Label::new("down", target), 0.0, 0.0),
                     false => self.note(
                         Some(Kind::Outage),
                         "outage",
-                        format!("outage {name}"),
+                        Label::new("outage", target),
                         now,
                         LEAD[1],
                     ),
                 };
                 self.outages.insert(
-                    name.to_owned(),
+                    name.clone(),
                     Outage {
                         notice,
                         last_trouble: now,
@@ -167,7 +169,7 @@ impl EventLog {
         if has_trouble && !self.counters.contains_key(name) {
             self.unproven.insert(name.to_owned(), 0);
         }
-        self.health(name, has_trouble, now);
+        self.health(Target::server(name), has_trouble, now);
     }
 
     fn end_outage(&mut self, name: &str, now: f64) {
@@ -199,7 +201,7 @@ impl EventLog {
             ("replace_node", replaced.cloned().collect()),
         ];
         for (action, names) in changes.into_iter().filter(|(_, names)| !names.is_empty()) {
-            let label = format!("{} {}", action.replace('_', " "), names.join(" "));
+            let label = Label::new(action, Target::Servers(names.clone()));
             match self.routers_change_near(now) {
                 Some(notice) => (notice.action, notice.label) = (action, label),
                 None => drop(self.note(Some(Kind::Change), action, label, now, LEAD[0])),
@@ -237,7 +239,7 @@ impl EventLog {
                 .as_ref()
                 .is_none_or(|members| members.contains_key(name))
             {
-                self.health(name, has_errors || state.ends_with("tko"), now);
+                self.health(Target::server(name), has_errors || state.ends_with("tko"), now);
             }
         }
     }
