@@ -6,7 +6,8 @@ use admin_api::misses::Misses;
 use servers::internal::Process;
 
 use super::reports::{Known, Report};
-use crate::measure::causes::{Clue, Kind, Notice, Sightings};
+use crate::measure::causes::{Clue, Kind, Notice, Observations};
+use crate::measure::label::{Label, Target};
 use crate::measure::miss_reason::Reason;
 
 /// The most notices and clues of a run. Later ones are dropped, and their misses have an unknown reason.
@@ -16,7 +17,7 @@ const CLUES_MAX: usize = 500_000;
 /// timeout, and one that a router has found in the statistics of a server.
 const LEAD: [f64; 3] = [1.5, 5.0, 15.0];
 /// A change of servers may move keys for this many seconds after its notice.
-pub(in crate::conduct) const CHANGE_SECONDS: f64 = 5.0;
+pub(in crate::runner) const CHANGE_SECONDS: f64 = 5.0;
 /// An outage is over after this many seconds without an error.
 const CALM_SECONDS: f64 = 1.0;
 /// The routers' counts of reasons are up to this many seconds old.
@@ -50,8 +51,8 @@ struct Counters {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::conduct) struct Diary {
-    pub(in crate::conduct) sightings: Sightings,
+pub(in crate::runner) struct EventLog {
+    pub(in crate::runner) observations: Observations,
     /// The addresses of the router's servers by name.
     members: Option<BTreeMap<String, String>>,
     errors: HashMap<String, u64>,
@@ -68,16 +69,16 @@ pub(in crate::conduct) struct Diary {
     misses: Option<(f64, Misses)>,
 }
 
-impl Diary {
+impl EventLog {
     fn note(
         &mut self,
         kind: Option<Kind>,
         action: &'static str,
-        label: String,
+        label: Label,
         at: f64,
         lead: f64,
     ) -> Option<usize> {
-        let notices = &mut self.sightings.notices;
+        let notices = &mut self.observations.notices;
         let until = match kind {
             Some(Kind::Outage | Kind::Absence) => f64::INFINITY,
             Some(Kind::Change) => at + CHANGE_SECONDS,
@@ -102,7 +103,7 @@ impl Diary {
         let earlier = earlier.filter_map(|known| Some((known.0.distance(&report)?, known)));
         if let Some((_, (known, notice))) = earlier.min_by(|a, b| a.0.total_cmp(&b.0)) {
             known.confirm(report);
-            let notice = &mut self.sightings.notices[*notice];
+            let notice = &mut self.observations.notices[*notice];
             (notice.action, notice.label) = known.words();
             return;
         }
@@ -116,42 +117,43 @@ impl Diary {
             .flatten()
             .filter_map(|name| self.returns.get(name));
         if let Some(back) = returns.copied().find(|back| now - back < RETURN_SECONDS) {
-            let notice = &mut self.sightings.notices[notice];
+            let notice = &mut self.observations.notices[notice];
             (notice.at, notice.lead) = (back, 0.0);
         }
         self.reports.push((report, notice));
     }
 
     fn clue(&mut self, reason: Reason, from: f64, until: f64) {
-        if self.sightings.clues.len() < CLUES_MAX {
-            self.sightings.clues.push(Clue { reason, from, until });
+        if self.observations.clues.len() < CLUES_MAX {
+            self.observations.clues.push(Clue { reason, from, until });
         }
     }
 
     /// Notes whether a server or the router has answered since the last call.
-    pub(super) fn health(&mut self, name: &str, has_trouble: bool, now: f64) {
+    pub(super) fn health(&mut self, target: Target, has_trouble: bool, now: f64) {
+        let name = &target.to_string();
         match (self.outages.get_mut(name), has_trouble) {
             (Some(outage), true) => outage.last_trouble = now,
             (Some(outage), false) if now - outage.last_trouble >= CALM_SECONDS => {
                 let back = outage.last_trouble;
                 self.end_outage(name, now);
                 self.unproven.remove(name);
-                self.returns.insert(name.to_owned(), back);
-                self.note(None, "mark", format!("{name} is back"), back, 0.0);
+                self.returns.insert(name.clone(), back);
+                self.note(None, "mark", Label::Back(target), back, 0.0);
             }
             (None, true) => {
                 let notice = match self.unproven.contains_key(name) && now < LEAD[2] {
-                    true => self.note(Some(Kind::Absence), "down", format!("down {name}"), 0.0, 0.0),
+                    true => self.note(Some(Kind::Absence), "down", Label::new("down", target), 0.0, 0.0),
                     false => self.note(
                         Some(Kind::Outage),
                         "outage",
-                        format!("outage {name}"),
+                        Label::new("outage", target),
                         now,
                         LEAD[1],
                     ),
                 };
                 self.outages.insert(
-                    name.to_owned(),
+                    name.clone(),
                     Outage {
                         notice,
                         last_trouble: now,
@@ -167,12 +169,12 @@ impl Diary {
         if has_trouble && !self.counters.contains_key(name) {
             self.unproven.insert(name.to_owned(), 0);
         }
-        self.health(name, has_trouble, now);
+        self.health(Target::server(name), has_trouble, now);
     }
 
     fn end_outage(&mut self, name: &str, now: f64) {
         if let Some(notice) = self.outages.remove(name).and_then(|outage| outage.notice) {
-            self.sightings.notices[notice].until = now;
+            self.observations.notices[notice].until = now;
         }
     }
 
@@ -199,7 +201,7 @@ impl Diary {
             ("replace_node", replaced.cloned().collect()),
         ];
         for (action, names) in changes.into_iter().filter(|(_, names)| !names.is_empty()) {
-            let label = format!("{} {}", action.replace('_', " "), names.join(" "));
+            let label = Label::new(action, Target::Servers(names.clone()));
             match self.routers_change_near(now) {
                 Some(notice) => (notice.action, notice.label) = (action, label),
                 None => drop(self.note(Some(Kind::Change), action, label, now, LEAD[0])),
@@ -237,7 +239,7 @@ impl Diary {
                 .as_ref()
                 .is_none_or(|members| members.contains_key(name))
             {
-                self.health(name, has_errors || state.ends_with("tko"), now);
+                self.health(Target::server(name), has_errors || state.ends_with("tko"), now);
             }
         }
     }
@@ -278,7 +280,7 @@ impl Diary {
 
     /// Takes the routers' answer to `GET /cluster/misses`.
     pub(super) fn misses(&mut self, misses: Misses, now: f64) {
-        self.sightings.is_complete = true;
+        self.observations.is_complete = true;
         for report in self.known.news(&misses, now) {
             // The run sees a change of the list by itself, and names its servers.
             if report.kind != Kind::Change || !self.has_change_near(now) {
@@ -302,14 +304,14 @@ impl Diary {
     }
 
     fn has_change_near(&self, now: f64) -> bool {
-        let mut notices = self.sightings.notices.iter();
+        let mut notices = self.observations.notices.iter();
         notices.any(|notice| notice.kind == Some(Kind::Change) && now - notice.at < LEAD[2])
     }
 
     /// A change that the routers have reported just before the run saw the new list.
     fn routers_change_near(&mut self, now: f64) -> Option<&mut Notice> {
         let mut changes = self
-            .sightings
+            .observations
             .notices
             .iter_mut()
             .filter(|notice| notice.kind == Some(Kind::Change));

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use super::lookout::CHANGE_SECONDS;
+use super::observer::CHANGE_SECONDS;
 use super::run::Run;
 use super::timeline::{Fired, Price};
 use super::world::World;
-use crate::drive::shell::nanos;
+use crate::drive::io_driver::nanos;
 use crate::measure::causes::{self, Findings, Kind, Loss, Notice};
+use crate::measure::label::Target;
 use crate::measure::miss_reason::Reason;
 use crate::measure::outcome::{EventSummary, Recovery};
 use crate::measure::recorder::Recorder;
@@ -23,19 +24,18 @@ const MOST_PERCENT: usize = 90;
 
 /// Completes the events and the reasons of a finished run. Returns what the reader must know about them.
 pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
-    let Some(mut sightings) = run.world.sightings().map(|sightings| sightings.clone()) else {
+    let Some(mut observations) = run.world.observations().map(|observations| observations.clone()) else {
         return Vec::new();
     };
     // A router that has answered every request was only slow, or this machine was.
     if run.world.core().recorder.totals().failed() == 0 {
-        let is_of_router =
-            |notice: &Notice| notice.summary().is_outage_of_router() || notice.label == "the router is back";
-        sightings.notices.retain(|notice| !is_of_router(notice));
+        let is_of_router = |notice: &Notice| notice.label.target() == Some(&Target::Router);
+        observations.notices.retain(|notice| !is_of_router(notice));
     }
-    let events = merged(std::mem::take(&mut run.fired), &sightings.notices);
+    let events = merged(std::mem::take(&mut run.fired), &observations.notices);
     let notices: Vec<Notice> = events.iter().filter_map(|(notice, _)| notice.clone()).collect();
     let (losses, are_all) = run.world.with(|core, _| core.take_losses());
-    let findings = causes::explain(&losses, &notices, &sightings.clues);
+    let findings = causes::explain(&losses, &notices, &observations.clues);
     let evicted = findings
         .causes
         .iter()
@@ -92,7 +92,7 @@ pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
             "So many reads missed that the run has examined only the first ones. More hits were lost than the report says.",
         ),
         (
-            is_unknown && !sightings.is_complete,
+            is_unknown && !observations.is_complete,
             "The run could not read the routers' events, so it sees no restart or flush of a single server. For these events, the router needs --admin and this release of Hearth. If the router is on another machine, give its admin address to --router.",
         ),
     ];
@@ -145,7 +145,7 @@ fn own_notice(fired: &Fired) -> Option<Notice> {
     Some(Notice {
         kind: Some(kind),
         action,
-        label: fired.summary.label.clone(),
+        label: fired.label.clone(),
         at: fired.began_seconds,
         lead: 0.0,
         until: fired.summary.at_seconds + lasts,
@@ -174,7 +174,7 @@ fn place(
             (None, None) => continue,
             // There is no time before it with which to compare.
             (None, Some(notice)) if notice.kind == Some(Kind::Absence) => {
-                Fired::of_others(notice.summary(), None)
+                Fired::of_others(notice.summary(), notice.label.clone(), None)
             }
             (None, Some(notice)) => {
                 let at = findings.onsets[number].max(0.0);
@@ -205,6 +205,7 @@ fn place(
                         baseline: split.and_then(|split| split.baseline),
                         ..notice.summary()
                     },
+                    notice.label.clone(),
                     split.map(|split| split.epoch),
                 )
             }
