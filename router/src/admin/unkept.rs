@@ -27,7 +27,7 @@ pub(super) fn promises(shared: &Shared, config: &Config) -> Vec<Unkept> {
 
 /// Each router checks only its own routes, so none knows whether its writes reach all that the other reads.
 fn other_routes(view: &View) -> Option<(String, &'static str)> {
-    let serving = coordination::records::internal::serving(&view);
+    let serving = coordination::records::internal::serving(view);
     let mut serving = serving
         .filter_map(|router| Some((&router.name, router.routes.as_ref()?)))
         .filter(|(_, routes)| !are_left(view, routes));
