@@ -131,6 +131,7 @@ fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn sets_that_are_under_way_when_a_server_dies_are_kept_by_the_other_copy() {
     let check = |program| {
         let (mut pool, keys) = (
