@@ -45,7 +45,8 @@ pub(super) enum Missed {
     NewOwner,
     /// The old server cannot be read, for example until its pending deletes are applied.
     Closed,
-    /// Claims have expired again and again before their items had arrived.
+    /// Claims have expired again and again before their items had arrived. When mending, also: the turn or the claim of
+    /// another write is still in the way. A server that was frozen executes these late, and they last for seconds.
     TooSlow,
 }
 
@@ -113,7 +114,12 @@ impl Batches<'_> {
             sleep(CONTESTED_PAUSE).await;
         }
         self.moving.expect_claims();
-        Ok(Ok(copied))
+        // A list is read again when the claims have expired. The keys that a server has missed are only offered once.
+        Ok(if self.is_mending {
+            Err(Missed::TooSlow)
+        } else {
+            Ok(copied)
+        })
     }
 
     /// Waits for room at both servers, and copies as many of the first `items` as fit.
