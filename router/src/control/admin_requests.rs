@@ -23,7 +23,7 @@ struct Waiter {
 pub(super) struct Situation {
     /// Requests that began under an earlier configuration may still be in flight.
     pub is_confirming: bool,
-    /// A change waits, for a reason that the operator should hear now.
+    /// Something holds up the change, such as a server that does not answer. Admin requests then stop waiting for it.
     pub is_delayed: bool,
 }
 

@@ -68,7 +68,8 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// The standing as other routers see it. They cannot tell the last three apart.
+    /// Reads another router's standing from its record. The record shows only whether that router is joining, so this
+    /// also returns `InSync` for one that is `CleaningUp` or `Reporting`.
     pub const fn of(router: &Router) -> Self {
         match router.heard {
             0 => Self::Joining,

@@ -51,8 +51,9 @@ const KINDS: [Kind; 3] = [
         changes: 0.0,
     },
 ];
-/// The chance in each tick that somebody searches for something new, and how long the result is kept.
+/// The probability that the made-up site gets a new search in one tick of its traffic.
 const SEARCHES: f64 = 0.2;
+/// The time to live of a cached search result.
 const SEARCH_TTL_SECONDS: u32 = 60;
 /// With this, the client reads almost 500 keys a second.
 const TICK: Duration = Duration::from_millis(50);
