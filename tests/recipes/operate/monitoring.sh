@@ -5,3 +5,17 @@ for path in '' history?range={hour,day,week} cluster/misses metrics healthz read
   curl -fsS -o /dev/null "http://127.0.0.1:9311/$path"
 done
 prints '<html' curl -fsS http://127.0.0.1:9111/
+
+needs nginx
+cat >nginx.conf <<CONF
+daemon off; master_process off; pid nginx.pid; events {}
+http {
+  access_log off;
+  $(for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path nginx-$kind;"; done)
+  server { listen 127.0.0.1:8080; $(block proxy_pass) }
+}
+CONF
+nginx -p "$PWD" -c nginx.conf -e stderr &
+for path in '' status cluster 'history?range=hour' metrics; do
+  eventually curl -fsS -o /dev/null -H 'Host: cache.example.com' "http://127.0.0.1:8080/hearth/$path"
+done
