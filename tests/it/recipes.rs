@@ -11,7 +11,7 @@ const SKIPPED: i32 = 77;
 
 #[test]
 #[ignore = "needs namespaces"]
-fn each_block_of_the_manual_does_what_its_page_says_or_is_marked_as_untested() {
+fn each_block_of_the_manual_does_what_its_page_says_or_is_listed_as_untested() {
     if crate::lacks("python3") {
         return;
     }

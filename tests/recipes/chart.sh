@@ -2,6 +2,7 @@
 # For pages with commands of helm. There is no cluster here, so `install` and `upgrade` print the objects.
 needs helm
 command helm package "$ROOT/ops/helm/hearth" >/dev/null 2>&1
+mv hearth-*.tgz hearth-VERSION.tgz
 
 helm() {
   local word words=()

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-# The reader sees these marks. The first begins the paragraph after a block.
-UNTESTED_BLOCK = "**Untested:**"
-UNTESTED_PAGE = "**This page is untested.**"
+UNTESTED = DOCS.parent / "tests/UNTESTED.md"
+# A row of that file: a page, and words of one of its blocks or `all`.
+UNTESTED_ROW = re.compile(r"^\| `(\S+\.md)` \| (?:`([^`]+)`|all) \|", re.MULTILINE)
 FENCE = re.compile(r"^ *```(\S*)[^\n]*\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 PROMPT = re.compile(r"^\$ ((?:.*\\\n)*.*)\n", re.MULTILINE)
 
@@ -36,14 +36,20 @@ class Block:
         return PROMPT.sub("", self.text) if self.language == "console" else ""
 
 
+def untested() -> list[tuple[str, str]]:
+    """The page and the words of each block that cannot run here. Empty words stand for all blocks."""
+    return UNTESTED_ROW.findall(UNTESTED.read_text())
+
+
 def blocks(page: str) -> list[Block]:
     text = (DOCS / page).read_text()
+    listed = [words for named, words in untested() if named == page]
     return [
         Block(
             line=text.count("\n", 0, found.start()) + 1,
             language=found[1],
             text=textwrap.dedent(found[2]),
-            is_untested=UNTESTED_PAGE in text or text[found.end() :].lstrip().startswith(UNTESTED_BLOCK),
+            is_untested=any(words in found[2] for words in listed),
         )
         for found in FENCE.finditer(text)
     ]

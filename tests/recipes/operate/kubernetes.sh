@@ -10,9 +10,9 @@ mapfile -t ignored <ignored
 says "${ignored[@]}"
 
 block podMonitor >monitoring.yml
-enter 'helm upgrade cache hearth-0.1.0.tgz --reuse-values -f monitoring.yml'
+enter 'helm upgrade cache hearth-VERSION.tgz --reuse-values -f monitoring.yml'
 says 'kind: PodMonitor' 'kind: PrometheusRule' grafana_dashboard 'release: kube-prometheus-stack' caches-cache
 
 block sidecar.istio.io >mesh.yml
-enter 'helm upgrade cache hearth-0.1.0.tgz --reuse-values -f mesh.yml'
+enter 'helm upgrade cache hearth-VERSION.tgz --reuse-values -f mesh.yml'
 says 'sidecar.istio.io/inject[": ]+false' 'linkerd.io/inject[": ]+disabled' 'skip-outbound-ports[": ]+11211,9311'

@@ -75,5 +75,5 @@ run 'helm install' '/^helm/!d'
 says 'kind: Service metadata:[^:]* name: cache ' 'kind: Deployment metadata:[^:]* name: cache-router ' REGISTRY/hearth \
   '--coordinator=kubernetes' '--admin-token=' 'kind: NetworkPolicy' 'kind: PodMonitor' \
   'alert: RequestsFail' 'alert: BackendNearLimit' 'alert: RouterDown'
-enter 'helm upgrade cache hearth-0.1.0.tgz --reuse-values --set "router.copies=2,nodes.extraArgs={--ttl-jitter=0}"'
+enter 'helm upgrade cache hearth-VERSION.tgz --reuse-values --set "router.copies=2,nodes.extraArgs={--ttl-jitter=0}"'
 says '"copies": ?2' '--ttl-jitter=0'
