@@ -7,7 +7,10 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use service::internal::{USE_COMMAS, looks_like_server};
+use service::mistake::stray_word;
 
 use crate::cluster::process;
 use crate::report::table::wrapped;
@@ -96,7 +99,7 @@ const OPERATE: usize = 2;
 #[derive(Debug, Parser)]
 #[command(
     name = "loadtest",
-    version,
+    version = service::internal::version(),
     about = "Measures the hit rate of a cache cluster while servers join and leave, and forecasts the cost of a change",
     disable_help_subcommand = true,
     max_term_width = 80
@@ -201,7 +204,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     let matches = cli.try_get_matches_from_mut(args);
     let command = matches
         .and_then(|matches| Cli::from_arg_matches(&matches))
-        .map_or_else(|error| error.exit(), |cli| cli.command);
+        .map_or_else(|error| with_hint(error).exit(), |cli| cli.command);
     let exit = match command {
         Command::Operator(command) => return operator::run(&command),
         Command::CacheNode(service) => return process::serve("cache-node", service.args),
@@ -227,6 +230,15 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         Command::Man => command::completions::man(cli),
     };
     exit.into()
+}
+
+/// Adds a hint to the error if a blank has cut a list of servers.
+fn with_hint(mut error: clap::Error) -> clap::Error {
+    if stray_word(&error).is_some_and(looks_like_server) {
+        let hint = ContextValue::StyledStrs(vec![USE_COMMAS.into()]);
+        error.insert(ContextKind::Suggested, hint);
+    }
+    error
 }
 
 /// Builds the clap command, with the name and help texts for the name that the program was started under.
@@ -391,6 +403,21 @@ mod tests {
             run.get_many::<String>("set").unwrap().collect::<Vec<_>>(),
             ["load.rate=500"]
         );
+    }
+
+    #[test]
+    fn each_command_takes_its_servers_under_both_names_and_asks_for_commas() {
+        for command in ["record", "forecast", "topology --router h:9"] {
+            for option in ["--servers", "--nodes"] {
+                let read = |list: &str| {
+                    let line = format!("loadtest {command} {option} {list}");
+                    super::command_line(false).try_get_matches_from(line.split(' '))
+                };
+                read("h:1,h:2").unwrap();
+                let error = super::with_hint(read("h:1 h:2").unwrap_err()).to_string();
+                assert!(error.contains("commas"), "{error}");
+            }
+        }
     }
 
     #[test]

@@ -3,8 +3,8 @@
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN RUSTFLAGS="-C target-feature=+crt-static" cargo build --profile dist --locked -p hearth \
-      --target "$(uname -m)-unknown-linux-gnu" && \
+RUN HEARTH_COMMIT=$(ops/commit) RUSTFLAGS="-C target-feature=+crt-static" \
+      cargo build --profile dist --locked -p hearth --target "$(uname -m)-unknown-linux-gnu" && \
     strip -o /tmp/hearth target/*/dist/hearth && \
     apt-get update && apt-get install -y --no-install-recommends busybox-static bash-static && \
     ops/docker/assemble /made /tmp/hearth /bin/busybox /bin/bash-static

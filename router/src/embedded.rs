@@ -6,11 +6,10 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use config_file::twemproxy;
-use service::mistake;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::args::{CommandLine, Options, log};
+use crate::args::{CommandLine, Options, hints, log};
 use crate::database::sample;
 use crate::net::inherited;
 use crate::startup;
@@ -76,11 +75,7 @@ where
             if matches!(error.kind(), DisplayHelp | DisplayVersion) {
                 return answer(&error.to_string());
             }
-            let mut output = mistake::mistake(&error);
-            if let Some(word) = mistake::stray_word(&error) {
-                output += &format!("; for a configuration file, write -c {word}");
-            }
-            eprintln!("router: {output}");
+            eprintln!("router: {}", hints::explain(&error));
             return ExitCode::from(BAD_CONFIG);
         }
     };

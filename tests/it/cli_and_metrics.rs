@@ -95,6 +95,34 @@ fn version_and_help_are_on_stdout() {
 }
 
 #[test]
+fn programs_metrics_status_chart_and_changelog_name_the_same_release() {
+    let release = env!("CARGO_PKG_VERSION");
+    let has =
+        |text: &str, before: &str| assert!(text.contains(&format!("{before}{release}")), "{before}: {text}");
+    for program in [Program::CacheNode, Program::Router, Program::Loadtest] {
+        has(&run_to_end(program, &["--version"]).1, " ");
+    }
+    let node = Process::start(Program::CacheNode, &[]);
+    let router = Process::start(Program::Router, &["--sharded", &node.addr().to_string()]);
+    for process in [&node, &router] {
+        has(
+            &scrape::get(process.admin(), "/metrics").1,
+            "_build_info{version=\"",
+        );
+    }
+    let (_, status, _) = run_to_end(
+        Program::Loadtest,
+        &["status", "--router", &router.admin().to_string()],
+    );
+    has(&status, "router ");
+    has(&status, "cache-node ");
+    has(include_str!("../../CHANGELOG.md"), "\n## ");
+    for field in ["\nversion: ", "\nappVersion: "] {
+        has(include_str!("../../ops/helm/hearth/Chart.yaml"), field);
+    }
+}
+
+#[test]
 fn a_closed_stdout_pipe_is_not_an_error() {
     for program in [Program::CacheNode, Program::Router, Program::Loadtest] {
         let (reader, writer) = std::io::pipe().expect("a pipe");

@@ -187,7 +187,15 @@ fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies(
         let record = scope.spawn(|| {
             loadtest(
                 &[&[
-                    "record", "--nodes", &list, "--rows", "3000", "--for", "5m", "-o", &file,
+                    "record",
+                    "--servers",
+                    &list,
+                    "--rows",
+                    "3000",
+                    "--for",
+                    "5m",
+                    "-o",
+                    &file,
                 ]],
                 0,
             )

@@ -325,8 +325,13 @@ fn common_startup_mistakes_get_advice() {
         ),
         (
             Program::Router,
-            &["-l", "127.0.0.1", "-p", &port, "--sharded", &list],
+            &["-l", "127.0.0.1", "-p", &port, "--sharded", "127.0.0.1:1"],
             "another program",
+        ),
+        (
+            Program::Router,
+            &["-l", "127.0.0.1", "-p", &port, "--sharded", &list],
+            "give the router another port",
         ),
         (Program::CacheNode, &["-m", "much"], "64MiB"),
         (Program::Router, &["-p", "0"], "--sharded"),

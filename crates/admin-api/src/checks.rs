@@ -52,6 +52,10 @@ pub struct Server {
     pub evictions: Option<u64>,
     /// The median time of its replies to this router in the last minute. Without traffic, that of a probe.
     pub latency_seconds: Option<f64>,
+    /// `cache-node` or `memcached`. `None` for a proxy.
+    pub program: Option<String>,
+    /// The version of that program.
+    pub version: Option<String>,
     #[serde(flatten)]
     pub more: crate::More,
 }
@@ -90,6 +94,8 @@ pub enum Contact {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Report {
+    /// The version of Hearth.
+    pub version: Option<String>,
     pub zone: Option<String>,
     pub uptime_seconds: u64,
     pub clients: u64,

@@ -20,6 +20,9 @@ pub mod secret_file;
 
 pub mod admin;
 
+#[doc(hidden)]
+pub mod internal;
+
 /// The building blocks of the status pages.
 pub use {charts, history};
 

@@ -61,6 +61,15 @@ fn tell_without_effect(name: &str, settings: &[String]) {
     }
 }
 
+/// Warns about the thresholds that compare a share with a number above 1. They are meant as percentages.
+fn tell_impossible_shares(scenario: &Scenario) {
+    for threshold in &scenario.thresholds {
+        for warning in threshold.condition.impossible_shares() {
+            eprintln!("{}: warning: in `{}`, {warning}", program::name(), threshold.expr);
+        }
+    }
+}
+
 /// Refuses a scenario whose servers or routers would refuse their options.
 fn check_options(name: &str, scenario: &Scenario) -> Result<(), Exit> {
     match Behaviour::of(scenario) {

@@ -42,6 +42,10 @@ pub(super) struct Observed {
     endpoint: Endpoint,
 }
 
+/// The hint for servers whose keys no hash explains. A hash places keys by the names and the order of the servers.
+pub(super) const NAME_THE_SERVERS: &str =
+    "List them as your router or clients do, with NAME=HOST:PORT if they have names.";
+
 /// Resolves a list of `HOST:PORT` or `NAME=HOST:PORT`. Servers may be remote, because they are only read.
 pub(super) fn resolve(written: &[String], access: &Access) -> Result<Vec<Observed>, String> {
     let mut servers: Vec<Observed> = Vec::new();
@@ -383,7 +387,7 @@ impl Capture {
             None => Ok(known.find(fits)),
             Some(client) if fits(&client) => Ok(Some(client)),
             Some(client) => Err(format!(
-                "{} of the keys lie where {client} puts them; {}. Check that the names and the order of the servers are those of your clients",
+                "{} of the keys lie where {client} puts them; {}. Check the servers. {NAME_THE_SERVERS}",
                 percent(Some(placed(client))),
                 known.find(fits).map_or_else(
                     || "no client that is known here places them so".to_owned(),

@@ -19,11 +19,17 @@ use crate::record::{Recording, trace};
 /// The arguments of `loadtest record`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RecordArgs {
-    /// Servers to record. Example: --nodes 10.0.0.1:11211,10.0.0.2:11211
-    #[arg(long, value_name = "A,B,C", value_delimiter = ',', required = true)]
+    /// Record only these of --servers [default: all]. Example: --nodes 10.0.0.1:11211
+    #[arg(long, value_name = "A,B,C", value_delimiter = ',', display_order = 1)]
     pub nodes: Vec<String>,
-    /// All servers, if you record only some, with the names and in the order that your clients use. Example: --servers 10.0.0.1:11211,10.0.0.2:11211,10.0.0.3:11211
-    #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
+    /// All servers, in the order of your router or clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
+    #[arg(
+        long,
+        value_name = "A,B,C",
+        value_delimiter = ',',
+        required_unless_present = "nodes",
+        display_order = 0
+    )]
     pub servers: Vec<String>,
     /// Client library or hash that places the keys, such as pymemcache, dalli or ketama [default: detected]
     #[arg(long, value_name = "NAME")]
@@ -66,10 +72,11 @@ pub fn main(args: &RecordArgs) -> Exit {
 fn resolve(args: &RecordArgs) -> Result<(Vec<Observed>, Vec<Observed>), String> {
     let access = args.access.load()?;
     let nodes = observe::resolve(&args.nodes, &access)?;
-    if args.servers.is_empty() {
-        return Ok((nodes.clone(), nodes));
-    }
     let fleet = observe::resolve(&args.servers, &access)?;
+    if nodes.is_empty() || fleet.is_empty() {
+        let all = [nodes, fleet].concat();
+        return Ok((all.clone(), all));
+    }
     match nodes
         .iter()
         .find(|node| fleet.iter().all(|server| server.name != node.name))
@@ -116,7 +123,10 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         _ if taken.copies != Copies::One => format!("the servers hold {} copies of each key\n", taken.copies),
         Ok(Some(hash)) => format!("keys are placed with {hash}\n"),
         Ok(None) if fleet.len() == 1 => String::new(),
-        Ok(None) => "no known hash places the keys on these servers\n".to_owned(),
+        Ok(None) => format!(
+            "no known hash places the keys on these servers\n{}\n",
+            observe::NAME_THE_SERVERS
+        ),
         Err(why) => format!("{why}\n"),
     };
     for server in about.servers.iter().filter(|server| server.is_recorded) {

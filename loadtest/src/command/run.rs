@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::builder::ArgPredicate;
 use serde_json::json;
@@ -19,7 +20,7 @@ use crate::measure::outcome::Outcome;
 use crate::report::compare::Group;
 use crate::report::{self, Artefacts, Verdict, end_card};
 use crate::runner::{self, Meter, Prepared, Purpose, RunError, Stage};
-use crate::scenario::{self, Diagnostic, Length, Scenario, threshold};
+use crate::scenario::{self, Diagnostic, Length, Scenario, Source, threshold};
 use crate::{former, program};
 
 /// Limit on `--vary` combinations. More is probably a mistake, because each run takes a minute or two.
@@ -115,13 +116,22 @@ pub fn main(args: &RunArgs) -> Exit {
     run(args, None).unwrap_or_else(|exit| exit)
 }
 
-/// Prints a mistake. `of_router` is the setting that stands for `--router`, which the user has not typed.
-fn tell(diagnostic: &Diagnostic, of_router: Option<&str>) -> Exit {
-    if Some(diagnostic.origin.source.text.as_str()) == of_router {
+/// Prints a mistake under the name of the option that the user has typed. `of_router` is the setting that stands for
+/// `--router`.
+fn tell(mut diagnostic: Diagnostic, args: &RunArgs, of_router: Option<&str>) -> Exit {
+    let source = &diagnostic.origin.source;
+    if Some(source.text.as_str()) == of_router {
         return refuse(
             &format!("--router: {}: {}", diagnostic.message, diagnostic.expected),
             Exit::BadInput,
         );
+    }
+    if source.name == "--set" && !args.overrides.set.contains(&source.text) {
+        diagnostic.origin.source = Arc::new(Source {
+            name: if args.vary.is_empty() { "[vary]" } else { "--vary" }.to_owned(),
+            text: source.text.clone(),
+            has_lines: false,
+        });
     }
     eprintln!("{diagnostic}");
     Exit::BadInput
@@ -135,10 +145,12 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         } else {
             scenario::load
         };
-        let scenario = load(&args.scenario, overrides).map_err(|diagnostic| tell(&diagnostic, of_router))?;
+        let scenario =
+            load(&args.scenario, overrides).map_err(|diagnostic| tell(diagnostic, args, of_router))?;
         super::check_options(&args.scenario, &scenario).map(|()| scenario)
     };
     let first = load(&args.overrides)?;
+    super::tell_impossible_shares(&first);
     let of_real_runs = [
         ("--live", args.live.is_some()),
         ("--prom", args.prom.is_some()),

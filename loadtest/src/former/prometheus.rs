@@ -46,7 +46,7 @@ pub fn text(outcome: &Outcome) -> String {
     let labels = [
         ("scenario", outcome.scenario.as_str()),
         ("seed", &seed),
-        ("version", env!("CARGO_PKG_VERSION")),
+        ("version", service::internal::version()),
     ];
     page.sample("loadtest_info", &labels, 1);
     by_phase(&mut page, outcome);

@@ -340,7 +340,7 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
         search_end: scenario.search.map(|search| search.to),
         environment: format!(
             "loadtest {}, {cpus} × {}; {}",
-            env!("CARGO_PKG_VERSION"),
+            service::internal::version(),
             model.trim_start_matches([' ', '\t', ':']),
             command.join(" ")
         ),

@@ -221,8 +221,50 @@ fn fill_in_preset(root: &mut Node) -> Result<()> {
     Ok(())
 }
 
+/// Validates the scenario. If a `--set` lacks the start of its path, the error names the whole path.
+fn check(root: Node, overrides: &Overrides) -> Result<Scenario> {
+    const TABLES: [&str; 7] = [
+        "cluster",
+        "cluster.router",
+        "cluster.node",
+        "workload",
+        "workload.popularity",
+        "load",
+        "backend",
+    ];
+    let unknown_setting = |mistake: &Diagnostic| {
+        let source = &mistake.origin.source;
+        (mistake.message.starts_with("unknown key") && !source.has_lines).then(|| source.text.clone())
+    };
+    validate(root.clone(), overrides).map_err(|mut mistake| {
+        let Some(typed) = unknown_setting(&mistake) else {
+            return mistake;
+        };
+        let exists = |setting: &String| {
+            let set = vec![setting.clone()];
+            let tried = validate(
+                root.clone(),
+                &Overrides {
+                    set,
+                    ..Overrides::default()
+                },
+            );
+            tried.is_ok()
+        };
+        let settings = TABLES.iter().map(|table| format!("{table}.{}", typed.trim()));
+        let paths = settings
+            .filter(exists)
+            .filter_map(|setting| Some(format!("`{}`", setting.split_once('=')?.0.trim())));
+        let paths = Vec::from_iter(paths);
+        if !paths.is_empty() {
+            mistake.expected = format!("did you mean {}?", paths.join(" or "));
+        }
+        mistake
+    })
+}
+
 /// Applies flag overrides, translates old settings and fills in presets, and then validates the scenario.
-fn check(mut root: Node, overrides: &Overrides) -> Result<Scenario> {
+fn validate(mut root: Node, overrides: &Overrides) -> Result<Scenario> {
     list_sections(&mut root);
     change(&mut root, overrides)?;
     let mut without_effect = former::scenario::translate(&mut root);

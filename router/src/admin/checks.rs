@@ -74,6 +74,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
     build!(Report {
         regions: regions.collect(),
         distant_pools: config.distant_pools.iter().filter(has_caches).cloned().collect(),
+        version: Some(own.version),
         zone: config.zone.clone(),
         uptime_seconds: own.uptime_seconds,
         clients: own.clients,
@@ -105,7 +106,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         database: typed(&changes::to_json(admin), &[]),
         miss_limit: shared.live.guards.figures().limit.map(|limit| limit as u64),
         change: change::describe_change(admin),
-        more: admin_api::more! {"process": own.process, "version": own.version},
+        more: admin_api::more! {"process": own.process},
     })
 }
 
@@ -230,6 +231,7 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
                 server.bytes = contents.memory.and(contents.used_bytes);
                 server.limit_bytes = contents.memory.map(|(_, limit)| limit);
                 server.evictions = contents.evictions;
+                (server.program, server.version) = contents.release.unzip();
                 // A replaced server has the name of its successor.
                 let latency = match medians.get(&server.name).filter(|_| !server.leaves) {
                     Some(median) => Some(*median),

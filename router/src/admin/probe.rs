@@ -32,6 +32,8 @@ pub(super) struct Contents {
     pub items: u64,
     pub evictions: Option<u64>,
     pub run: Run,
+    /// The program and its version. A proxy has none.
+    pub release: Option<(String, String)>,
 }
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
@@ -59,7 +61,19 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         items: number("curr_items").unwrap_or(0),
         evictions: number("evictions"),
         run: Run::of(|name| stats.get(name)),
+        release: memory.and_then(|_| release(|name| stats.get(name).map(String::as_str))),
     })
+}
+
+/// The program and its version, from the reply to `stats`. A `cache-node` gives memcached's number as its `version`.
+fn release<'s>(stat: impl Fn(&str) -> Option<&'s str>) -> Option<(String, String)> {
+    let (program, version) = match (stat("hearth_version"), stat("hearth_ghost_hits")) {
+        (Some(version), _) => ("cache-node", version),
+        // Only the first release lacks the line.
+        (None, Some(_)) => ("cache-node", "0.1.0"),
+        (None, None) => ("memcached", stat("version")?),
+    };
+    Some((program.to_owned(), version.to_owned()))
 }
 
 /// The shortest of a few round trips. A single one may have waited for this router's processor.
@@ -113,5 +127,26 @@ pub(super) async fn socket_addresses(server: &Server) -> BTreeSet<SocketAddr> {
     match found {
         Ok(found) => found.into_iter().flatten().collect(),
         Err(_slow) => server.at.iter().copied().collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_cache_node_of_any_release_is_not_taken_for_memcached() {
+        let all = [
+            ("version", "1.6.40"),
+            ("hearth_ghost_hits", "0"),
+            ("hearth_version", "3.0.0+ab"),
+        ];
+        for (lines, expected) in [
+            (1, "memcached 1.6.40"),
+            (2, "cache-node 0.1.0"),
+            (3, "cache-node 3.0.0+ab"),
+        ] {
+            let stat = |name: &str| all[..lines].iter().find(|line| line.0 == name).map(|line| line.1);
+            let (program, version) = super::release(stat).unwrap();
+            assert_eq!(format!("{program} {version}"), expected);
+        }
     }
 }

@@ -3,6 +3,7 @@
 mod advertise;
 mod command_line;
 mod coordinator;
+pub(crate) mod hints;
 pub(crate) mod log;
 mod logins;
 mod mcrouter;
@@ -65,7 +66,7 @@ mod heading {
 // The first paragraph of an option's comment is the text of `-h`, which has room for 45 characters with the default. All
 // paragraphs are the text of `--help`. `command` adds the defaults that clap knows.
 #[derive(Clone, Parser)]
-#[command(name = "router", version, max_term_width = 80, after_help = EXAMPLES)]
+#[command(name = "router", version = service::internal::version(), max_term_width = 80, after_help = EXAMPLES)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 // Helm charts and systemd units append the user's flags to their own, so the last occurrence of a flag wins.
 #[command(args_override_self = true)]
@@ -749,8 +750,7 @@ pub struct Options {
     /// How long a busy thread waits for more requests
     ///
     /// Several requests then share a system call, which saves CPU time. A thread waits only if at least 32 clients
-    /// keep it
-    /// busy, and for at most a quarter of the servers' reply time. 0us turns this off.
+    /// keep it busy, and for at most half of the servers' reply time. 0us turns this off.
     ///
     /// Example: --batch-delay 0us
     #[arg(long, default_value = "100us", value_parser = moment, value_name = "TIME")]

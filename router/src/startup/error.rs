@@ -24,6 +24,8 @@ pub(crate) enum StartError {
     Embedded(String),
     #[error("cannot listen on {addr}: {source}{}", service::listening_advice(source))]
     Listen { addr: String, source: io::Error },
+    #[error("the server {0} has the address of this router: give the router another port, such as -p 11311")]
+    OwnAddress(String),
     #[error("-p off leaves no way in for clients: add --tls-port or --unix-socket")]
     NoSocket,
     #[error("cannot take over: {0}")]

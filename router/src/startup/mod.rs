@@ -8,6 +8,7 @@ mod configuration;
 mod container;
 mod error;
 pub(crate) mod ledger;
+mod own_address;
 pub(crate) mod running;
 mod sockets;
 pub(crate) mod takeover;
@@ -45,6 +46,7 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
     let disk = Disk::start().map_err(StartError::Thread)?;
     let checked = Checked::new(&line, threads, &nodes, &disk)?;
     let options = line.options;
+    own_address::check(&options, &checked.config)?;
 
     let access = Access {
         token: options.admin_token.as_deref().map(Token::new).transpose()?,

@@ -2,7 +2,7 @@
 //! requests then share one write to a server, all parts of a multiget arrive together, and the thread wakes
 //! less often.
 //!
-//! The delay adds latency, so it is limited to `--batch_delay` and to half of the servers' response
+//! The delay adds latency, so it is limited to `--batch-delay` and to half of the servers' response
 //! time. A worker does not wait if it is lightly loaded, already has large batches, or has too few clients to
 //! gain anything.
 

@@ -203,6 +203,37 @@ fn a_release_refuses_a_busybox_that_would_not_start_in_the_image() {
 }
 
 #[test]
+#[ignore = "needs a shell"]
+fn the_build_of_an_image_finds_its_commit_without_git() {
+    let (commit, branch) = ("1a2b3c4d".repeat(5), "ref: refs/heads/main\n");
+    let packed = format!("{} refs/heads/other\n{commit} refs/heads/main\n", "f".repeat(40));
+    for (files, expected) in [
+        (&[("HEAD", commit.as_str())][..], "1a2b3c4d"),
+        (&[("HEAD", branch), ("refs/heads/main", &commit)], "1a2b3c4d"),
+        (&[("HEAD", branch), ("packed-refs", &packed)], "1a2b3c4d"),
+        (&[("HEAD", branch)], ""),
+        (&[], ""),
+    ] {
+        let folder = TempDir::new().expect("a scratch folder");
+        for part in ["ops", ".git/refs/heads"] {
+            fs::create_dir_all(folder.path().join(part)).expect("a folder");
+        }
+        for (name, text) in files {
+            fs::write(folder.path().join(".git").join(name), text).expect("a file");
+        }
+        let script = folder.path().join("ops/commit");
+        fs::write(&script, include_str!("../../../ops/commit")).expect("a file");
+        let output = Command::new("sh").arg(script).output().expect("it starts");
+        assert!(output.status.success(), "{files:?}: {output:?}");
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout).trim(),
+            expected,
+            "{files:?}"
+        );
+    }
+}
+
+#[test]
 fn the_health_check_of_an_earlier_image_works() {
     let folder = image();
     let (hearth, ready) = (named(&folder, "hearth"), named(&folder, "ready"));

@@ -69,6 +69,16 @@ fn a_mistake_exits_with_2_and_the_nearest_name() {
     refused(&["run", "builtin:resise"], &["resise", "resize"]);
     refused(&["run", "/no/such/file.toml"], &["/no/such/file.toml"]);
     refused(&["frobnicate"], &["frobnicate"]);
+    for (option, setting, path) in [
+        ("--vary", "warm=false,true", "`cluster.router.warm`"),
+        ("--vary", "router.warm=false,true", "`cluster.router.warm`"),
+        ("--set", "rate=500", "`load.rate`"),
+    ] {
+        refused(
+            &["run", "builtin:resize", "--dry-run", option, setting],
+            &[&format!("{option}: "), path],
+        );
+    }
     refused(
         &["check", &file("name = \"x\"\n[cluster]\nnods = 4\n")],
         &["nods", "nodes", ":3"],
@@ -83,6 +93,18 @@ fn a_mistake_exits_with_2_and_the_nearest_name() {
         &["add_nod", "add_node"],
     );
     refused(&["check", &file("name = [")], &["scenario.toml"]);
+}
+
+#[test]
+fn a_threshold_that_can_never_hold_gets_a_warning_and_is_still_judged() {
+    for (command, exit) in [(&["check"][..], 0), (&["run", "--dry-run"], 99)] {
+        let args = [command, &["builtin:smoke", "--threshold", "hit_rate.min >= 90"]].concat();
+        let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
+        assert!(
+            code == Some(exit) && stderr.contains("write 90%"),
+            "{code:?}: {stdout}{stderr}"
+        );
+    }
 }
 
 /// The single folder that a run created in `out`.

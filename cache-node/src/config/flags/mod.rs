@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
@@ -121,7 +122,7 @@ pub(crate) fn parse_with_additions(
 #[derive(Debug, Parser)]
 #[command(
     name = "cache-node",
-    version = VERSION,
+    version = VERSION.as_str(),
     disable_help_subcommand = true,
     disable_help_flag = true,
     disable_version_flag = true,
@@ -289,7 +290,8 @@ Example: -o idle_timeout=600,no_maxconns_fast";
 
 const LICENSE: &str = env!("CARGO_PKG_LICENSE");
 
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (speaks as memcached 1.6.40)");
+static VERSION: LazyLock<String> =
+    LazyLock::new(|| format!("{} (speaks as memcached 1.6.40)", service::internal::version()));
 
 /// Builds the clap command, and removes the empty lines between the paragraphs of each option in `--help`.
 fn command() -> Command {

@@ -12,7 +12,7 @@ use super::php::PhpClient;
 
 /// The error for an unknown hash name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("unknown hash {name:?}: did you mean {nearest:?}? valid: {valid}")]
+#[error("unknown hash {name:?}: {}valid: {valid}", self.hint())]
 pub struct UnknownHash {
     /// The name that was given.
     pub name: String,
@@ -20,6 +20,22 @@ pub struct UnknownHash {
     pub nearest: String,
     /// Every valid form, comma-separated.
     pub valid: String,
+}
+
+impl UnknownHash {
+    fn hint(&self) -> String {
+        let (name, nearest) = (self.name.to_ascii_lowercase(), self.nearest.to_ascii_lowercase());
+        if name.contains("consistent") {
+            return "several hashes are consistent. Use \"rendezvous\" for a new pool, or the name of your client to \
+                    find the keys that it has stored; "
+                .to_owned();
+        }
+        let is_similar = 2 * strsim::damerau_levenshtein(&name, &nearest) <= name.len().max(nearest.len());
+        match is_similar || nearest.contains(':') {
+            true => format!("did you mean {:?}? ", self.nearest),
+            false => String::new(),
+        }
+    }
 }
 
 /// The hash scheme that places keys on servers.
@@ -516,6 +532,17 @@ mod tests {
             "gomemcached".parse::<HashKind>().unwrap_err().nearest,
             "gomemcache"
         );
+    }
+
+    #[test]
+    fn a_word_that_is_no_typo_gets_no_unrelated_hash() {
+        let error = |name: &str| name.parse::<HashKind>().unwrap_err().to_string();
+        for name in ["consistent", "Consistent-Hashing"] {
+            assert!(error(name).contains("Use \"rendezvous\""), "{}", error(name));
+        }
+        for name in ["consistent", "default", "round-robin"] {
+            assert!(!error(name).contains("did you mean"), "{}", error(name));
+        }
     }
 
     #[test]

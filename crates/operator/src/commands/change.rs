@@ -9,6 +9,7 @@ use admin_api::preview::Preview;
 use admin_api::topology::{Server, Topology};
 use host::clock;
 use serde_json::{Value, json};
+use service::internal::looks_like_server;
 
 use crate::progress::{Bar, Goal, Losses, Verdict, Watch, steps};
 use crate::session::{Failure, Session, pause, read};
@@ -27,7 +28,26 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 
 pub(super) fn add(session: &Session, args: &args::Add) -> Result<(), Failure> {
     let body = json!({"servers": args.servers, "pool": args.pool, "weight": args.weight});
+    expect_joined_names(&args.servers)?;
     edit(session, "/servers/add", body, &args.change, Vec::new())
+}
+
+/// Refuses `NAME HOST:PORT`. The router would take the name for a host without a port.
+fn expect_joined_names(words: &[String]) -> Result<(), Failure> {
+    let words = Vec::from_iter(
+        words
+            .iter()
+            .map(|word| word.trim_matches('='))
+            .filter(|word| !word.is_empty()),
+    );
+    for (name, address) in words.iter().zip(words.iter().skip(1)) {
+        if !name.contains([':', '=', '/', '+']) && !address.contains('=') && looks_like_server(address) {
+            return Err(Failure::Input(format!(
+                "join a server's name and its address with = and no blanks: {name}={address}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn remove_router(session: &Session, name: &str, args: &args::Change) -> Result<(), Failure> {
@@ -66,6 +86,7 @@ pub(super) fn remove(session: &Session, args: &args::Remove) -> Result<(), Failu
 }
 
 pub(super) fn replace(session: &Session, args: &args::Replace) -> Result<(), Failure> {
+    expect_joined_names(&args.servers)?;
     edit(
         session,
         "/servers/replace",

@@ -7,6 +7,7 @@ mod regions;
 mod router_problems;
 mod slow;
 mod unwritten;
+mod versions;
 
 use std::collections::BTreeSet;
 
@@ -69,6 +70,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
         ),
         None => paragraph("Cluster   ", "one router without a coordinator"),
     };
+    out.extend(versions::summary(cluster).map(|summary| paragraph("Version   ", &summary)));
     let rate = hit_rate(cluster).map_or_else(|| "no gets".to_owned(), percent);
     out += &format!("Hit rate  {rate} in the last minute\n");
     out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));

@@ -242,7 +242,8 @@ fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementErr
     let first = Model::fit_for(&modulo, 1.0, &mut || {})?.windows(&planned.change(fleet))?[0];
     Ok(format!(
         "It is not known how your clients place keys. The figures are for consistent hashing. With modulo hashing, the \
-         database gets {} at first. Give --servers the names and the order of your clients, or add --client.",
+         database gets {} at first. Give --servers in the order of your clients, as NAME=HOST:PORT if they have \
+         names there, or add --client.",
         its_reads(fleet, first.hit_rate)
     ))
 }

@@ -25,9 +25,10 @@ use crate::record::file::Recorded;
 #[derive(Debug, Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("change"))]
 pub struct ForecastArgs {
-    /// All servers, with the names and in the order that your clients use. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
+    /// All servers, in the order of your router or clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
     #[arg(
         long,
+        alias = "nodes",
         value_name = "A,B,C",
         value_delimiter = ',',
         required_unless_present = "recording"

@@ -162,6 +162,27 @@ impl Condition {
         metrics.any(|(.., term)| matches!(term, Term::Metric { predicted: true, .. }))
     }
 
+    /// A warning for each comparison of a share with a number that no share reaches.
+    pub(crate) fn impossible_shares(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|(left, operator, right)| {
+            let (metric, number, wants_more) = match (left, right) {
+                (Term::Metric { metric, .. }, Term::Number(number)) => (metric, *number, '>'),
+                (Term::Number(number), Term::Metric { metric, .. }) => (metric, *number, '<'),
+                _ => return None,
+            };
+            let holds = match operator.starts_with(wants_more) || *operator == "==" {
+                true => "can never hold",
+                false => "always holds",
+            };
+            (metric.unit == Unit::Share && number > 1.0 && number.is_finite()).then(|| {
+                format!(
+                    "the comparison {holds}, because {} is at most 1. For percent, write {number}%",
+                    metric.name
+                )
+            })
+        })
+    }
+
     /// Whether the condition checks for wrong or stale values. Such a threshold is judged even on a busy
     /// machine.
     fn is_about_values(&self) -> bool {
@@ -475,6 +496,25 @@ mod tests {
         };
         let result = judge(&[threshold], outcome).remove(0);
         (result.end, result.detail)
+    }
+
+    #[test]
+    fn a_percentage_without_its_sign_gets_a_warning() {
+        for (expr, expected) in [
+            ("hit_rate.min >= 90", Some("never")),
+            ("errors == 0 and 90 < resize.hit_rate", Some("never")),
+            ("error_rate < 5", Some("always")),
+            ("hit_rate.min >= 90%", None),
+            ("hit_rate * 100 >= 90", None),
+            ("errors < 90", None),
+        ] {
+            let warning = parse(expr, &phases()).unwrap().impossible_shares().next();
+            assert_eq!(warning.is_some(), expected.is_some(), "{expr}");
+            assert!(
+                warning.unwrap_or_default().contains(expected.unwrap_or_default()),
+                "{expr}"
+            );
+        }
     }
 
     #[test]

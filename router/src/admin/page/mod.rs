@@ -83,7 +83,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
     json!({
         "host": shared.settings.defaults.host_id,
         "zone": config.zone,
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": service::internal::version(),
         "uptime_seconds": shared.settings.started.elapsed().as_secs(),
         "clients": sum(|worker| worker.connections_open.get()),
         "requests": requests,

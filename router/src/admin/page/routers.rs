@@ -44,7 +44,7 @@ impl Report {
         let shared = &admin.shared;
         Self {
             process: shared.control_settings.id.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: service::internal::version().to_owned(),
             uptime_seconds: shared.settings.started.elapsed().as_secs(),
             clients: shared.registry.sum(|worker| worker.connections_open.get()),
             unready: admin.why_unready().map(str::to_owned),
