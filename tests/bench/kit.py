@@ -131,6 +131,8 @@ class Server:
 
     def __init__(self, name: str, argv: Sequence[str], port: int, core: int = 0, wrap: Sequence[str] = ()) -> None:
         self.name, self.argv, self.port = name, argv, port
+        # The servers whose CPU time counts as that of this proxy.
+        self.behind: Sequence[Server] = ()
         cores = os.sched_getaffinity(0)
         # Where there is only one core, everything shares it.
         self.core = {core} if core in cores and len(cores) > 1 else cores
@@ -169,7 +171,7 @@ class Server:
         sys.exit(f"{self.name} did not start: {self.log.read().decode(errors='replace')[-2000:]}")
 
     def target(self):
-        return f"{self.name}=127.0.0.1:{self.port},{self.pid}"
+        return f"{self.name}=127.0.0.1:{self.port}," + ",".join(str(server.pid) for server in [self, *self.behind])
 
     def rss(self) -> int:
         with open(f"/proc/{self.pid}/status") as status:
