@@ -496,7 +496,8 @@ pub struct Options {
     pub serve_stale: Duration,
     /// Pending deletes per second that the router sends to a server that is back
     ///
-    /// If this would take longer than 30 s, the router empties the server instead.
+    /// If this would take longer than 30 s, the router empties the server instead, unless that has more than twice
+    /// as many items as pending deletes.
     ///
     /// Example: --replay-rate 10000
     #[arg(long, default_value_t = 50_000, value_name = "N", help_heading = heading::FAILURES, hide_short_help = true)]
