@@ -307,7 +307,7 @@ pub static METRICS: &[Metric] = &[
     metric("misses.node_cold", "Misses: the server was empty or away", Count, "Misses because the key's server had lost its memory, or did not answer", |v| {
         count(v.span.totals.misses_by_reason.node_cold)
     }),
-    metric("misses.remapped", "Misses: the key had moved to another server", Count, "Misses because the key belongs to another server than when it was stored", |v| {
+    metric("misses.remapped", "Misses: the key had moved to another server", Count, "Misses because the key belongs to another server than when it was stored. After a warm change of full servers, these count as evicted", |v| {
         count(v.span.totals.misses_by_reason.remapped)
     }),
     metric("misses.evicted", "Misses: evicted for lack of memory", Count, "Misses of keys that a server had removed to make room for new items", |v| {

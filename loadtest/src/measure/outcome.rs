@@ -81,11 +81,25 @@ impl Outcome {
     /// Takes back the reason "evicted" if no server has evicted anything. The reason of those misses is then unknown.
     pub(crate) fn doubt_evictions(&mut self) {
         if self.nodes.iter().all(|row| row.evictions == 0) {
-            let spans = self.measured.phases.iter_mut().chain([&mut self.measured.run]);
-            spans.for_each(|span| span.totals.misses_by_reason.evicted = 0);
-            let rows = self.series.iter_mut().chain(&mut self.windows);
-            rows.for_each(|row| row.misses_by_reason.evicted = 0);
+            self.measured_misses().for_each(|misses| misses.evicted = 0);
         }
+    }
+
+    /// For a run whose changes were all warm. A key that was evicted has no item to copy, so its miss is no cost of
+    /// moving. On servers that evict nothing, such a miss shows a failed copy, and keeps its reason.
+    pub(crate) fn blame_evictions_for_moved_keys(&mut self) {
+        if self.measured.run.totals.misses_by_reason.evicted > 0 {
+            self.measured_misses()
+                .for_each(|misses| misses.evicted += std::mem::take(&mut misses.remapped));
+        }
+    }
+
+    /// The reasons of the run, of its phases and of its charts.
+    fn measured_misses(&mut self) -> impl Iterator<Item = &mut MissCounts> {
+        let spans = self.measured.phases.iter_mut().chain([&mut self.measured.run]);
+        let rows = self.series.iter_mut().chain(&mut self.windows);
+        let of_spans = spans.map(|span| &mut span.totals.misses_by_reason);
+        of_spans.chain(rows.map(|row| &mut row.misses_by_reason))
     }
 
     /// Whether durations depend on the speed of the machine. Reports then count reads instead of seconds.

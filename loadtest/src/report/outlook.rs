@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use super::costs::times_words;
 use crate::number::{percent, whole};
 use crate::program;
-use crate::workload::fit::Outlook;
+use crate::workload::fit::{Numbers, Outlook};
 
 /// The first moment of a cold change that loses this share of the items.
 pub(crate) fn first_moment(hit_rate: f64, lost: f64, reads: f64) -> String {
@@ -22,7 +22,8 @@ pub(crate) fn first_moment(hit_rate: f64, lost: f64, reads: f64) -> String {
     };
     format!(
         "A cold change loses {} of the items. In its first moment, the hit rate is {}, and the database gets reads at \
-         a rate of {} a second{usual}. The most popular keys come back at once, so the first whole second is better.",
+         a rate of {} a second{usual}. The most popular keys come back at once, so the figures of the runs, \
+         which are means over a second or more, are better.",
         percent(Some(lost)),
         percent(Some(first)),
         whole((1.0 - first) * reads)
@@ -50,8 +51,8 @@ fn roughly(seconds: f64) -> String {
     }
 }
 
-/// What comes after the first moment.
-pub(crate) fn recovery(outlook: &Outlook) -> String {
+/// What comes after the first moment. `shrinking` is the number of servers before, divided by that after.
+pub(crate) fn recovery(outlook: &Outlook, site: &Numbers, shrinking: f64) -> String {
     let course = match outlook {
         Outlook::Back { seconds, .. } if *seconds.end() < 1.0 => {
             return "The database's reads stay within a tenth of their usual number.".to_owned();
@@ -65,12 +66,18 @@ pub(crate) fn recovery(outlook: &Outlook) -> String {
             between(extra_misses, two_digits)
         ),
         Outlook::Lower { hit_rate } => format!(
-            "The remaining servers lack memory. Cold or warm, the hit rate settles at {}.",
-            between(hit_rate, |share| percent(Some(share)))
+            "The remaining servers lack memory. Cold or warm, the hit rate settles at {}. The database then gets {} \
+             reads a second, instead of {}. To keep the hit rate, give each server {} % more memory.",
+            between(hit_rate, |share| percent(Some(share))),
+            between(&(*hit_rate.end()..=*hit_rate.start()), |share| two_digits(
+                (1.0 - share) * site.reads
+            )),
+            two_digits(site.miss_rate * site.reads),
+            whole((100.0 * (shrinking - 1.0)).ceil())
         ),
     };
     format!(
-        "{course} That is calculated, and depends on how popular your keys are. To know, run `{} record`, and give \
+        "{course} The ranges are calculated. Your place in them depends on how popular your keys are. To know, run `{} record`, and give \
          its file to --trace.",
         program::name()
     )

@@ -134,6 +134,9 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
     let runs = groups
         .iter()
         .map(|group| Series::new(group.name_of_first_run(), &group.runs[0]));
+    let further_notes = caveats(groups)
+        .into_iter()
+        .filter(|note| !comparison.notes.contains(note));
     PAGE.html(&Data {
         title: comparison.title.clone(),
         headline: comparison.sentence.clone(),
@@ -144,7 +147,7 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         large: large::of_groups(groups, comparison),
         is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful)
             || Caveat::UnlikeRecording.begins(&comparison.sentence),
-        notes: comparison.notes.iter().cloned().chain(caveats(groups)).collect(),
+        notes: comparison.notes.iter().cloned().chain(further_notes).collect(),
         compared: Some(Compared {
             heading: comparison.heading(),
             quiet: comparison.quiet(),

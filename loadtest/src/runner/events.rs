@@ -466,6 +466,10 @@ impl<W: World> Run<'_, W> {
             .filter(was_there)
             .collect();
         let replicas = next.replicas();
+        let is_reachable = |number: usize| self.fleet.nodes[number].reachable;
+        let is_warm = tell == RouterUpdate::Pool
+            && self.behaviour.copies_items()
+            && self.fleet.members().into_iter().all(is_reachable);
         if tell == RouterUpdate::Pool {
             self.note_moved(&next, &owners);
         }
@@ -478,6 +482,7 @@ impl<W: World> Run<'_, W> {
             map.fills_itself = copies;
             core.assign(owners)
         });
+        self.has_moved_cold |= !is_warm && fired.summary.remapped.is_some_and(|moved| moved > 0.0);
         self.begin_epoch(fired);
         Ok(())
     }

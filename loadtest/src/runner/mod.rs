@@ -181,7 +181,7 @@ pub(crate) async fn run_prepared(
     outcome.unpredictable = unpredictable;
     outcome.caveats.extend(remarks);
     outcome.caveats.extend(run.world.left_changed().await);
-    let course = Course::of(&run);
+    let (course, has_moved_cold) = (Course::of(&run), run.has_moved_cold);
     run.world.end(outcome.interrupted).await;
     let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
     let examined = tokio::task::spawn_blocking(move || {
@@ -191,6 +191,9 @@ pub(crate) async fn run_prepared(
     let mut outcome = examined.await.map_err(|_panicked| RunError::Helper)?;
     if scenario.cluster.mode != Mode::Attach {
         outcome.doubt_evictions();
+        if !has_moved_cold {
+            outcome.blame_evictions_for_moved_keys();
+        }
     }
     if outcome.measured.metastable {
         let (scenario, prepared) = (scenario.clone(), prepared.clone());
@@ -222,6 +225,9 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
     simulated(&sized, prepared, Vec::new()).map(|(mut outcome, _, course)| {
         outcome.simulated = true;
         what_if::examine(&sized, prepared, &course, &Course::default(), &mut outcome);
+        if !course.has_moved_cold {
+            outcome.blame_evictions_for_moved_keys();
+        }
         if outcome.measured.metastable {
             outcome.protected = protected(Scenario::clone(&sized), prepared);
         }
@@ -264,6 +270,8 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
 struct Course {
     stretches: Vec<Stretch>,
     pools: Vec<Pool>,
+    /// Whether an event has moved keys without their items.
+    has_moved_cold: bool,
 }
 
 impl Course {
@@ -271,6 +279,7 @@ impl Course {
         Self {
             stretches: run.world.core().recorder.stretches(),
             pools: run.pools.clone(),
+            has_moved_cold: run.has_moved_cold,
         }
     }
 }

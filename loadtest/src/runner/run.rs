@@ -66,6 +66,8 @@ pub(super) struct Run<'a, W> {
     pub(super) not_warmed: f64,
     /// The servers after each change of them.
     pub(super) pools: Vec<Pool>,
+    /// Whether an event has moved keys without their items.
+    pub(super) has_moved_cold: bool,
     probes: Vec<Probe>,
     /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
@@ -96,6 +98,7 @@ impl<'a, W: World> Run<'a, W> {
             phase: String::new(),
             started_unix_seconds: 0,
             is_explained: false,
+            has_moved_cold: false,
             told_notices: 0,
             not_warmed: 0.0,
             pools: Vec::new(),

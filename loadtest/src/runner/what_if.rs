@@ -629,7 +629,7 @@ mod tests {
         let with: Vec<Stretch> = (0..).zip([0, 0, 0, 500, 1_000, 0, 0, 0]).map(stretch).collect();
         let with = crate::runner::Course {
             stretches: with,
-            pools: Vec::new(),
+            ..Default::default()
         };
         super::judge_by_reasons(&mut run, &with);
         assert_eq!(run.events[0].after.extra_reads, Some(1_350.0));

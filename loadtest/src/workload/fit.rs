@@ -21,7 +21,7 @@ const SETS_MAX: f64 = 0.5;
 /// With at least this share of the items that the misses store, the others were deleted, and not evicted.
 const DELETED: f64 = 0.75;
 /// Servers are full if the items take this share of their memory.
-const FULL: f64 = 0.75;
+pub(crate) const FULL: f64 = 0.75;
 /// The hit rate is back at this multiple of the usual misses.
 const BACK: f64 = 1.1;
 /// A workload with fewer misses has no end to its recovery.

@@ -181,6 +181,25 @@ fn the_figures_of_a_dashboard_give_a_site_with_their_hit_rate_and_say_what_is_as
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_shrink_of_full_servers_names_the_lasting_reads_and_the_memory_that_avoids_them() {
+    let folder = TempDir::new().expect("a scratch folder");
+    // Real servers cannot measure so few reads, so the runs are simulated and write a report.
+    let flags = "resize --from 4 --to 2 --items 6k --rate 2 --hit-rate 99.9% -m 2 --out";
+    let args = Vec::from_iter(flags.split(' ').chain(folder.path().to_str()));
+    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
+    assert_eq!(code, Some(0), "{stderr}");
+    let text = Vec::from_iter(stdout.split_whitespace()).join(" ");
+    for fact in ["reads a second, instead of", "100 % more memory", "% of --memory"] {
+        assert!(text.contains(fact), "{fact}: {text}");
+    }
+    let report =
+        fs::read_to_string(super::run_folder(folder.path()).join("report.html")).expect("the report");
+    assert!(report.contains("were simulated"));
+    assert_eq!(report.matches("The run is a sample").count(), 1);
+}
+
+#[test]
 fn figures_that_no_cache_has_are_refused_with_their_option() {
     for (flags, named) in [
         ("--items 1M --rate 100", "--hit-rate"),

@@ -351,6 +351,28 @@ fn a_steady_warm_up_starts_warm_after_another_phase_and_waits_after_an_event() {
 
 #[test]
 #[ignore = "slow"]
+fn a_warm_change_of_full_servers_moves_no_key_cold() {
+    let site = Site {
+        cluster: r#"nodes = 2, node = { memory = "1MiB" }"#,
+        workload: "keys = 20_000, value_size = 400",
+        seconds: [3, 5],
+        ..SMALL
+    };
+    for (warm, moves_cold) in [
+        ("--set=cluster.router.warm=true", false),
+        ("--set=cluster.router.warm=false", true),
+    ] {
+        for flags in [&[warm, "--dry-run"][..], &[warm]] {
+            let run = site.run(flags);
+            let misses = |reason: &str| run.figure(&format!("/run/totals/misses_by_reason/{reason}"));
+            assert!(misses("evicted") > 0.0, "{flags:?}: {}", run.1);
+            assert_eq!(misses("remapped") > 0.0, moves_cold, "{flags:?}: {}", run.1);
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn keys_that_move_away_and_back_have_moved_and_cost_nothing_for_good() {
     let back =
         r#"{ at = "after", do = "add_node", count = 2 }, { at = "after+5s", do = "remove_node", count = 2 }"#;

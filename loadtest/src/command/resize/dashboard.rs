@@ -17,7 +17,7 @@ pub(super) struct DashboardArgs {
     /// Items that the cache holds now, without their copies. Example: --items 3.5M
     #[arg(long, value_name = "N", value_parser = |text: &str| number(text, KEYS_MAX), help_heading = HEADING)]
     pub(super) items: Option<f64>,
-    /// Keys that clients read in a second. Example: --rate 20000
+    /// Keys that clients read in a second, at all servers together. Example: --rate 20000
     #[arg(long, value_name = "N", value_parser = |text: &str| number(text, RATE_MAX), help_heading = HEADING)]
     pub(super) rate: Option<f64>,
     /// Share of these reads that hit. Example: --hit-rate 95%

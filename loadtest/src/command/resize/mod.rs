@@ -199,7 +199,10 @@ fn of_site(args: &ResizeArgs, site: &Site<'_>) -> Result<Answer, Exit> {
     answer
         .sentences
         .push(outlook::first_moment(hit_rate, lost, numbers.reads));
-    answer.sentences.push(outlook::recovery(&outlook));
+    let shrinking = args.from as f64 / args.to as f64;
+    answer
+        .sentences
+        .push(outlook::recovery(&outlook, &numbers, shrinking));
     answer.notes.splice(0..0, site.assumptions());
     let ends = |range: &std::ops::RangeInclusive<f64>| [*range.start(), *range.end()];
     let (back, extra, level) = match &outlook {
@@ -297,7 +300,10 @@ impl Answer {
         if let Some(report) = &report {
             let mut comparison = Comparison::of(&self.groups);
             let first = self.warning.iter().chain(&self.sentences[..3]);
-            comparison.sentence = Vec::from_iter(first.map(String::as_str)).join(" ");
+            let how = self.groups[0].runs[0]
+                .simulated
+                .then_some("The runs were simulated.");
+            comparison.sentence = Vec::from_iter(first.map(String::as_str).chain(how)).join(" ");
             comparison.title = args.name();
             let calculated = &self.sentences[self.sentences.len() - 2..];
             let calculated = calculated.iter().filter(|_| args.dashboard.items.is_some());

@@ -8,7 +8,7 @@ use super::way::Way;
 use crate::number::{bytes, count, percent, short_count, whole};
 use crate::runner::{self, Meter, Prepared, Purpose, item_bytes, mean_life};
 use crate::scenario::Scenario;
-use crate::workload::fit::{ALPHA, Cause, Fit, Numbers, Outlook};
+use crate::workload::fit::{ALPHA, Cause, FULL, Fit, Numbers, Outlook};
 
 const MEBIBYTE: f64 = (1 << 20) as f64;
 const KEY_LEN: f64 = 16.0;
@@ -281,9 +281,12 @@ impl<'a> Site<'a> {
             ),
             Cause::Sets => format!("Assumed: {writes} sets a second store the others."),
             Cause::Deletes => format!("Assumed: {writes} deletes a second, and no evictions."),
-            Cause::Evictions if numbers.room.is_some() => {
-                "Assumed: the servers are full, and evict items.".to_owned()
-            }
+            Cause::Evictions if let Some(room) = numbers.room => format!(
+                "Assumed: the servers are full, and evict items. Your items take {} of --memory. From {} on, the rest \
+                 counts as lost to overhead.",
+                percent(Some(numbers.items / room)),
+                percent(Some(FULL))
+            ),
             Cause::Evictions => {
                 "Assumed: the servers are full, and evict items. If they have room, give --memory.".to_owned()
             }
@@ -306,7 +309,12 @@ impl<'a> Site<'a> {
             count(fit.keys),
             lone.unwrap_or_default()
         );
-        [format!("{stored} {cause}")]
+        let given = format!(
+            "Your numbers: {items} items, {} reads a second in all, {} hits.",
+            whole(numbers.reads),
+            percent(Some(1.0 - numbers.miss_rate))
+        );
+        [given, format!("{stored} {cause}")]
             .into_iter()
             .chain(room)
             .chain(size)

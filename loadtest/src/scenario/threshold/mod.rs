@@ -95,6 +95,14 @@ impl Term {
         }
     }
 
+    /// The two sides of `abs(x - y)`, if the term has this form.
+    fn distance(&self) -> Option<&[Self; 2]> {
+        match self {
+            Self::Of("abs", inner) if let [Self::Of("-", sides)] = &inner[..] => sides[..].try_into().ok(),
+            _ => None,
+        }
+    }
+
     /// The metrics that this term uses.
     fn metrics(&self) -> Vec<(String, &'static Metric, &Self)> {
         match self {
@@ -250,7 +258,17 @@ impl Condition {
                 };
             }
             let unit = metrics.first().map_or(Unit::Count, |(_, metric, _)| metric.unit);
-            details.push(format!("{} {operator} {}", unit.text(a), unit.text(b)));
+            // The distance of `abs(x - y) < limit` would read as the value of x.
+            let sides = left.distance().filter(|_| operator.starts_with('<'));
+            details.push(
+                match sides.and_then(|[x, y]| x.value(outcome).zip(y.value(outcome))) {
+                    Some((x, y)) => {
+                        let [measured, least, most] = [x, y - b, y + b].map(|value| unit.text(value));
+                        format!("measured {measured}, expected {least} to {most}")
+                    }
+                    None => format!("{} {operator} {}", unit.text(a), unit.text(b)),
+                },
+            );
         }
         (end, details.join(" and "))
     }
@@ -496,6 +514,17 @@ mod tests {
         };
         let result = judge(&[threshold], outcome).remove(0);
         (result.end, result.detail)
+    }
+
+    #[test]
+    fn a_distance_is_shown_as_the_value_and_its_range() {
+        let detail = "measured 70.0 %, expected 85.0 % to 95.0 %".to_owned();
+        for expr in [
+            "abs(resize.hit_rate - 90%) < 5pp",
+            "abs(resize.hit_rate - steady.hit_rate) <= 0.05",
+        ] {
+            assert_eq!(end(expr, &outcome()), (ThresholdEnd::Failed, detail.clone()));
+        }
     }
 
     #[test]

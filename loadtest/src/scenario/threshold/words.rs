@@ -16,9 +16,8 @@ impl Condition {
                 .first()
                 .or(right.metrics().first())
                 .map_or(Unit::Count, |(_, metric, _)| metric.unit);
-            if let (Term::Of("abs", inner), "<" | "<=", Term::Number(most)) = (left, *operator, right)
-                && let [Term::Of("-", sides)] = &inner[..]
-                && let [measured, forecast] = &sides[..]
+            if let (Some([measured, forecast]), "<" | "<=", Term::Number(most)) =
+                (left.distance(), *operator, right)
             {
                 let most = if unit == Unit::Share {
                     format!("{} points", three_digits(most * 100.0))
