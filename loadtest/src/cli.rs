@@ -3,7 +3,7 @@
 //! The same code is the program `hearth`. It includes both services (`hearth cache-node …`, `hearth router …`)
 //! and the operator's commands.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -201,10 +201,11 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     }
     let mut cli = command_line(is_installed);
     // clap prints its own message and exits with 2 for a bad command line, or with 0 for `--help`.
+    let typed = args.get(1).cloned().unwrap_or_default();
     let matches = cli.try_get_matches_from_mut(args);
     let command = matches
         .and_then(|matches| Cli::from_arg_matches(&matches))
-        .map_or_else(|error| with_hint(error).exit(), |cli| cli.command);
+        .map_or_else(|error| with_hint(error, &typed).exit(), |cli| cli.command);
     let exit = match command {
         Command::Operator(command) => return operator::run(&command),
         Command::CacheNode(service) => return process::serve("cache-node", service.args),
@@ -232,12 +233,22 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     exit.into()
 }
 
-/// Adds a hint to the error if a blank has cut a list of servers.
-fn with_hint(mut error: clap::Error) -> clap::Error {
-    if stray_word(&error).is_some_and(looks_like_server) {
-        let hint = ContextValue::StyledStrs(vec![USE_COMMAS.into()]);
-        error.insert(ContextKind::Suggested, hint);
-    }
+/// Adds a hint to the error of `command` if its servers were given in a wrong way.
+fn with_hint(mut error: clap::Error, command: &OsStr) -> clap::Error {
+    let is_router = matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(option)) if option == "--router");
+    let hint = match stray_word(&error) {
+        Some(word) if looks_like_server(word) => USE_COMMAS,
+        _ if is_router && (command == "record" || command == "forecast") => {
+            "this command watches the servers behind the router: list them with --servers"
+        }
+        _ => return error,
+    };
+    error.remove(ContextKind::SuggestedArg);
+    error.remove(ContextKind::Usage);
+    error.insert(
+        ContextKind::Suggested,
+        ContextValue::StyledStrs(vec![hint.into()]),
+    );
     error
 }
 
@@ -414,7 +425,7 @@ mod tests {
                     super::command_line(false).try_get_matches_from(line.split(' '))
                 };
                 read("h:1,h:2").unwrap();
-                let error = super::with_hint(read("h:1 h:2").unwrap_err()).to_string();
+                let error = super::with_hint(read("h:1 h:2").unwrap_err(), command.as_ref()).to_string();
                 assert!(error.contains("commas"), "{error}");
             }
         }

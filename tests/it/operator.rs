@@ -186,6 +186,7 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
         (format!("replace N1={third} --yes"), "did you mean `n1`"),
         (format!("add n1={third} --yes"), "n1 exists"),
         (format!("add n2 {third} --yes"), "n2=127."),
+        (format!("add n2:{third} --yes"), "n2=127."),
         (format!("add n2 = {third} --yes"), "n2=127."),
         (format!("replace n1 {third} --yes"), "n1=127."),
         (format!("add n2={first} --yes"), "the server n0"),

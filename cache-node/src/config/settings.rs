@@ -70,7 +70,7 @@ pub(super) struct Settings {
     /// The limit covers the items, their index and the eviction history. A unit is allowed.
     ///
     /// Example: -m 1024, or -m 1GiB
-    #[arg(short, long, value_name = "MIB", help_heading = heading::MEMORY)]
+    #[arg(short, long, alias = "memory", value_name = "MIB", help_heading = heading::MEMORY)]
     memory_limit: Option<String>,
     /// Largest item, with its key [default: 1m]
     ///

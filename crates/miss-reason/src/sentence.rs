@@ -120,7 +120,7 @@ fn of_reason(reason: Reason, misses: f64, causes: &Causes) -> Part {
         reason => clause(reason),
     };
     let advice = match reason {
-        Reason::Expired => Some("longer times to live help"),
+        Reason::Expired => Some("a longer time to live helps"),
         Reason::Evicted => Some("more memory helps"),
         Reason::NodeCold if mostly(Cause::OnlyCopy) => Some("copies help next time"),
         Reason::Remapped if mostly(Cause::ColdChange) => Some("a warm change helps next time"),

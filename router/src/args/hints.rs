@@ -52,6 +52,7 @@ mod tests {
             ("--replicated h:1, b=h:2", "commas"),
             ("--sharded h:1 , h:2", "commas"),
             ("h:1,h:2", "--sharded"),
+            ("-l 127.0.0.1:11311", "-l 127.0.0.1 -p 11311"),
             ("router.json", "-c router.json"),
         ] {
             let words = ["router"].into_iter().chain(line.split(' '));

@@ -72,6 +72,11 @@ pub(super) fn listen(text: &str) -> Result<std::net::IpAddr, String> {
     let one = |entry: &str| match entry.trim().trim_matches(['[', ']']) {
         "*" => Ok(ALL),
         "localhost" => Ok(Ipv4Addr::LOCALHOST.into()),
+        other if let Ok(address) = entry.trim().parse::<SocketAddr>() => Err(format!(
+            "{other:?} has a port: write -l {} -p {}",
+            address.ip(),
+            address.port()
+        )),
         other => other
             .parse()
             .map_err(|_no_address| format!("{other:?} is not an IP address, such as 127.0.0.1 or ::")),

@@ -69,6 +69,11 @@ fn a_mistake_exits_with_2_and_the_nearest_name() {
     refused(&["run", "builtin:resise"], &["resise", "resize"]);
     refused(&["run", "/no/such/file.toml"], &["/no/such/file.toml"]);
     refused(&["frobnicate"], &["frobnicate"]);
+    refused(&["record", "--router", "127.0.0.1:1"], &["with --servers"]);
+    refused(
+        &["forecast", "--servers", "127.0.0.1:1", "--add", "2"],
+        &["one server", "resize"],
+    );
     for (option, setting, path) in [
         ("--vary", "warm=false,true", "`cluster.router.warm`"),
         ("--vary", "router.warm=false,true", "`cluster.router.warm`"),

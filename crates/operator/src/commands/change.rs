@@ -32,16 +32,25 @@ pub(super) fn add(session: &Session, args: &args::Add) -> Result<(), Failure> {
     edit(session, "/servers/add", body, &args.change, Vec::new())
 }
 
-/// Refuses `NAME HOST:PORT`. The router would take the name for a host without a port.
+/// Refuses `NAME HOST:PORT` and `NAME:HOST:PORT`. The router would take the name for a host.
 fn expect_joined_names(words: &[String]) -> Result<(), Failure> {
-    let words = Vec::from_iter(
-        words
-            .iter()
-            .map(|word| word.trim_matches('='))
-            .filter(|word| !word.is_empty()),
-    );
-    for (name, address) in words.iter().zip(words.iter().skip(1)) {
-        if !name.contains([':', '=', '/', '+']) && !address.contains('=') && looks_like_server(address) {
+    let words = words.iter().map(|word| word.trim_matches('='));
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    let by_blank = words.iter().copied().zip(words.iter().copied().skip(1));
+    let is_host = |text: &str| {
+        text.split_once(':').is_some_and(|(host, port)| {
+            !host.is_empty()
+                && !host.contains('@')
+                && host.parse::<u32>().is_err()
+                && port.parse::<u16>().is_ok()
+        })
+    };
+    let by_colon = words
+        .iter()
+        .filter_map(|word| word.split_once(':'))
+        .filter(|(name, rest)| *name != "unix" && is_host(rest));
+    for (name, address) in by_blank.chain(by_colon) {
+        if !name.contains([':', '=', '/', '+', '[']) && !address.contains('=') && looks_like_server(address) {
             return Err(Failure::Input(format!(
                 "join a server's name and its address with = and no blanks: {name}={address}"
             )));

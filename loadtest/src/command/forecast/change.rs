@@ -28,6 +28,7 @@ pub(super) enum Planned {
 impl Planned {
     /// Returns `None` if the command line names no change.
     pub(super) fn read(args: &ForecastArgs, names: &[&str]) -> Result<Option<Self>, String> {
+        let is_number = |name: &str| name.trim().parse::<u32>().is_ok();
         let position = |name: &String| {
             let found = names.iter().position(|known| *known == name.trim());
             found.ok_or_else(|| format!("`{name}` is none of the servers {}", names.join(", ")))
@@ -38,6 +39,12 @@ impl Planned {
                 (Some(name), ..) => Self::Remove(position(name)?),
                 (_, Some(name), ..) if position(name).is_ok() => {
                     return Err(format!("`{name}` already is one of the servers"));
+                }
+                (_, Some(name), ..) if is_number(name) && !names.iter().any(|name| is_number(name)) => {
+                    return Err(format!(
+                        "--add takes one server, such as 10.0.0.5:11211. For {name} more, use `{} resize`",
+                        crate::program::name()
+                    ));
                 }
                 (_, Some(name), ..) => Self::Add(name.clone()),
                 (_, _, Some(name), _) => Self::Restart(position(name)?),

@@ -53,11 +53,11 @@ pub struct ForecastArgs {
     #[arg(long, value_name = "N", default_value_t = 400_000)]
     pub requests: usize,
     /// Longest time to observe. Example: --for 10m [default: 1m, and 4m for a change]
-    #[arg(long = "for", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = amount::time)]
+    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = amount::time)]
     #[arg(default_value_ifs = ["remove", "add", "restart", "memory"].map(|change| (change, ArgPredicate::IsPresent, "4m")))]
     pub length: Duration,
     /// Use this recording of `loadtest record` instead of observing the servers. Example: --recording recording.csv
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, alias = "trace", value_name = "FILE")]
     pub recording: Option<PathBuf>,
     #[command(flatten)]
     pub access: AccessArgs,
