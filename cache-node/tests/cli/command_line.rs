@@ -167,7 +167,7 @@ fn a_file_is_read_flags_win_and_its_mistakes_carry_a_line() {
         b"STAT maxbytes 67108864\r\nSTAT maxconns 7\r\n",
     );
     for (text, line, word) in [
-        ("threads = 2\nmemory = \"1MiB\"\n", 2, "memory"),
+        ("threads = 2\nmemry = \"1MiB\"\n", 2, "memry"),
         ("threads = \"two\"\n", 1, "a whole number"),
         ("threads = 1\n\n[nonsense\n", 3, ""),
     ] {
@@ -194,6 +194,7 @@ fn habits_of_getopt_are_honoured() {
             "STAT maxbytes 104857600\r\n",
         ),
         (&["--memory-l", "32", "--conn", "5"], "STAT maxbytes 33554432\r\n"),
+        (&["--memory", "32"], "STAT maxbytes 33554432\r\n"),
         (&["-m", "64m", "-m", "1g"], "STAT maxbytes 1073741824\r\n"),
         (
             &["-o", "no_lru_crawler,idle_timeout=9", "-o", "modern"],

@@ -78,7 +78,7 @@ fn a_mistake_in_a_file_is_reported_with_its_line_and_without_the_names_of_types(
         ),
         (b"port = 1\nmax-item-size = 5\n", &[":2: ", "max-item-size"]),
         (b"-m 64\n-I lots\n", &[":2: ", "max-item-size"]),
-        (b"port: 1\nmemory: 64\n", &[":2: ", "memory-limit"]),
+        (b"port: 1\nmemory-limt: 64\n", &[":2: ", "memory-limit"]),
         (b"port = 1\nport = 2\n", &[":2: ", "port"]),
         (b"memory-limit = 1\nmemory_limit = 2\n", &[":2: ", "line 1"]),
         (b"evict = 7\n", &[":1: ", "true or false"]),
