@@ -184,8 +184,8 @@ fn the_figures_of_a_dashboard_give_a_site_with_their_hit_rate_and_say_what_is_as
 #[ignore = "slow"]
 fn a_shrink_of_full_servers_names_the_lasting_reads_and_the_memory_that_avoids_them() {
     let folder = TempDir::new().expect("a scratch folder");
-    // Real servers cannot measure so few reads, so the runs are simulated and write a report.
-    let flags = "resize --from 4 --to 2 --items 6k --rate 2 --hit-rate 99.9% -m 2 --out";
+    // Real servers cannot store so many items in time, so the runs are simulated and write a report.
+    let flags = "resize --from 4 --to 2 --items 1M --rate 20000 --hit-rate 97% -m 300 --out";
     let args = Vec::from_iter(flags.split(' ').chain(folder.path().to_str()));
     let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
     assert_eq!(code, Some(0), "{stderr}");
