@@ -196,7 +196,8 @@ fn a_shrink_of_full_servers_names_the_lasting_reads_and_the_memory_that_avoids_t
     let report =
         fs::read_to_string(super::run_folder(folder.path()).join("report.html")).expect("the report");
     assert!(report.contains("were simulated"));
-    assert_eq!(report.matches("The run is a sample").count(), 1);
+    // The data of each run has the sentence too, as its first caveat.
+    assert_eq!(report.matches(r#"","The run is a sample"#).count(), 1);
 }
 
 #[test]
