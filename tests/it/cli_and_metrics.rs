@@ -116,6 +116,17 @@ fn programs_metrics_status_chart_and_changelog_name_the_same_release() {
     );
     has(&status, "router ");
     has(&status, "cache-node ");
+    // A router behind another one is no memcached, although it gives that program's version.
+    let front = Process::start(Program::Router, &["--sharded", &router.addr().to_string()]);
+    let (_, status, _) = run_to_end(
+        Program::Loadtest,
+        &["status", "--router", &front.admin().to_string()],
+    );
+    has(&status, "router ");
+    assert!(
+        !status.contains("memcached 1.") && !status.contains("newer router"),
+        "{status}"
+    );
     has(include_str!("../../CHANGELOG.md"), "\n## ");
     for field in ["\nversion: ", "\nappVersion: "] {
         has(include_str!("../../ops/helm/hearth/Chart.yaml"), field);

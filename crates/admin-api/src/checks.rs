@@ -52,7 +52,7 @@ pub struct Server {
     pub evictions: Option<u64>,
     /// The median time of its replies to this router in the last minute. Without traffic, that of a probe.
     pub latency_seconds: Option<f64>,
-    /// `cache-node` or `memcached`. `None` for a proxy.
+    /// `cache-node`, `memcached`, or `proxy` for a router. `None` if the server reports no memory.
     pub program: Option<String>,
     /// The version of that program.
     pub version: Option<String>,

@@ -231,7 +231,8 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
                 server.bytes = contents.memory.and(contents.used_bytes);
                 server.limit_bytes = contents.memory.map(|(_, limit)| limit);
                 server.evictions = contents.evictions;
-                (server.program, server.version) = contents.release.unzip();
+                let (program, version) = contents.release.unzip();
+                (server.program, server.version) = (program, version.flatten());
                 // A replaced server has the name of its successor.
                 let latency = match medians.get(&server.name).filter(|_| !server.leaves) {
                     Some(median) => Some(*median),

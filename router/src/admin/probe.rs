@@ -32,8 +32,8 @@ pub(super) struct Contents {
     pub items: u64,
     pub evictions: Option<u64>,
     pub run: Run,
-    /// The program and its version. A proxy has none.
-    pub release: Option<(String, String)>,
+    /// The program, and its version if the server reports that.
+    pub release: Option<(String, Option<String>)>,
 }
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
@@ -61,19 +61,21 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         items: number("curr_items").unwrap_or(0),
         evictions: number("evictions"),
         run: Run::of(|name| stats.get(name)),
-        release: memory.and_then(|_| release(|name| stats.get(name).map(String::as_str))),
+        release: memory.map(|_| release(|name| stats.get(name).map(String::as_str))),
     })
 }
 
 /// The program and its version, from the reply to `stats`. A `cache-node` gives memcached's number as its `version`.
-fn release<'s>(stat: impl Fn(&str) -> Option<&'s str>) -> Option<(String, String)> {
+fn release<'s>(stat: impl Fn(&str) -> Option<&'s str>) -> (String, Option<String>) {
     let (program, version) = match (stat("hearth_version"), stat("hearth_ghost_hits")) {
-        (Some(version), _) => ("cache-node", version),
+        // A router reports the memory of its servers, and memcached's number too.
+        _ if stat("proxy_reqs_waiting").is_some() => ("proxy", None),
+        (Some(version), _) => ("cache-node", Some(version)),
         // Only the first release lacks the line.
-        (None, Some(_)) => ("cache-node", "0.1.0"),
-        (None, None) => ("memcached", stat("version")?),
+        (None, Some(_)) => ("cache-node", Some("0.1.0")),
+        (None, None) => ("memcached", stat("version")),
     };
-    Some((program.to_owned(), version.to_owned()))
+    (program.to_owned(), version.map(str::to_owned))
 }
 
 /// The shortest of a few round trips. A single one may have waited for this router's processor.
@@ -145,8 +147,8 @@ mod tests {
             (3, "cache-node 3.0.0+ab"),
         ] {
             let stat = |name: &str| all[..lines].iter().find(|line| line.0 == name).map(|line| line.1);
-            let (program, version) = super::release(stat).unwrap();
-            assert_eq!(format!("{program} {version}"), expected);
+            let (program, version) = super::release(stat);
+            assert_eq!(format!("{program} {}", version.unwrap()), expected);
         }
     }
 }
