@@ -432,6 +432,19 @@ mod tests {
     }
 
     #[test]
+    fn record_and_forecast_take_the_names_that_other_commands_use() {
+        for line in [
+            "loadtest record --servers h:1 --duration 5m",
+            "loadtest forecast --servers h:1 --duration 5m",
+            "loadtest forecast --trace mine.csv",
+        ] {
+            super::command_line(false)
+                .try_get_matches_from(line.split(' '))
+                .unwrap();
+        }
+    }
+
+    #[test]
     fn an_empty_value_does_not_swallow_the_next_option() {
         for (command, flag) in [("run", "--axis"), ("run", "--set"), ("predict", "--set")] {
             let typed = ["loadtest", command, flag, "", "--embedded"].map(OsString::from);

@@ -172,6 +172,39 @@ fn a_proxy_is_not_taken_for_a_server_and_shares_its_values_with_it() {
 
 #[test]
 #[ignore = "slow"]
+fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
+    let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let named = ["a", "b", "c"].iter().zip(&servers);
+    let named = Vec::from_iter(named.map(|(name, server)| format!("{name}={}", server.addr()))).join(",");
+    let router = Process::start(Program::Router, &["--sharded", &named]);
+    let (mut client, folder) = (Client::connect(router.addr()), TempDir::new().expect("a folder"));
+    let keys = Vec::from_iter((0..300).map(|number| format!("user:{number}")));
+    for key in &keys {
+        client.set(key, "value");
+    }
+    for (file, list, expected) in [
+        (
+            "bare.csv",
+            tests::cluster::server_list(&servers),
+            "NAME=HOST:PORT",
+        ),
+        ("named.csv", named, "placed with rendezvous"),
+    ] {
+        let file = folder.path().join(file).display().to_string();
+        let args = ["--servers", &list, "--rows", "1000", "--for", "5m", "-o", &file];
+        let said = std::thread::scope(|scope| {
+            let record = scope.spawn(|| loadtest(&[&["record"], &args], 0));
+            for key in keys.iter().cycle().take_while(|_| !record.is_finished()) {
+                client.get(key);
+            }
+            record.join().expect("the recording ends well")
+        });
+        assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let (list, folder) = (

@@ -35,7 +35,7 @@ pub fn main(args: &CheckArgs) -> Exit {
                 return exit;
             }
             super::tell_without_effect(&args.scenario, &scenario.without_effect);
-            super::tell_impossible_shares(&scenario);
+            super::warn_of_missing_units(&scenario);
             super::print(&if args.toml {
                 scenario.toml
             } else {

@@ -61,10 +61,10 @@ fn tell_without_effect(name: &str, settings: &[String]) {
     }
 }
 
-/// Warns about the thresholds that compare a share with a number above 1. They are meant as percentages.
-fn tell_impossible_shares(scenario: &Scenario) {
+/// Warns about the thresholds whose number seems to lack its unit, such as `hit_rate > 90` or `p99 < 5`.
+fn warn_of_missing_units(scenario: &Scenario) {
     for threshold in &scenario.thresholds {
-        for warning in threshold.condition.impossible_shares() {
+        for warning in threshold.condition.missing_units() {
             eprintln!("{}: warning: in `{}`, {warning}", program::name(), threshold.expr);
         }
     }

@@ -150,7 +150,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         super::check_options(&args.scenario, &scenario).map(|()| scenario)
     };
     let first = load(&args.overrides)?;
-    super::tell_impossible_shares(&first);
+    super::warn_of_missing_units(&first);
     let of_real_runs = [
         ("--live", args.live.is_some()),
         ("--prom", args.prom.is_some()),

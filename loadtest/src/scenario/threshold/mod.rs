@@ -53,7 +53,7 @@ pub struct Condition(Vec<(Term, &'static str, Term)>);
 
 #[derive(Debug, Clone, PartialEq)]
 enum Term {
-    Number(f64),
+    Number(f64, Written),
     Metric {
         phase: String,
         predicted: bool,
@@ -61,6 +61,15 @@ enum Term {
     },
     /// An operator or function (`+`, `-`, `*`, `/`, `abs`, `min` or `max`) applied to its operands.
     Of(&'static str, Vec<Self>),
+}
+
+/// How a number was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Written {
+    /// Only digits, such as `90`.
+    Bare,
+    /// With a unit or as a word, such as `90%` or `never`.
+    Explicit,
 }
 
 /// Whether the name is an expression keyword, which a phase may not use.
@@ -71,7 +80,7 @@ pub(super) fn is_taken(name: &str) -> bool {
 impl Term {
     fn value(&self, outcome: &Outcome) -> Option<f64> {
         match self {
-            Self::Number(number) => Some(*number),
+            Self::Number(number, _) => Some(*number),
             Self::Metric {
                 phase,
                 predicted,
@@ -106,7 +115,7 @@ impl Term {
     /// The metrics that this term uses.
     fn metrics(&self) -> Vec<(String, &'static Metric, &Self)> {
         match self {
-            Self::Number(_) => Vec::new(),
+            Self::Number(..) => Vec::new(),
             Self::Metric {
                 phase,
                 predicted,
@@ -170,24 +179,28 @@ impl Condition {
         metrics.any(|(.., term)| matches!(term, Term::Metric { predicted: true, .. }))
     }
 
-    /// A warning for each comparison of a share with a number that no share reaches.
-    pub(crate) fn impossible_shares(&self) -> impl Iterator<Item = String> {
+    /// A warning for each comparison with a number that seems to lack its unit.
+    pub(crate) fn missing_units(&self) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(|(left, operator, right)| {
             let (metric, number, wants_more) = match (left, right) {
-                (Term::Metric { metric, .. }, Term::Number(number)) => (metric, *number, '>'),
-                (Term::Number(number), Term::Metric { metric, .. }) => (metric, *number, '<'),
+                (Term::Metric { metric, .. }, Term::Number(number, Written::Bare)) => (metric, *number, '>'),
+                (Term::Number(number, Written::Bare), Term::Metric { metric, .. }) => (metric, *number, '<'),
                 _ => return None,
             };
             let holds = match operator.starts_with(wants_more) || *operator == "==" {
                 true => "can never hold",
                 false => "always holds",
             };
-            (metric.unit == Unit::Share && number > 1.0 && number.is_finite()).then(|| {
-                format!(
+            match metric.unit {
+                Unit::Share if number > 1.0 => Some(format!(
                     "the comparison {holds}, because {} is at most 1. For percent, write {number}%",
                     metric.name
-                )
-            })
+                )),
+                Unit::Seconds if metric.needs_real_servers() && number >= 1.0 => {
+                    Some(format!("{number} means seconds. Write {number}ms or {number}s"))
+                }
+                _ => None,
+            }
         })
     }
 
@@ -388,9 +401,9 @@ impl<'a> Parser<'a> {
         } else {
             let term = match word {
                 "" => return Err(self.mistake("unexpected text", "expected a metric or a number")),
-                "never" => Term::Number(f64::INFINITY),
-                "true" => Term::Number(1.0),
-                "false" => Term::Number(0.0),
+                "never" => Term::Number(f64::INFINITY, Written::Explicit),
+                "true" => Term::Number(1.0, Written::Explicit),
+                "false" => Term::Number(0.0, Written::Explicit),
                 name => self.metric(name)?,
             };
             self.at += word.len();
@@ -420,7 +433,12 @@ impl<'a> Parser<'a> {
         match (number.replace('_', "").parse::<f64>(), factor) {
             (Ok(number), Some(factor)) => {
                 self.at += word.len();
-                Ok(Term::Number(number * factor))
+                let written = if unit.is_empty() {
+                    Written::Bare
+                } else {
+                    Written::Explicit
+                };
+                Ok(Term::Number(number * factor, written))
             }
             (Err(_), _) => Err(self.mistake("not a number", "expected digits, like 0.75")),
             (_, None) => {
@@ -528,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn a_percentage_without_its_sign_gets_a_warning() {
+    fn a_percentage_or_a_latency_without_its_unit_gets_a_warning() {
         for (expr, expected) in [
             ("hit_rate.min >= 90", Some("never")),
             ("errors == 0 and 90 < resize.hit_rate", Some("never")),
@@ -536,8 +554,12 @@ mod tests {
             ("hit_rate.min >= 90%", None),
             ("hit_rate * 100 >= 90", None),
             ("errors < 90", None),
+            ("resize.p99 < 5", Some("5ms")),
+            ("20 > lag.p99", Some("20ms")),
+            ("p99 < 5s and p50 < 0.002 and p100 < never", None),
+            ("elapsed < 90", None),
         ] {
-            let warning = parse(expr, &phases()).unwrap().impossible_shares().next();
+            let warning = parse(expr, &phases()).unwrap().missing_units().next();
             assert_eq!(warning.is_some(), expected.is_some(), "{expr}");
             assert!(
                 warning.unwrap_or_default().contains(expected.unwrap_or_default()),

@@ -16,7 +16,7 @@ impl Condition {
                 .first()
                 .or(right.metrics().first())
                 .map_or(Unit::Count, |(_, metric, _)| metric.unit);
-            if let (Some([measured, forecast]), "<" | "<=", Term::Number(most)) =
+            if let (Some([measured, forecast]), "<" | "<=", Term::Number(most, _)) =
                 (left.distance(), *operator, right)
             {
                 let most = if unit == Unit::Share {
@@ -48,7 +48,7 @@ impl Term {
     /// Describes the term in words. Numbers are formatted in `unit`, the unit of the compared metric.
     fn words(&self, unit: Unit) -> String {
         match self {
-            Self::Number(number) => unit.text(*number),
+            Self::Number(number, _) => unit.text(*number),
             Self::Metric {
                 phase,
                 predicted,
@@ -65,7 +65,7 @@ impl Term {
             }
             Self::Of(operator @ ("*" | "/"), terms) => {
                 let factor = |term: &Self| match term {
-                    Self::Number(number) => three_digits(*number),
+                    Self::Number(number, _) => three_digits(*number),
                     other => lower(&other.words(unit)),
                 };
                 let sign = if *operator == "*" { " × " } else { " / " };
