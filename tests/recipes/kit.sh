@@ -33,7 +33,7 @@ eventually() { # eventually COMMAND…: repeats the command until it succeeds
 find_block() { # find_block WORDS: prints the block's folder
   local text found=()
   mapfile -t found < <(grep -lF -- "$1" "$WORK"/blocks/*/text)
-  [ ${#found[@]} -gt 0 ] || fail "docs/$PAGE has no block with: $1. Correct tests/recipes/${PAGE%.md}.sh"
+  [ ${#found[@]} -gt 0 ] || fail "$PAGE has no block with: $1. Correct tests/recipes/${PAGE%.md}.sh"
   for text in "${found[@]}"; do
     [ -e "${text%text}used" ] || { echo "${text%/text}" && return; }
   done

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
+README = "README.md"
 UNTESTED = DOCS.parent / "tests/UNTESTED.md"
 # A row of that file: a page, and words of one of its blocks or `all`.
 UNTESTED_ROW = re.compile(r"^\| `(\S+\.md)` \| (?:`([^`]+)`|all) \|", re.MULTILINE)
@@ -41,8 +42,13 @@ def untested() -> list[tuple[str, str]]:
     return UNTESTED_ROW.findall(UNTESTED.read_text())
 
 
+def file_of(page: str) -> Path:
+    """A page is a file of docs/, or the README of the repository."""
+    return DOCS.parent / page if page == README else DOCS / page
+
+
 def blocks(page: str) -> list[Block]:
-    text = (DOCS / page).read_text()
+    text = file_of(page).read_text()
     listed = [words for named, words in untested() if named == page]
     return [
         Block(
@@ -57,7 +63,7 @@ def blocks(page: str) -> list[Block]:
 
 def block(page: str, words: str) -> Block:
     found = [each for each in blocks(page) if words in each.text]
-    assert found, f"docs/{page} has no block with {words!r}"
+    assert found, f"{file_of(page)} has no block with {words!r}"
     return found[0]
 
 

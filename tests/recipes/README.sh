@@ -1,0 +1,12 @@
+# shellcheck shell=bash
+# The commands of the README. The programs are built already.
+built='s/cargo run --/hearth/'
+
+run 'resize --from' "$built; s/\$/ --dry-run/"
+says 'From 8 to 10 servers: Cold.* loses [0-9,]+ hits.* Warm.* (loses no|gains [0-9,]+) hits'
+
+start playground "$built"
+eventually has_said 'http://127.0.0.1:9311.*hearth add'
+eventually prints STORED ask 11311 'set ready 0 0 3' yes
+run 'set greeting'
+prints '<html' curl -fsS http://127.0.0.1:9311/
