@@ -3,6 +3,7 @@
 
 pub(crate) mod causes;
 pub(crate) mod caveat;
+mod chance;
 pub(crate) mod description;
 pub mod effect;
 pub mod event;

@@ -100,7 +100,7 @@ pub(super) fn lookaside(
         retries: scenario.load.retries,
         patience: nanos(scenario.backend.timeout.0),
         lone_from: prepared.lone_from,
-        recorder: Recorder::new(window_gets(scenario)),
+        recorder: Recorder::of_site(window_gets(scenario), prepared.one_in()),
         random: stream(scenario.seed, "ttl", 0),
     });
     client.set_jitter(client_jitter(scenario).unwrap_or(Jitter::NONE));

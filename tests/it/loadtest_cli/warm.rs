@@ -146,6 +146,31 @@ impl ClosedForm {
 
 #[test]
 #[ignore = "slow"]
+fn the_worst_moment_of_a_sample_is_not_its_unluckiest_second() {
+    let site = Site {
+        cluster: r#"nodes = 4, node = { memory = "4GiB" }"#,
+        workload: r#"keys = 20_000_000, ttl = "180s""#,
+        rate: 1_000_000,
+        seconds: [30, 120],
+        ..SMALL
+    };
+    // Nothing happens to this site, and a million reads a second leave no room for chance.
+    let run = site.run(&["--dry-run", "--set=cluster.router.warm=true"]);
+    let [hits, gets] = ["hits", "gets"].map(|count| run.figure(&format!("/phases/2/totals/{count}")));
+    let usual = 1.0 - hits / gets;
+    for lowest in ["/phases/2/hit_rate_min", "/events/0/after/minimum"] {
+        assert_near(lowest, 1.0 - run.figure(lowest), usual, 0.04);
+    }
+    assert_near(
+        "the busiest second",
+        run.figure("/phases/2/backend_peak"),
+        1e6 * usual,
+        0.04,
+    );
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_price_of_a_cold_change_is_that_of_the_closed_form_also_for_a_sample() {
     for (keys, rate, ttl, after) in [(50_000, 2_000, 300, 200), (20_000_000, 1_000_000, 180, 120)] {
         let workload = &format!(r#"keys = {keys}, ttl = "{ttl}s""#);

@@ -6,6 +6,7 @@ mod amendments;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::chance::{self, Share};
 use super::effect::Stretch;
 use super::histogram::{Latencies, Micros};
 use super::miss_reason::Reason;
@@ -95,6 +96,8 @@ pub struct Recorder {
     last_step: (usize, usize),
     /// Number of 1,000-get steps in one measurement window.
     window_steps: usize,
+    /// Whether the run has only a part of the site's reads, so that chance moves its windows more.
+    is_sample: bool,
     predicted: Option<Arc<Curves>>,
     /// The hits and the other gets since the last call of `take_recent`.
     recent: (u64, u64),
@@ -119,12 +122,32 @@ impl Recorder {
             epochs: vec![Epoch::default()],
             last_step: (0, 0),
             window_steps: usize::try_from((window_gets / STEP).max(1)).unwrap_or(1),
+            is_sample: false,
             predicted: None,
             recent: (0, 0),
             now: 0,
             backend_queue: 0,
             last_second: VecDeque::new(),
         }
+    }
+
+    /// Like [`Recorder::new`], for a run that has one in `one_in` of the site's reads.
+    pub(crate) fn of_site(window_gets: u64, one_in: f64) -> Self {
+        Self {
+            is_sample: one_in > 1.0,
+            ..Self::new(window_gets)
+        }
+    }
+
+    /// The highest share among the windows whose index `counts`. For a sample, it leaves out what chance explains.
+    fn highest(&self, windows: impl Iterator<Item = Share>, counts: impl Fn(usize) -> bool) -> Option<f64> {
+        if self.is_sample {
+            return chance::highest(&Vec::from_iter(windows), counts);
+        }
+        let counted = windows.enumerate().filter(|(at, _)| counts(*at));
+        counted
+            .filter_map(|(_, window)| ratio(window.part, window.all))
+            .reduce(f64::max)
     }
 
     /// Sets or replaces the predicted curves, and updates existing rows.
@@ -470,24 +493,29 @@ impl Recorder {
             })
             .collect();
         let mut after = recovery::after(&points, baseline, felt_after_seconds);
-        let reads_per_get = |steps: &[Step]| {
-            let reads = steps.iter().map(|step| step.backend_reads).sum();
-            ratio(reads, steps.len() as u64 * STEP)
-        };
         // Once the hit rate is back, only failed gets raise the database's load. Other peaks are chance, and a
         // longer run would have higher ones.
         let back = match after.recovery {
             Recovery::After { gets, .. } => gets / STEP,
             Recovery::Never | Recovery::Unknown => u64::MAX,
         };
-        let windows = (0_u64..).zip(epoch.steps.chunks_exact(self.window_steps));
-        let windows = windows.filter_map(|(number, steps)| {
-            let is_early = number * (self.window_steps as u64) < back;
-            (is_early || steps.iter().any(|step| step.failed > 0)).then_some(steps)
+        let windows = Vec::from_iter(epoch.steps.chunks_exact(self.window_steps));
+        let counts = |at: usize| {
+            ((at * self.window_steps) as u64) < back || windows[at].iter().any(|step| step.failed > 0)
+        };
+        let reads = windows.iter().map(|steps| Share {
+            part: steps.iter().map(|step| step.backend_reads).sum(),
+            all: steps.len() as u64 * STEP,
         });
-        after.reads_max = after
-            .minimum
-            .and(windows.filter_map(reads_per_get).reduce(f64::max));
+        after.reads_max = after.minimum.and(self.highest(reads, counts));
+        if self.is_sample {
+            let misses = points.iter().map(|point| Share {
+                part: point.misses,
+                all: point.hits + point.misses,
+            });
+            let worst = self.highest(misses, |at| points[at].gets / STEP <= back);
+            after.minimum = after.minimum.and(worst).map(|misses| 1.0 - misses);
+        }
         // If the servers were already evicting, a moved key might have missed anyway. Its miss then cannot be
         // blamed on the event, so keep the estimate from the hit rate.
         let before = self.epochs[..event].iter().flat_map(|epoch| &epoch.steps);
@@ -565,19 +593,28 @@ impl Recorder {
             |row: &&Row| row.first_get >= open.first_get && row.first_get + row.gets_of_window() <= to;
         let whole = |row: &&Row| row.gets_of_window() >= STEP;
         let windows = self.windows();
-        let rates: Vec<f64> = windows
-            .iter()
-            .filter(inside)
-            .filter(whole)
-            .filter_map(|row| ratio(row.hits, row.gets_of_window()))
-            .collect();
-        span.hit_rate_min = rates.iter().copied().reduce(f64::min);
-        span.hit_rate_max = rates.iter().copied().reduce(f64::max);
+        let windows = windows.iter().filter(inside).filter(whole);
+        let shares = |part: fn(&Row) -> u64| {
+            windows.clone().map(move |row| Share {
+                part: part(row),
+                all: row.gets_of_window(),
+            })
+        };
+        span.hit_rate_max = self.highest(shares(|row| row.hits), |_| true);
+        span.hit_rate_min = match self.is_sample {
+            true => self
+                .highest(shares(|row| row.gets_of_window() - row.hits), |_| true)
+                .map(|misses| 1.0 - misses),
+            false => shares(|row| row.hits)
+                .filter_map(|hits| ratio(hits.part, hits.all))
+                .reduce(f64::min),
+        };
         let name = &open.span.name;
         let seconds = self.series[open.first_row.min(self.series.len())..].iter();
         let seconds = seconds.filter(|row| row.phase == *name || name.is_empty());
+        let seconds = seconds.filter(|row| row.seconds > 0.5);
         let points: Vec<Point> = seconds
-            .filter(|row| row.seconds > 0.5)
+            .clone()
             .map(|row| Point {
                 hits: row.hits,
                 misses: row.misses,
@@ -585,7 +622,8 @@ impl Recorder {
             })
             .collect();
         span.is_steady = (points.len() >= 3).then(|| is_steady(&points).is_some());
-        span.backend_peak = (span.totals.offered > 0).then_some(open.backend_peak as f64);
+        let of_site = self.is_sample.then(|| lasting_peak(seconds)).flatten();
+        span.backend_peak = (span.totals.offered > 0).then(|| of_site.unwrap_or(open.backend_peak as f64));
         span.latency = open.latencies.response.percentiles();
         span.service = open.latencies.service.percentiles();
         span.lag = open.latencies.lag.percentiles();
@@ -668,6 +706,25 @@ fn point(steps: &[Step]) -> Point {
         misses: sum.misses + step.misses + step.failed,
         ..sum
     })
+}
+
+/// The most database reads a second that chance does not explain. `None` if the busiest second itself stands out: the
+/// count of a second that may begin at any time is more exact then.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "about a second"
+)]
+fn lasting_peak<'r>(seconds: impl Iterator<Item = &'r Row>) -> Option<f64> {
+    let reads = Vec::from_iter(seconds.map(|row| Share {
+        part: row.backend_reads,
+        all: (row.seconds * SECOND as f64) as u64,
+    }));
+    let peak = chance::highest(&reads, |_| true)?;
+    let is_exceeded = reads
+        .iter()
+        .any(|second| ratio(second.part, second.all) > Some(peak));
+    is_exceeded.then_some(peak * SECOND as f64)
 }
 
 fn ended_at(steps: &[Step]) -> Nanos {
