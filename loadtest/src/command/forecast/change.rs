@@ -268,7 +268,7 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> Strin
         row.extend(with_copies.map(figures));
         row
     };
-    let mut head = vec!["gets since", "after", "hits, reads", ""];
+    let mut head = vec!["gets since", "after", "hits, reads", "database"];
     head.extend(copied.map(|_| "with copying"));
     let mut rows = vec![head.into_iter().map(str::to_owned).collect()];
     for (number, window) in forecast.windows.iter().enumerate() {

@@ -111,6 +111,22 @@ fn a_change_without_a_lasting_effect_is_not_compared_with_itself() {
 }
 
 #[test]
+fn the_warning_about_extrapolated_figures_names_the_time_that_the_largest_memory_needs() {
+    let mut evidence = evidence();
+    for server in &mut evidence.about.servers {
+        (server.memory, server.evictions) = (2e6, 500.0);
+    }
+    let fleet = evidence.fleet().unwrap();
+    let model = Model::fit_for(&fleet, 4.0, &mut || {}).unwrap();
+    let warning = words::guessed(&fleet, &model, [2.0, 4.0], "These are").unwrap();
+    let longest = crate::number::seconds(model.guess(4.0).unwrap().retention_seconds);
+    assert!(
+        warning.contains(&longest) && warning.contains("all your keys"),
+        "{warning}"
+    );
+}
+
+#[test]
 fn a_small_memcached_gets_a_warning_if_its_items_have_several_sizes() {
     let mut evidence = evidence();
     evidence

@@ -138,13 +138,22 @@ pub(super) fn guessed(
     memories: impl IntoIterator<Item = f64>,
     which: &str,
 ) -> Option<String> {
-    let guesses = memories.into_iter().filter_map(|memory| model.guess(memory));
-    let shortest = guesses.map(|guess| guess.retention_seconds).reduce(f64::min)?;
+    let retention = |memory| Some((memory, model.guess(memory)?.retention_seconds));
+    let guesses = Vec::from_iter(memories.into_iter().filter_map(retention));
+    let times = guesses.iter().map(|(_, seconds)| *seconds);
+    let [shortest, longest] = [times.clone().reduce(f64::min)?, times.reduce(f64::max)?].map(seconds);
+    let kept = match shortest == longest {
+        true => format!("{shortest} or more"),
+        false => format!("{shortest}, or {longest} at the largest size"),
+    };
+    let more = match guesses.iter().any(|(memory, _)| *memory > 1.0) {
+        true => " If more memory holds all your keys, it hits far more often than forecast.",
+        false => "",
+    };
     Some(format!(
-        "{which} extrapolated, and can be off by several points. The recording lasted {}, and that much memory keeps \
-         an item for about {} or more. To be sure, watch that long with --for and --requests.",
-        seconds(fleet.traffic.seconds),
-        seconds(shortest)
+        "{which} extrapolated, and can be off by several points.{more} The recording lasted {}, and that much memory \
+         keeps an item for about {kept}. To be sure, watch that long with --for and --requests.",
+        seconds(fleet.traffic.seconds)
     ))
 }
 
