@@ -189,6 +189,9 @@ fn a_mistake_or_a_missing_confirmation_changes_nothing() {
         (format!("add n2:{third} --yes"), "n2=127."),
         (format!("add n2 = {third} --yes"), "n2=127."),
         (format!("replace n1 {third} --yes"), "n1=127."),
+        (format!("add n2={third},n3={first} --yes"), "with blanks"),
+        (format!("replace n1={third}, n0={first} --yes"), "with blanks"),
+        ("remove n0,n1 --yes".to_owned(), "with blanks"),
         (format!("add n2={first} --yes"), "the server n0"),
         (
             format!("add n2=localhost:{} --yes", first.port()),

@@ -110,6 +110,9 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         percent(Some(gets as f64 / rows as f64)),
         percent((gets > 0).then(|| hits as f64 / gets as f64)),
     );
+    if hits < gets {
+        told += "a set that follows a miss counts with its get\n";
+    }
     let about = &taken.about;
     if nodes.len() < fleet.len() {
         let share = percent(Some(about.recorded_share(|server| server.gets)));

@@ -178,7 +178,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             })
             .collect::<Result<_, _>>()?,
     };
-    let cases = combinations(&vary);
+    let cases = combinations(&joined(vary));
     if cases.len() > COMBINATIONS_MAX {
         return Err(refuse(
             &format!(
@@ -327,6 +327,18 @@ fn axis(text: &str) -> Option<(String, Vec<String>)> {
     let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();
     let good = !path.is_empty() && values.iter().all(|value| !value.is_empty());
     good.then(|| (path.to_owned(), values))
+}
+
+/// Makes one axis of those with the same path. Otherwise the last one would overwrite the others in every run.
+fn joined(axes: Vec<(String, Vec<String>)>) -> Vec<(String, Vec<String>)> {
+    let mut joined: Vec<(String, Vec<String>)> = Vec::new();
+    for (path, values) in axes {
+        match joined.iter_mut().find(|(known, _)| *known == path) {
+            Some((_, earlier)) => earlier.extend(values),
+            None => joined.push((path, values)),
+        }
+    }
+    joined
 }
 
 /// Builds a short label for a `--vary` case. For example, `cluster.router.warm=true` becomes `warm=true`.

@@ -66,7 +66,7 @@ pub(crate) fn recovery(outlook: &Outlook, site: &Numbers, shrinking: f64) -> Str
             between(extra_misses, two_digits)
         ),
         Outlook::Lower { hit_rate } => format!(
-            "The remaining servers lack memory. Cold or warm, the hit rate settles at {}. The database then gets {} \
+            "With less memory, the hit rate settles at {}, cold or warm. The database then gets {} \
              reads a second, instead of {}. To keep the hit rate, give each server {} % more memory.",
             between(hit_rate, |share| percent(Some(share))),
             between(&(*hit_rate.end()..=*hit_rate.start()), |share| two_digits(

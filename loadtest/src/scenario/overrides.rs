@@ -20,7 +20,7 @@ pub struct Overrides {
     /// Make the run longer or shorter by this factor. It changes phases, request counts and times to live. Example: --time-scale 0.5
     #[arg(long, value_name = "FACTOR", value_parser = factor)]
     pub time_scale: Option<f64>,
-    /// Add a threshold. Repeat it for several. Example: --threshold 'resize.hit_rate.min >= 0.6'
+    /// Add a threshold. Repeat it for several. Example: --threshold 'hit_rate >= 60%'
     #[arg(long, value_name = "EXPR")]
     pub threshold: Vec<String>,
     /// Ignore the thresholds of the scenario

@@ -101,6 +101,18 @@ fn a_mistake_exits_with_2_and_the_nearest_name() {
 }
 
 #[test]
+fn a_setting_that_is_varied_twice_runs_with_all_its_values() {
+    let line =
+        "run builtin:smoke --dry-run --no-thresholds --vary cluster.hash=modulo --vary cluster.hash=ketama";
+    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &Vec::from_iter(line.split(' ')));
+    assert_eq!(code, Some(0), "{stderr}");
+    assert!(
+        stdout.contains("hash=modulo") && stdout.contains("hash=ketama"),
+        "{stdout}"
+    );
+}
+
+#[test]
 fn a_threshold_that_can_never_hold_gets_a_warning_and_is_still_judged() {
     for (command, exit) in [(&["check"][..], 0), (&["run", "--dry-run"], 99)] {
         let args = [command, &["builtin:smoke", "--threshold", "hit_rate.min >= 90"]].concat();

@@ -26,14 +26,23 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// How often the progress is printed if there is no terminal.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
+/// The hint for servers that are listed as for `router --sharded`.
+const USE_BLANKS: &str = "separate servers with blanks here, not with commas";
+
 pub(super) fn add(session: &Session, args: &args::Add) -> Result<(), Failure> {
     let body = json!({"servers": args.servers, "pool": args.pool, "weight": args.weight});
-    expect_joined_names(&args.servers)?;
+    expect_a_server_in_each(&args.servers)?;
     edit(session, "/servers/add", body, &args.change, Vec::new())
 }
 
-/// Refuses `NAME HOST:PORT` and `NAME:HOST:PORT`. The router would take the name for a host.
-fn expect_joined_names(words: &[String]) -> Result<(), Failure> {
+/// Refuses a list with commas, `NAME HOST:PORT` and `NAME:HOST:PORT`. The router would misread the address.
+fn expect_a_server_in_each(words: &[String]) -> Result<(), Failure> {
+    if words.iter().any(|word| {
+        word.split_once(',')
+            .is_some_and(|(first, _)| looks_like_server(first))
+    }) {
+        return Err(Failure::Input(USE_BLANKS.to_owned()));
+    }
     let words = words.iter().map(|word| word.trim_matches('='));
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
     let by_blank = words.iter().copied().zip(words.iter().copied().skip(1));
@@ -92,10 +101,17 @@ pub(super) fn remove(session: &Session, args: &args::Remove) -> Result<(), Failu
         &args.change,
         args.servers.clone(),
     )
+    // A name may contain a comma, so the router decides first.
+    .map_err(|failure| match failure {
+        Failure::Input(why) if args.servers.iter().any(|name| name.contains(',')) && why.contains("unknown server") => {
+            Failure::Input(USE_BLANKS.to_owned())
+        }
+        other => other,
+    })
 }
 
 pub(super) fn replace(session: &Session, args: &args::Replace) -> Result<(), Failure> {
-    expect_joined_names(&args.servers)?;
+    expect_a_server_in_each(&args.servers)?;
     edit(
         session,
         "/servers/replace",

@@ -469,6 +469,22 @@ impl<'a> Parser<'a> {
         {
             return Ok(term);
         }
+        // `servise.p99` is a misspelt metric, and `after.p99` names a phase.
+        let before = |end: &str| {
+            Vec::from_iter(
+                METRICS
+                    .iter()
+                    .filter_map(|metric| metric.name.strip_suffix(end)?.strip_suffix('.')),
+            )
+        };
+        if let Some((phase, rest)) = word.split_once('.')
+            && of_phase.is_none()
+            && read("", rest).is_some()
+            && nearest(phase, before(rest)).is_none()
+        {
+            let phases = Vec::from_iter(self.phases.iter().map(|phase| phase.name.as_str()));
+            return Err(self.mistake(format!("unknown phase `{phase}`"), one_of(phase, &phases)));
+        }
         let name = of_phase.map_or(word, |(_, rest)| rest);
         let names = METRICS.iter().map(|metric| metric.name);
         let phases = self.phases.iter().map(|phase| phase.name.as_str());
@@ -653,6 +669,9 @@ mod tests {
         for (expr, at, says) in [
             ("resize.hit_rat > 1", 0, "hit_rate"),
             ("resise.hit_rate > 1", 0, "resize"),
+            ("resise.hit_rate.min > 1", 0, "`resize`"),
+            ("after.hit_rate.min > 1", 0, "unknown phase `after`"),
+            ("servise.p99 < 1s", 0, "`service.p99`"),
             ("hit_rate 1", 9, "=="),
             ("hit_rate > 5 parsecs", 13, "and"),
             ("hit_rate > 5x", 11, "pp"),

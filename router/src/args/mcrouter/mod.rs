@@ -24,6 +24,9 @@ pub(super) struct McrouterArgs {
     pub first_probe_after: Duration,
 }
 
+/// Times without a unit that were probably meant as seconds.
+const LIKE_SECONDS: std::ops::RangeInclusive<u32> = 1..=30;
+
 /// Begins the note that has the value of `--probe-timeout-initial`.
 const FIRST_PROBE: &str = "a server that is marked down gets its first probe after ";
 
@@ -184,6 +187,11 @@ impl McrouterArgs {
             }
             Millis(ours) => {
                 let value = value()?;
+                if name == *ours && value.parse().is_ok_and(|number| LIKE_SECONDS.contains(&number)) {
+                    self.notes.push(format!(
+                        "--{name} {value} means {value} ms, as in mcrouter. For seconds, write {value}s"
+                    ));
+                }
                 let value = if is_number(&value) {
                     format!("{value}ms")
                 } else {
@@ -331,6 +339,19 @@ mod tests {
             ("-- --num-proxies", "-- --num-proxies"),
         ] {
             assert_eq!(translated(theirs).as_deref(), Ok(ours), "{theirs}");
+        }
+    }
+
+    #[test]
+    fn a_timeout_that_looks_like_seconds_gets_a_note() {
+        let notes = |option: &str| translate([option.to_owned()]).unwrap().notes.concat();
+        assert!(notes("--server-timeout=2").contains("write 2s"));
+        for option in [
+            "--server-timeout=2s",
+            "--server-timeout=500",
+            "--server-timeout-ms=2",
+        ] {
+            assert_eq!(notes(option), "", "{option}");
         }
     }
 
