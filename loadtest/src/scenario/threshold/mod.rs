@@ -179,24 +179,31 @@ impl Condition {
         metrics.any(|(.., term)| matches!(term, Term::Metric { predicted: true, .. }))
     }
 
-    /// A warning for each comparison with a number that seems to lack its unit.
+    /// A warning for each comparison with a number that seems to lack its unit, or that no share reaches.
     pub(crate) fn missing_units(&self) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(|(left, operator, right)| {
-            let (metric, number, wants_more) = match (left, right) {
-                (Term::Metric { metric, .. }, Term::Number(number, Written::Bare)) => (metric, *number, '>'),
-                (Term::Number(number, Written::Bare), Term::Metric { metric, .. }) => (metric, *number, '<'),
+            let (metric, number, written, wants_more) = match (left, right) {
+                (Term::Metric { metric, .. }, Term::Number(number, written)) => {
+                    (metric, *number, *written, '>')
+                }
+                (Term::Number(number, written), Term::Metric { metric, .. }) => {
+                    (metric, *number, *written, '<')
+                }
                 _ => return None,
             };
             let holds = match operator.starts_with(wants_more) || *operator == "==" {
                 true => "can never hold",
                 false => "always holds",
             };
-            match metric.unit {
-                Unit::Share if number > 1.0 => Some(format!(
-                    "the comparison {holds}, because {} is at most 1. For percent, write {number}%",
-                    metric.name
-                )),
-                Unit::Seconds if metric.needs_real_servers() && number >= 1.0 => {
+            let impossible = format!("the comparison {holds}, because {} is at most", metric.name);
+            match (metric.unit, written) {
+                (Unit::Share, Written::Bare) if number > 1.0 => {
+                    Some(format!("{impossible} 1. For percent, write {number}%"))
+                }
+                (Unit::Share, Written::Explicit) if number > 1.0 && number.is_finite() => {
+                    Some(format!("{impossible} 100%"))
+                }
+                (Unit::Seconds, Written::Bare) if metric.needs_real_servers() && number >= 1.0 => {
                     Some(format!("{number} means seconds. Write {number}ms or {number}s"))
                 }
                 _ => None,
@@ -570,6 +577,7 @@ mod tests {
             ("hit_rate.min >= 90%", None),
             ("hit_rate * 100 >= 90", None),
             ("errors < 90", None),
+            ("hit_rate >= 150%", Some("at most 100%")),
             ("resize.p99 < 5", Some("5ms")),
             ("20 > lag.p99", Some("20ms")),
             ("p99 < 5s and p50 < 0.002 and p100 < never", None),
