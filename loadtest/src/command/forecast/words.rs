@@ -147,7 +147,7 @@ pub(super) fn guessed(
         false => format!("{shortest}, or {longest} at the largest size"),
     };
     let more = match guesses.iter().any(|(memory, _)| *memory > 1.0) {
-        true => " If more memory holds all your keys, it hits far more often than forecast.",
+        true => " If more memory holds all your keys, the hit rate can be far higher.",
         false => "",
     };
     Some(format!(
