@@ -165,7 +165,9 @@ fn allowances(plan: &Plan) -> Allowances {
         faults: match plan.cluster.profile {
             FaultProfile::Calm | FaultProfile::Popular => Faults::None,
             FaultProfile::Rolling | FaultProfile::ReplicaAway => Faults::KeepItems,
-            FaultProfile::ServerAway if plan.cluster.has_copies() && !ends_router => Faults::KeepItems,
+            FaultProfile::ServerAway | FaultProfile::Stalls if plan.cluster.has_copies() && !ends_router => {
+                Faults::KeepItems
+            }
             _ => Faults::LoseItems,
         },
     }

@@ -41,18 +41,6 @@ struct Page {
     may_be_gone: Cell<bool>,
     stores: Cell<u32>,
     is_edited: Cell<bool>,
-    /// The first version whose store was refused. Its router deletes a newer one that another router has stored.
-    refused: Cell<Option<u32>>,
-}
-
-impl Page {
-    fn note_refusal(&self) {
-        self.refused.update(|first| first.or(Some(self.version.get())));
-    }
-
-    fn may_be_cleaned_up(&self) -> bool {
-        self.refused.get().is_some_and(|first| first < self.version.get())
-    }
 }
 
 pub(super) struct Crowd {
@@ -112,7 +100,7 @@ impl Crowd {
             sent,
             answered: elapsed(),
             is_hit: version.is_some(),
-            may_miss: was_gone || page.may_be_gone.get() || page.may_be_cleaned_up(),
+            may_miss: was_gone || page.may_be_gone.get(),
         });
         if let Some(version) = version.filter(|version| *version < oldest) {
             self.world.fail(
@@ -128,7 +116,7 @@ impl Crowd {
                 Stores::Awaited if talk.ask(&self.set(number, ""), 1).await.0 == ["STORED"] => {
                     page.may_be_gone.set(false)
                 }
-                Stores::Awaited => page.note_refusal(),
+                Stores::Awaited => {}
             }
             page.stores.update(|count| count - 1);
         }
@@ -152,8 +140,6 @@ impl Crowd {
         let reply = talk.ask(&edit, 1).await.0;
         if !reply[0].contains("ERROR") {
             page.oldest.set(page.version.get());
-        } else {
-            page.note_refusal();
         }
         page.may_be_gone.set(reply != ["STORED"]);
         page.is_edited.set(false);

@@ -12,11 +12,15 @@ impl Plan {
     pub(super) fn draw_layout(&mut self) {
         let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x1A_7007), &mut self.cluster);
         let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
-        let needs_copies = matches!(
+        let needs_plain_pool = matches!(
             cluster.profile,
-            FaultProfile::ReplicaAway | FaultProfile::Rolling | FaultProfile::Spike | FaultProfile::Popular
+            FaultProfile::ReplicaAway
+                | FaultProfile::Rolling
+                | FaultProfile::Spike
+                | FaultProfile::Popular
+                | FaultProfile::Stalls
         );
-        if self.seed < FIRST_SEED || !is_one_cluster || needs_copies || dice.one_in(2) {
+        if self.seed < FIRST_SEED || !is_one_cluster || needs_plain_pool || dice.one_in(2) {
             return;
         }
         *cluster = Cluster {

@@ -221,7 +221,11 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     let profile = world.cluster.profile;
     if matches!(
         profile,
-        FaultProfile::Storm | FaultProfile::Bumpy | FaultProfile::ServerAway | FaultProfile::Spike
+        FaultProfile::Storm
+            | FaultProfile::Bumpy
+            | FaultProfile::ServerAway
+            | FaultProfile::Spike
+            | FaultProfile::Stalls
     ) || profile == FaultProfile::SickRouter(router)
     {
         return Duration::ZERO;

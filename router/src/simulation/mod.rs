@@ -43,6 +43,7 @@ mod crowd;
 mod popular;
 
 mod spike;
+mod stalls;
 
 mod story;
 

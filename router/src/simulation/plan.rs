@@ -42,6 +42,8 @@ pub(super) enum FaultProfile {
     Spike,
     /// Many clients share one key in a pool with copies, and nothing fails. No request may fail or wait for long.
     Popular,
+    /// One server or router at a time stands still, and clients give up. No login, lock or counter may vanish.
+    Stalls,
     /// Any fault can happen. Items may be lost, but no client may read an outdated value.
     Storm,
 }
@@ -194,6 +196,8 @@ pub(super) enum What {
     },
     /// Clients of all routers share a counter, a page and a lock.
     ShareKeys,
+    /// A process pauses while impatient clients use logins, locks and counters.
+    Stall(Process),
     /// Sets the state of the network link from a router to a process, and of the link back.
     Links(usize, Process, Link, Link),
     /// Disrupts the network links between one router and all servers.
@@ -440,6 +444,7 @@ impl Cluster {
             (FaultProfile::Calm, 3..5) => What::Routes(Edit::Harmless),
             (FaultProfile::Calm | FaultProfile::Rolling | FaultProfile::Spike | FaultProfile::Popular, _)
             | (FaultProfile::Bumpy, 0..10) => self.draw_list(dice),
+            (FaultProfile::Stalls, _) => What::Stall(server),
             (FaultProfile::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
             (FaultProfile::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
             (FaultProfile::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),

@@ -55,7 +55,7 @@ struct Story {
     world: Rc<World>,
     faults: Faults,
     operator: Operator,
-    /// Held by the server that is next in a rolling restart.
+    /// Held by the server that is next in a rolling restart, and by each stall.
     exclusive: Mutex<()>,
 }
 
@@ -448,6 +448,10 @@ impl Story {
                 meets_change,
             } => super::spike::happen(world, times, Some(stores), meets_change, Dice(seed)).await,
             What::ShareKeys => super::popular::happen(world, lasts, Dice(seed)).await,
+            What::Stall(process) => {
+                let _exclusive = exclusive.lock().await;
+                super::stalls::happen(faults, process, lasts, Dice(seed)).await;
+            }
             What::Abort(router) => operator.abort(router).await,
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,
             What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(seed)).await,
