@@ -99,6 +99,12 @@ impl Accepted {
         !has_restarted(&self.identity, identity)
     }
 
+    /// Whether these contents were accepted after those of `other`, which knows nothing of them.
+    fn follows(&self, other: &Self) -> bool {
+        self.earlier.iter().any(|earlier| other.is_same(earlier))
+            && !other.origins().any(|origin| origin.has_origin_of(&self.identity))
+    }
+
     /// Whether the server's restored items were all stored after a router last saw the accepted contents. That happens
     /// if the server restarts twice between two probes: first empty, then with saved items.
     fn are_older_than(&self, seen: &Sighting, probe: Probe) -> bool {
@@ -255,6 +261,14 @@ impl Acceptance {
             Some(own) if own.is_same(&stored.identity) => {
                 stored.has_forked |= own.has_forked;
                 (stored.seen_unix, stored.seen_at) = (stored.seen_unix.max(own.seen_unix), own.seen_at);
+            }
+            // A slow coordinator has only now recorded a process whose end this router has seen.
+            Some(own) if self.edit == Edit::Identity && self.rival.is_none() && own.follows(&stored) => {
+                self.own = Some(Accepted {
+                    version: stored.version,
+                    ..own.clone()
+                });
+                return true;
             }
             Some(own) => {
                 self.learned_at = Some(now);

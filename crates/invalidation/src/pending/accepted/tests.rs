@@ -164,3 +164,15 @@ fn a_record_from_a_backup_gets_the_newer_contents_back() {
     exchange(&mut router, &mut backup);
     assert_eq!(backup, record);
 }
+
+#[test]
+fn a_late_record_of_an_earlier_restart_disputes_nothing() {
+    let (mut router, record) = after(&node("a", 5, 1));
+    see(&mut router, &node("b", 1, 1));
+    let mut late = router.to_record(record.as_ref(), 0);
+    let last = node("c", 1, 0);
+    assert_eq!(see(&mut router, &last), Some(Continued));
+    exchange(&mut router, &mut late);
+    assert!(!router.is_disputed());
+    assert_eq!(late.unwrap().identity, last.identity);
+}
