@@ -158,7 +158,12 @@ fn allowances(plan: &Plan) -> Allowances {
     Allowances {
         has_copies: plan.cluster.has_copies() || changes_copies,
         moves_items: changes_copies
-            || plan.has(|what| matches!(what, What::List { .. } | What::SecondList { .. })),
+            || plan.has(|what| {
+                matches!(
+                    what,
+                    What::List { .. } | What::SecondList { .. } | What::MoveName(..)
+                )
+            }),
         failover_ttl: (plan.cluster.profile != FaultProfile::Calm
             && routes_have(plan, "FailoverWithExptimeRoute"))
         .then_some(FAILOVER_EXPTIME),
