@@ -45,9 +45,10 @@ pub(super) enum Missed {
     NewOwner,
     /// The old server cannot be read, for example until its pending deletes are applied.
     Closed,
-    /// Claims have expired again and again before their items had arrived. When mending, also: the turn or the claim of
-    /// another write is still in the way. A server that was frozen executes these late, and they last for seconds.
+    /// Claims have expired again and again before their items had arrived.
     TooSlow,
+    /// Only when mending: the turns or claims of other writes are still in the way of these items.
+    Contested(Vec<Listed>),
 }
 
 /// What all batches from one server have in common.
@@ -116,7 +117,7 @@ impl Batches<'_> {
         self.moving.expect_claims();
         // A list is read again when the claims have expired. The keys that a server has missed are only offered once.
         Ok(if self.is_mending {
-            Err(Missed::TooSlow)
+            Err(Missed::Contested(rest.into_iter().cloned().collect()))
         } else {
             Ok(copied)
         })

@@ -54,6 +54,9 @@ const CONNECTIONS_MIN: usize = 32;
 const LISTS_MAX: usize = 4;
 /// A pass that has copied at most one in this many items cannot have made a server evict many.
 const OVERRUN_SHARE: u64 = 1000;
+/// How long a repair repeats the keys whose writes are in its way, after it has copied all others. It outlasts the claims
+/// that a frozen server has executed late.
+const CONTESTED_MAX: Duration = CLAIM_TTL.saturating_add(Duration::from_secs(2));
 /// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
 const CLAIMS_TICK: Duration = Duration::from_millis(100);
 
@@ -260,17 +263,31 @@ impl Source {
             is_mending: true,
             ..self.batches()
         };
-        for (target, items) in needed {
+        for (target, mut items) in needed {
             let mut to = self
                 .open_owner(&self.targets[target].0)
                 .await
                 .or(Err(Missed::NewOwner))?;
-            for batch in items.chunks(KEYS_BATCH) {
-                if self.copying.is_stopped() || !to.holds_claims {
-                    break;
+            let mut ends_at = None;
+            while !items.is_empty() && ends_at.is_none_or(|at| clock::now() < at) {
+                for batch in std::mem::take(&mut items).chunks(KEYS_BATCH) {
+                    if self.copying.is_stopped() || !to.holds_claims {
+                        break;
+                    }
+                    let copied = batches.copy(&mut from, &mut to, batch.to_vec()).await;
+                    match copied.or(Err(Missed::Closed))? {
+                        Err(Missed::Contested(rest)) => items.extend(rest),
+                        copied => drop(copied?),
+                    }
                 }
-                let copied = batches.copy(&mut from, &mut to, batch.to_vec()).await;
-                copied.or(Err(Missed::Closed))??;
+                ends_at.get_or_insert_with(|| clock::now() + CONTESTED_MAX);
+            }
+            if !items.is_empty() {
+                let (server, keys) = (&self.targets[target].0.name, items.len());
+                info!(
+                    server,
+                    keys, "keys that are written all the time get their copies from these writes"
+                );
             }
         }
         Ok(())
@@ -486,7 +503,7 @@ impl Source {
                             &mut all,
                         );
                     }
-                    Err(Missed::TooSlow) => {
+                    Err(Missed::TooSlow | Missed::Contested(_)) => {
                         let why = format!(
                             "an item takes more than {CLAIM_TTL:?} from {} to {}",
                             self.server.name, server.name
@@ -576,7 +593,7 @@ pub(crate) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Out
     for source in sources.iter().filter(|source| !source.copying.is_stopped()) {
         match source.copy_keys(&keys).await {
             Ok(()) => is_any_read = true,
-            Err(Missed::Closed | Missed::TooSlow) => {}
+            Err(Missed::Closed | Missed::TooSlow | Missed::Contested(_)) => {}
             Err(Missed::NewOwner) => return Outcome::Failed("the server does not answer".to_owned()),
         }
     }
