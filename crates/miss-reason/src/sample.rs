@@ -14,6 +14,9 @@ use crate::note::{Finding, KeyHash, Note, SPARE_BITS, State, Tick};
 
 /// The places for sampled keys: 2 MiB. The table counts as full at about 80,000 keys.
 pub const PLACES: usize = 1 << 17;
+/// A search for new notes skips this many places at once if none of them has any.
+const BLOCK: usize = WINDOW;
+const BLOCKS: usize = PLACES / BLOCK;
 /// The slots for keys that were written last or are read most: 264 KiB.
 const SLOTS: usize = 1 << 13;
 /// A key is popular once it leads the other keys of its slot by this many counted reads. The lead has a limit, so that a
@@ -82,6 +85,8 @@ pub struct Sample {
     level: AtomicU32,
     grown_at: AtomicU32,
     places: Box<[Place; PLACES]>,
+    /// For each block of places, the time of the youngest note of a key whose first place is in it.
+    youngest: Box<[AtomicU32; BLOCKS]>,
     slots: Box<[Slot; SLOTS]>,
     /// By how many reads the popular key of each slot leads.
     leads: Box<[AtomicU8; SLOTS]>,
@@ -106,6 +111,7 @@ impl Default for Sample {
             level: AtomicU32::new(0),
             grown_at: AtomicU32::new(0),
             places: table(),
+            youngest: table(),
             slots: table(),
             leads: table(),
         }
@@ -141,8 +147,20 @@ impl Sample {
     pub fn write(&self, hash: KeyHash, note: Note) {
         let first = &self.places[home(hash) % PLACES];
         match self.level() == 0 && first.has(hash) {
-            true => first.note.store(note.bits(), Relaxed),
+            true => {
+                first.note.store(note.bits(), Relaxed);
+                self.mark_block(hash, note.bits());
+            }
             false => self.write_elsewhere(hash, note.bits()),
+        }
+    }
+
+    /// Lets [`Self::changes`] find a note. The time is rounded up, so that a block is written once a second at most.
+    #[inline(always)]
+    fn mark_block(&self, hash: KeyHash, note: u64) {
+        let (youngest, at) = (&self.youngest[home(hash) % PLACES / BLOCK], (note >> 32) as u32);
+        if youngest.load(Relaxed) < at {
+            youngest.fetch_max(at | (Tick::PER_SECOND - 1), Relaxed);
         }
     }
 
@@ -195,6 +213,7 @@ impl Sample {
         if hash.0 > self.noted_max.load(Relaxed) {
             return;
         }
+        self.mark_block(hash, note);
         for place in self.window(hash) {
             match place.key.load(Relaxed) {
                 key if key ^ hash.0 <= SPARE_BITS => return place.note.store(note, Relaxed),
@@ -323,7 +342,12 @@ impl Sample {
         first: usize,
     ) -> impl Iterator<Item = (usize, KeyHash, Note)> {
         let most = self.noted_max.load(Relaxed).min(u64::MAX >> level.min(LEVEL_MAX));
-        let places = self.places.iter().enumerate().skip(first);
+        let has_news = move |block: usize| self.youngest[block % BLOCKS].load(Relaxed) >= since.0;
+        // A key can lie in the block after that of its first place.
+        let blocks =
+            (first / BLOCK..BLOCKS).filter(move |block| has_news(*block) || has_news(block + BLOCKS - 1));
+        let numbers = blocks.flat_map(move |block| first.max(block * BLOCK)..(block + 1) * BLOCK);
+        let places = numbers.map(|number| (number, &self.places[number]));
         let changed = places.filter(move |(_, place)| place.note.load(Relaxed) >= u64::from(since.0) << 32);
         changed.filter_map(move |(number, place)| {
             let key = place.key.load(Relaxed);
@@ -389,6 +413,21 @@ mod tests {
         (50_000..500_000).for_each(|number| sample.write(key(number), stored(Tick::START)));
         assert!((2..=4).contains(&sample.level()), "{}", sample.level());
         assert!(estimate(&sample, 0..600_000).abs_diff(500_000) < 10_000);
+    }
+
+    #[test]
+    fn changes_has_each_new_note_wherever_its_key_lies() {
+        let sample = Sample::default();
+        (0..60_000).for_each(|number| sample.write(key(number), stored(Tick::START)));
+        for round in 1..300 {
+            let at = Tick::START.plus(round);
+            let written = Vec::from_iter((round..60_300).step_by(300).map(key));
+            written.iter().for_each(|hash| sample.write(*hash, stored(at)));
+            let found = Vec::from_iter(sample.changes(at, 0, 0));
+            assert_eq!(found.len(), written.len());
+            assert!(found.iter().all(|(_, hash, _)| written.contains(hash)));
+            assert_eq!(sample.changes(at, 0, found[99].0).count(), found.len() - 99);
+        }
     }
 
     #[test]
