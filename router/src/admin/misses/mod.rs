@@ -16,6 +16,7 @@ mod places;
 mod poll;
 mod prices;
 pub(super) mod report;
+mod schedule;
 pub(super) mod servers;
 mod witness;
 
@@ -42,10 +43,9 @@ use past::{LOST_SECONDS, Past};
 use places::{Place, Rings};
 use prices::{Prices, Round};
 use report::{ByPrefix, Explained};
+use schedule::{Outlook, Schedule};
 use witness::Signs;
 
-/// An idle router asks its servers this often. One with requests or other routers asks in each round.
-const IDLE_SECONDS: u32 = 10;
 /// How long misses wait for a sampled one while gets go on. They then count as unknown.
 const UNSAMPLED_SECONDS: u32 = 30;
 /// How long misses wait for the evidence of a server that has answered them, and how many may wait.
@@ -97,9 +97,9 @@ pub(super) struct Explainer<'e> {
     settled: (u64, Tick),
     /// The weights of the sampled misses in the round before, by pool and reason, and by cause.
     last_weights: (BTreeMap<(String, Reason), f64>, Causes),
-    /// The sampled misses of rounds in which a visit has failed.
+    /// The sampled misses of rounds without a visit, or in which one has failed.
     deferred: Vec<Miss>,
-    visited: Option<Tick>,
+    schedule: Schedule,
     grown: Tick,
     /// How often the router has distrusted each server, and when it last had a reason to empty it.
     distrust: HashMap<String, (u64, Option<Tick>)>,
@@ -126,7 +126,7 @@ impl<'e> Explainer<'e> {
             settled: (0, now()),
             last_weights: Default::default(),
             deferred: Vec::new(),
-            visited: None,
+            schedule: Schedule::default(),
             grown: now(),
             distrust: HashMap::new(),
         }
@@ -160,13 +160,6 @@ impl<'e> Explainer<'e> {
         let by_address =
             HashMap::<_, _>::from_iter(config.servers().map(|(_, server)| (&server.address, server)));
         let servers = Vec::from_iter(by_address.into_values().cloned());
-        let places = Vec::from_iter(
-            taken
-                .misses
-                .iter()
-                .map(|miss| &*miss.key)
-                .map(places::finder(config)),
-        );
         let has_events = !news.events.is_empty();
         let before = std::mem::replace(&mut self.rings, places::rings(config));
         self.mark(&servers, |losses, scene| {
@@ -187,19 +180,38 @@ impl<'e> Explainer<'e> {
             .cluster
             .as_ref()
             .map_or(0, |cluster| cluster.view.lock().routers.len());
-        let has_peers = listed > 1 || shared.server_lists.other_routers() > 0;
+        let routers = listed.max(shared.server_lists.other_routers() + 1);
+        let has_peers = routers > 1;
         let is_active = taken.counts != self.counts || !taken.misses.is_empty() || has_peers;
-        let is_due = self.visited.is_none_or(|at| at.plus(IDLE_SECONDS) <= now());
+        let is_busy = self.is_busy();
+        let is_due = self.schedule.visits(Outlook {
+            seconds: Self::period_seconds(config),
+            misses: taken.counts.misses.saturating_sub(self.counts.misses),
+            routers: routers as u64,
+            is_active,
+            has_news: has_events || news.wants_forecast || is_busy && is_active,
+        });
+        if !is_due && !taken.misses.is_empty() {
+            (self.deferred, self.counts) = (taken.misses, taken.counts);
+            (self.explained.lock()).add_round(clock::now(), ByPrefix::new(), Causes::new());
+            return None;
+        }
+        let places = Vec::from_iter(
+            taken
+                .misses
+                .iter()
+                .map(|miss| &*miss.key)
+                .map(places::finder(config)),
+        );
         let mut visits = None;
-        if is_active || is_due || has_events || news.wants_forecast {
-            self.visited = Some(now());
+        if is_due {
             let plan = Plan {
                 shared,
                 sample: &self.log.sample,
                 missed: hashes_by_server(&taken.misses, &places),
                 wants_forecast: news.wants_forecast,
                 has_peers,
-                is_busy: self.is_busy(),
+                is_busy,
                 goes_on: is_active,
             };
             let answered = visits.insert(self.servers.visit(&servers, &plan).await);
