@@ -91,6 +91,7 @@ mod slow_clients;
 mod spool;
 mod staleness;
 mod stalled_connections;
+mod stalls;
 mod surface;
 mod system_names;
 mod systemd_and_compose;

@@ -55,7 +55,7 @@ impl Overwrite {
     }
 }
 
-/// Keys of one server whose writes a client has given up on. No router reads them there. They become pending deletes
+/// Keys of one server whose stores are under way, and have held up a newer write. No router reads them there. They become pending deletes
 /// when this is dropped.
 pub struct Doubt {
     ledger: Arc<Ledger>,
@@ -101,6 +101,8 @@ impl Doubt {
                 },
                 sent_to: None,
                 place: Some((id, 1)),
+                in_order: Vec::new(),
+                server_answered_at: None,
                 link: Link::Open,
                 since: now,
                 since_unix: clock::unix().as_secs(),

@@ -64,6 +64,7 @@ pub mod internal {
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::turns::{is_turn, turn_of};
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
+    pub use crate::tasks::connections::withdraw_oldest;
 
     /// When the router's read lease for a copy ends, in the microseconds of the clock. 0 if it has none.
     pub fn lease_end(server: &crate::ServerBacklog) -> u64 {

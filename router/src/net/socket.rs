@@ -189,8 +189,7 @@ impl Socket {
         }
     }
 
-    /// Whether the peer has closed its sending side, also if some of its bytes are still unread. This makes no system
-    /// call: the runtime has learned it together with those bytes.
+    /// Whether the peer has closed its sending side, also if some of its bytes are still unread.
     pub(crate) fn has_peer_closed(&mut self, waker: &Waker) -> bool {
         let cx = &mut Context::from_waker(waker);
         #[cfg(test)]
@@ -198,12 +197,21 @@ impl Socket {
             return tokio::io::AsyncRead::poll_read(Pin::new(stream), cx, &mut ReadBuf::new(&mut []))
                 .is_ready();
         }
-        let ready = match (&*self, self.tcp()) {
-            (Self::Unix(stream), _) => std::pin::pin!(stream.ready(Interest::READABLE)).poll(cx),
-            (_, Some(stream)) => std::pin::pin!(stream.ready(Interest::READABLE)).poll(cx),
-            (_, None) => Poll::Pending,
+        let (ready, socket) = match (&*self, self.tcp()) {
+            (Self::Unix(stream), _) => (
+                std::pin::pin!(stream.ready(Interest::READABLE)).poll(cx),
+                stream.as_fd(),
+            ),
+            (_, Some(stream)) => (
+                std::pin::pin!(stream.ready(Interest::READABLE)).poll(cx),
+                stream.as_fd(),
+            ),
+            (_, None) => return false,
         };
+        // The runtime knows of a close only since its last poll, and a pause may have come after that.
+        let peek = || rustix::net::recv(socket, &mut [0_u8; 1][..], RecvFlags::PEEK);
         matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+            || matches!(peek(), Ok((0, _)) | Err(rustix::io::Errno::CONNRESET))
     }
 
     /// Closes the socket and discards the data that is still in the kernel's send buffer.

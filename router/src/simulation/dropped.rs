@@ -1,4 +1,4 @@
-//! A write that the router drops or a client abandons leaves no old value, and costs no other item.
+//! A write that the router drops leaves no old value, and costs no other item.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -256,52 +256,6 @@ fn a_stored_set_ends_the_pending_delete_of_its_key() {
 fn set_links_of_first_router(world: &World, link: Link) {
     for server in 0..world.servers.len() {
         (world.routers[0].machine).set_link(world.machine(Process::Server(server)), link);
-    }
-}
-
-#[test]
-#[ignore = "slow without optimisation"]
-fn a_write_whose_client_has_given_up_does_not_undo_a_later_delete() {
-    for (cluster, is_router_paused) in layouts()
-        .into_iter()
-        .skip(1)
-        .chain([cluster(2, 1)])
-        .flat_map(|it| [(it, false), (it, true)])
-    {
-        in_cluster(cluster, async move |world| {
-            let mut talks = Vec::new();
-            for _ in WRITTEN {
-                talks.push(Talk::with(&world, 0).await);
-            }
-            sleep(10 * MS).await;
-            match is_router_paused {
-                true => world.routers[0].machine.pause(),
-                false => set_links_of_first_router(&world, Link::Holds),
-            }
-            for (talk, page) in talks.iter_mut().zip(WRITTEN) {
-                let is_add = page % 2 == 1 && (cluster.copies == 1 || is_router_paused);
-                talk.ask(&store(if is_add { "add" } else { "set" }, page, "old"), 0)
-                    .await;
-            }
-            sleep(300 * MS).await;
-            drop(talks);
-            sleep(10 * MS).await;
-            let deletes = String::from_iter(WRITTEN.map(|page| format!("delete {PAGE}{page}~")));
-            let replies = Talk::with(&world, 1).await.ask(&deletes, WRITTEN.len()).await.0;
-            assert_eq!(replies, ["NOT_FOUND"; 60]);
-            match is_router_paused {
-                true => world.routers[0].machine.resume(),
-                false => set_links_of_first_router(&world, Link::Open),
-            }
-            for pause_ms in [0, 1, 1, 10, 3000] {
-                sleep(pause_ms * MS).await;
-                assert_eq!(
-                    count(&world, "old").await,
-                    0,
-                    "paused: {is_router_paused}, {cluster:?}"
-                );
-            }
-        });
     }
 }
 

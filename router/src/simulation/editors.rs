@@ -133,13 +133,18 @@ impl Editors {
         let was_killed = |write: &Write| routers[write.router].killed_at.get() >= Some(write.began);
         // After a power failure, a connection leads nowhere, and its client does not notice.
         let is_unread = routers[newer.router].stopped_at.get() >= Some(newer.connected_at);
+        // A router that wakes forgets the stores of clients that have left.
+        let is_unread = is_unread || newer.is_set && routers[newer.router].frozen_until.get() >= newer.began;
         let has_arrived =
             newer.outcome == Outcome::Answered || newer.outcome == Outcome::Abandoned && !is_unread;
-        // A router that stands still or stops sees a close too late.
+        // A router orders only its own writes, and cannot tell which of two unread ones came first.
         let router = &routers[old.router];
         let is_deaf = router.frozen_until.get() >= old.began || router.stopped_at.get() >= Some(old.began);
-        let is_noticed = !is_deaf && !was_killed(old) && !situations.takes_all_sync(&old.key);
-        let has_ended = old.outcome == Outcome::Answered || old.outcome == Outcome::Abandoned && is_noticed;
+        let is_ordered = old.router == newer.router
+            && !is_deaf
+            && !was_killed(old)
+            && !situations.takes_all_sync(&old.key);
+        let has_ended = old.outcome == Outcome::Answered || old.outcome == Outcome::Abandoned && is_ordered;
         has_arrived && has_ended && !was_killed(newer) && situations.between(old.began, elapsed()).is_none()
     }
 

@@ -53,6 +53,7 @@ mod script;
 mod busy;
 mod costs;
 mod dropped;
+mod given_up;
 mod holds;
 mod regressions;
 mod replies;

@@ -3,7 +3,7 @@
 //! A sent write can still take effect while the server, or a proxy in front of it, holds its bytes. The
 //! router therefore does not close such a connection itself, but sends `quit`. A server works in order, so it
 //! has executed all earlier requests when it closes. Until then, the keys of those writes may hold old
-//! values. A `cache-node` needs none of this, because the router can tell it to ignore the connection.
+//! values. A `cache-node` can be told to ignore the connection, and needs this only for the replies to `add`.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,6 +17,7 @@ use invalidation::{Ending, NamedConnection};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::runtime::Handle;
 
+use super::late_replies::LateReplies;
 use crate::counters::ServerCounters;
 use crate::net::socket::{Read, Socket};
 
@@ -29,8 +30,8 @@ const QUIT: &[u8] = b"quit\r\n";
 /// it. `begun` is the unsent rest of the last request.
 pub(super) fn close_with_quit(
     socket: Socket,
-    begun: Option<BytesMut>,
-    named: NamedConnection,
+    (begun, replies): (Option<BytesMut>, LateReplies),
+    mut named: NamedConnection,
     counters: &Arc<ServerCounters>,
 ) {
     let has_room = counters.closing.load(Ordering::Relaxed) < CLOSING_CONNECTIONS_MAX;
@@ -44,8 +45,9 @@ pub(super) fn close_with_quit(
     let closing = Closing::new(counters);
     let closes = async move {
         let _closing = closing;
-        let mut socket = socket;
-        let ending = closed(&mut socket, &last).await;
+        let (mut socket, mut replies) = (socket, Some(replies));
+        let read = |bytes: &[u8]| drop(replies.take_if(|replies| !replies.read(bytes, &mut named)));
+        let ending = closed(&mut socket, &last, read).await;
         named.end(ending);
     };
     #[cfg(test)]
@@ -82,12 +84,14 @@ impl Drop for Closing {
 }
 
 /// Sends the bytes `last`, then waits until the server closes the connection or the connection fails.
-async fn closed(socket: &mut Socket, last: &[u8]) -> Ending {
+async fn closed(socket: &mut Socket, last: &[u8], mut read: impl FnMut(&[u8])) -> Ending {
     let mut sent = 0;
     let mut replies = vec![0; 4096];
     poll_fn(|cx| {
         // Keep reading, because the server may accept no more input until its replies are read.
-        match send_more(socket, cx, last, &mut sent).and_then(|()| skip(socket, cx, &mut replies)) {
+        match send_more(socket, cx, last, &mut sent)
+            .and_then(|()| receive(socket, cx, &mut replies, &mut read))
+        {
             Ok(()) => Poll::Pending,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ending::Closed),
             Err(_) => Poll::Ready(Ending::Reset),
@@ -103,12 +107,21 @@ fn send_more(socket: &mut Socket, cx: &mut Context<'_>, last: &[u8], sent: &mut 
     Ok(())
 }
 
-/// Reads and discards available input. Returns an error when the connection has ended.
-fn skip(socket: &mut Socket, cx: &mut Context<'_>, replies: &mut [u8]) -> io::Result<()> {
+/// Passes the available input to `read`. Returns an error when the connection has ended.
+fn receive(
+    socket: &mut Socket,
+    cx: &mut Context<'_>,
+    replies: &mut [u8],
+    read: &mut impl FnMut(&[u8]),
+) -> io::Result<()> {
     loop {
         match socket.read(cx, replies)? {
-            Read::Full(_) => {}
-            Read::Drained(_) | Read::Pending => return Ok(()),
+            Read::Full(length) => read(&replies[..length]),
+            Read::Drained(length) => {
+                read(&replies[..length]);
+                return Ok(());
+            }
+            Read::Pending => return Ok(()),
             Read::Eof => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
@@ -143,7 +156,7 @@ mod tests {
                         Socket::Tcp(server).abort();
                     }
                 };
-                let (ending, ()) = tokio::join!(closed(&mut socket, b"x\r\nquit\r\n"), serve);
+                let (ending, ()) = tokio::join!(closed(&mut socket, b"x\r\nquit\r\n", |_| {}), serve);
                 assert_eq!(ending, expected);
             }
         });

@@ -32,6 +32,7 @@ use tracing::{debug, warn};
 
 use super::backlog::Backlog;
 use super::greet::greet;
+use super::late_replies::LateReplies;
 use super::open::open;
 use super::second_tries::SecondTries;
 use super::window::Window;
@@ -133,14 +134,18 @@ pub(crate) struct ServerConnection {
     /// Whether the connection is out of step, so that its replies can no longer be matched to requests.
     pub(super) lost_count: bool,
     /// The socket that the router has just given up on. It is kept until the router has checked which
-    /// requests were in flight on it.
-    pub(super) parting: Option<Socket>,
+    /// requests were in flight on it, together with the start of its next reply.
+    pub(super) parting: Option<(Socket, BytesMut)>,
     pub(super) health: Health,
     /// When the server last sent data, or took more of a long request. Such a server is not late.
     pub(super) progress_at: Micros,
     /// Nothing times out before this time, because the router itself has stood still.
     pub(super) excused_until: Micros,
     pub(super) connected_at: Micros,
+    /// When the silence began that has last counted as a timeout.
+    pub(super) counted_silence: Option<Micros>,
+    /// The start of the last silence in which a timeout has not counted.
+    pub(super) excused_silence: Option<Micros>,
     /// A copy of the unanswered requests that were sent after an idle period, for a retry: see
     /// [`super::idle`].
     pub(super) unanswered: BytesMut,
@@ -227,6 +232,8 @@ impl ServerConnection {
             excused_until: Micros(0),
             rival: None,
             connected_at: Micros(0),
+            counted_silence: None,
+            excused_silence: None,
             unanswered: BytesMut::new(),
             max_inflight: (limits.max_inflight / lanes).max(1),
             waiting_max_bytes: limits.waiting_max_bytes,
@@ -554,7 +561,7 @@ impl ServerConnection {
         if let ConnectionState::Open(socket) | ConnectionState::Probing(socket, _) = old
             && !self.flight.is_empty()
         {
-            self.parting = Some(socket);
+            self.parting = Some((socket, std::mem::take(&mut self.partial)));
         }
         self.partial = BytesMut::new();
         self.unanswered = BytesMut::new();
@@ -562,43 +569,42 @@ impl ServerConnection {
     }
 
     pub(super) fn abandon(&mut self, error: UpstreamError, now: Micros) {
-        let begun = match self.parting {
-            Some(_) => self.take_begun(),
-            None => None,
+        let (first_unsent, begun) = match self.parting {
+            Some(_) => (self.first_unsent(), self.take_begun()),
+            None => (0, None),
         };
         self.out = BytesMut::new();
         self.sent = 0;
         self.open_line = None;
-        let Self {
-            flight,
-            counters,
-            failures,
-            ..
-        } = self;
+        let mut flight = std::mem::replace(&mut self.flight, Pipeline::new(REPLY_LEN_BYTES));
         let mut late = Vec::new();
-        flight.abandon(|entry, note| {
-            if entry.tag.op.may_land_late() {
+        while let Some((place, entry, note)) = flight.give_up(Micros(u64::MAX)) {
+            if entry.tag.op.may_land_late() && place < first_unsent {
                 late.push(note.into());
             }
             if !matches!(entry.tag.to, ReplyTo::Probe) {
-                counters.errors.count(error);
+                self.counters.errors.count(error);
                 if error == UpstreamError::Timeout {
-                    counters
-                        .latency
+                    (self.counters.latency)
                         .record(entry.tag.op.family(), entry.tag.latency_us(entry.sent_at, now));
                 }
-                failures.push(entry.tag, note, error);
+                self.failures.push(entry.tag, note, error);
             }
-        });
+        }
         self.window.recount(std::iter::empty());
         self.abandon_waiting(error, now);
-        let Some(socket) = self.parting.take() else { return };
+        let Some((socket, partial)) = self.parting.take() else {
+            return;
+        };
         let Some(mut named) = self.named.take() else {
             return socket.abort();
         };
         named.timed_out(late);
-        if error == UpstreamError::Timeout && named.has_late_writes() && !named.can_be_fenced() {
-            return closing::close_with_quit(socket, begun, named, &self.counters);
+        // Only its reply can show that an `add` has changed nothing.
+        let needs_replies = !named.can_be_fenced() || flight.tags().any(|asked| asked.op == Op::Add);
+        if error == UpstreamError::Timeout && named.has_late_writes() && needs_replies {
+            let replies = LateReplies { flight, partial };
+            return closing::close_with_quit(socket, (begun, replies), named, &self.counters);
         }
         // Reset the connection, so that buffered requests cannot reach the server after newer writes.
         socket.abort();

@@ -11,10 +11,11 @@ use servers::health::tko::{Change, Outcome};
 use tracing::{debug, info};
 
 use super::connection::{ConnectionState, FULL, ServerConnection};
-use super::{Entry, PendingRequest};
+use super::{Entry, PendingRequest, late_replies};
 use crate::counters::large_keys::LARGE_BYTES;
 use crate::net::socket::Read;
 use crate::wire::failure::UpstreamError;
+use crate::wire::fate::{Event, Fate};
 use crate::wire::ids::{PoolId, ReplyTo};
 use crate::wire::reply::Kind;
 use crate::wire::request::{Op, ReplyFormat};
@@ -39,7 +40,9 @@ const LEAVES_NOTHING: [&[u8]; 3] = [
 /// Whether the server may still hold an old value after this error. A proxy returns such errors when its own
 /// server fails.
 fn may_leave_old(op: Op, error: &[u8]) -> bool {
-    op == Op::Delete || op.leaves_old(true) && !LEAVES_NOTHING.iter().any(|text| error.starts_with(text))
+    op == Op::Delete
+        || Fate::of(op, Event::FailedAtProxy).deletes()
+            && !LEAVES_NOTHING.iter().any(|text| error.starts_with(text))
 }
 
 /// The result of polling a server's socket.
@@ -153,6 +156,8 @@ impl ServerConnection {
             self.refused_key.clear();
             if let Some((asked, key)) = self.flight.head()
                 && may_leave_old(asked.op, input)
+                // A router reads the late reply to an `add` itself.
+                && !(asked.op == Op::Add && self.account.is_router())
             {
                 self.refused_key.extend_from_slice(key);
             } else if let Some((asked, key)) = self.flight.head()
@@ -182,8 +187,8 @@ impl ServerConnection {
                 self.counters.large_keys.count_values(body, clock::micros());
             }
             if *given_up {
-                if let Some(named) = self.named.as_mut().filter(|_| entry.tag.op.may_land_late()) {
-                    named.answered_late();
+                if let Some(named) = &mut self.named {
+                    late_replies::note(named, entry.tag.op, *kind);
                 }
             } else if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.replies.count(*kind);

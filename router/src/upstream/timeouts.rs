@@ -13,11 +13,15 @@ use servers::clock::Micros;
 use servers::health::tko::{Change, Outcome};
 use tracing::debug;
 
+use super::PendingRequest;
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
 use crate::wire::failure::UpstreamError;
+use crate::wire::ids::{Attempt, ReplyTo};
 
 /// After this many timeouts, a request fails also if its server keeps sending.
 const TIMEOUTS_MAX: u32 = 10;
+/// A silence counts as one timeout until it has lasted this many.
+const STALL_TIMEOUTS: u32 = 2;
 
 /// Whether any request timed out. Requests that time out together count as one failure for the server's
 /// health.
@@ -123,7 +127,9 @@ impl ServerConnection {
                 if self.next_suspicion().is_some_and(|at| at <= now) {
                     self.suspect(now);
                 }
-                let may_be_forgotten = self.may_be_forgotten();
+                // Requests that follow a second of stall have not followed an idle period.
+                let may_be_forgotten =
+                    self.may_be_forgotten() && self.excused_silence != Some(self.silent_since());
                 if self.expire(now) == TimeoutOutcome::Some {
                     if may_be_forgotten {
                         // A firewall may have dropped the idle connection. Do not count a failure, and let
@@ -134,8 +140,8 @@ impl ServerConnection {
                     }
                     self.counters.failures.add(1);
                     let change = match self.is_silent(now) {
-                        true => self.health.on(Outcome::Timeout),
-                        false => Change::None,
+                        true if !self.may_be_stalled(now) => self.health.on(Outcome::Timeout),
+                        _ => Change::None,
                     };
                     if matches!(change, Change::Down(_)) {
                         self.found_dead = true;
@@ -150,11 +156,28 @@ impl ServerConnection {
 
     /// Whether the server has owed a reply for a whole timeout, and has sent nothing meanwhile.
     fn is_silent(&self, now: Micros) -> bool {
-        let since = self
-            .flight
-            .head_sent_at()
-            .map_or(self.progress_at, |sent| sent.max(self.progress_at));
-        since.after(self.destination.server_timeout) <= now
+        self.silent_since().after(self.destination.server_timeout) <= now
+    }
+
+    fn silent_since(&self) -> Micros {
+        (self.flight.head_sent_at()).map_or(self.progress_at, |sent| sent.max(self.progress_at))
+    }
+
+    /// Whether a further timeout of the same silence does not count yet. Many clients have three timeouts within a
+    /// moment. A server that is marked down then turns all gets into misses at once, which logs their users out, although
+    /// it may still answer them in time. That does not hold for requests that a route can send to another server.
+    fn may_be_stalled(&mut self, now: Micros) -> bool {
+        let since = self.silent_since();
+        let has_other_way = |asked: &PendingRequest| {
+            asked.attempt != Attempt::NONE || matches!(asked.to, ReplyTo::Call(_) | ReplyTo::Task { .. })
+        };
+        let is_excused = self.counted_silence.replace(since) == Some(since)
+            && now < since.after(self.destination.server_timeout.saturating_mul(STALL_TIMEOUTS))
+            && !self.flight.tags().all(has_other_way);
+        if is_excused {
+            self.excused_silence = Some(since);
+        }
+        is_excused
     }
 
     /// Fails the requests that have timed out, and removes the unsent ones from the send buffer.
@@ -205,6 +228,12 @@ impl ServerConnection {
             self.window.recount(self.flight.tags().map(|asked| asked.load));
         }
         TimeoutOutcome::Some
+    }
+
+    /// The place in the pipeline of the first request of which the socket has taken nothing.
+    pub(super) fn first_unsent(&self) -> usize {
+        let unsent = unsent(&self.out, self.sent).map_or(0, |unsent| unsent.len());
+        self.flight.len().saturating_sub(unsent)
     }
 
     /// Removes a range of unsent requests from the send buffer.

@@ -105,6 +105,12 @@ impl ServerConnection {
         has_queue && is_answering && !self.window.is_filled_by_replies()
     }
 
+    /// Whether requests wait here, because the server works through others that are already late.
+    pub(crate) fn falls_behind(&self, now: Micros) -> bool {
+        let is_late = |sent: Micros| sent.after(self.window.allowed()) < now;
+        self.has_waiting() && self.flight.head_sent_at().is_some_and(is_late) && self.lacks_time(now)
+    }
+
     pub(crate) fn has_waiting_of(&self, client: ClientId) -> bool {
         self.backlog.queue.of(Some(client)).is_some()
     }
@@ -113,17 +119,6 @@ impl ServerConnection {
     pub(crate) fn has_writes(&self) -> bool {
         let waiting = self.backlog.queue.iter().map(|unsent| &unsent.asked);
         self.awaits_replies() && self.flight.tags().chain(waiting).any(|asked| !asked.op.is_get())
-    }
-
-    /// The targets and keys of the unanswered writes that could bring back an old value.
-    pub(crate) fn late_writes(&mut self) -> Vec<(ReplyTo, Vec<u8>)> {
-        let mut writes = Vec::new();
-        let mut note = |asked: &PendingRequest, key: &[u8]| {
-            writes.extend(asked.op.may_land_late().then(|| (asked.to, key.to_vec())));
-        };
-        self.flight.for_each_awaited(|entry, key| note(&entry.tag, key));
-        (self.backlog.queue.iter()).for_each(|unsent| note(&unsent.asked, &unsent.note));
-        writes
     }
 
     /// Whether `client` must send no more for now.

@@ -15,6 +15,11 @@ impl<T> Id<T> {
     pub(crate) const fn index(self) -> u32 {
         self.index
     }
+
+    /// A number that no other ID of this kind has.
+    pub(crate) const fn bits(self) -> u64 {
+        (self.generation as u64) << 32 | self.index as u64
+    }
 }
 
 impl<T> Id<T> {

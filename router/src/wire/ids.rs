@@ -40,6 +40,8 @@ pub(crate) enum ReplyTo {
     Call(CallId),
     /// The reply is discarded.
     Discard,
+    /// The same for a client's write with `noreply`. Later writes of its key may wait for that reply.
+    Unread { id: ClientId, number: u32 },
     /// Nobody gets the reply: the get took too long, and another replica has been asked instead.
     Superseded,
     /// The health probe of a TKO server.

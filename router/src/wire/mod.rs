@@ -2,6 +2,7 @@
 
 pub(crate) mod arena;
 pub(crate) mod failure;
+pub(crate) mod fate;
 pub(crate) mod ids;
 pub(crate) mod reply;
 pub(crate) mod request;

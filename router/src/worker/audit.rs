@@ -25,6 +25,11 @@ impl Core {
             uploads += client.upload().admitted_bytes();
             downloads += client.dropped.reservation.admitted_bytes();
         }
+        let is_idle = || self.calls.under_way() == 0 && !self.awaits_replies();
+        assert!(
+            self.own_writes.is_empty() || !is_idle(),
+            "nothing will end an open write"
+        );
         let sessions = &self.sessions;
         let multigets = sessions.multigets.iter().map(|(_, multiget)| multiget);
         let of_clients = multigets.filter(|multiget| sessions.clients.get(multiget.client).is_some());

@@ -14,13 +14,18 @@ use invalidation::internal::client_queues;
 use servers::clock::{self, Micros};
 
 use super::common::Common;
+use super::open_writes::Arrival;
 use super::refused_writes::Refused;
+use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::route::handles::root::without_prefix;
 use crate::route::state::gate::ClosedRoute;
+use crate::route::tree::Config;
 use crate::shared::Shared;
+use crate::wire::ids::ClientId;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{FROM_ROUTER, OwnedRequest, RequestRef};
+use crate::wire::request::{CopiedItem, FROM_ROUTER, Op, OwnedRequest, RequestRef};
 
 /// How often a worker looks for keys that are due.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -72,7 +77,13 @@ pub(super) struct CleanUp {
     batch: RefCell<Vec<Refused>>,
     /// When a router that is stopping saves what is left.
     ends_at: Cell<Option<Micros>>,
+    /// What the latest routes are like.
+    has_prefixes: Cell<bool>,
+    has_only_pools: Cell<bool>,
 }
+
+/// An item, and its cas unique if the server has one.
+type Found = (CopiedItem, Option<u64>);
 
 fn is_crowded(refused: &Refused) -> bool {
     (refused.busy.as_ref()).is_some_and(|server| client_queues(server).portion().is_some())
@@ -88,7 +99,42 @@ impl CleanUp {
             rest: Cell::default(),
             batch: RefCell::default(),
             ends_at: Cell::new(None),
+            has_prefixes: Cell::new(false),
+            has_only_pools: Cell::new(false),
         })
+    }
+
+    pub(super) fn configure(&self, config: &Config) {
+        self.has_prefixes.set(config.has_routing_prefixes());
+        self.has_only_pools.set(config.has_only_pools());
+    }
+
+    pub(super) const fn has_only_pools(&self) -> bool {
+        self.has_only_pools.get()
+    }
+
+    /// The key without its routing prefix.
+    #[inline]
+    pub(super) fn bare<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        if self.has_prefixes.get() {
+            without_prefix(key)
+        } else {
+            key
+        }
+    }
+
+    /// See [`Refused::name`]. It keeps a routing prefix only if that leads to other servers than the default route.
+    pub(super) fn name_of<'r>(&self, request: &RequestRef<'r>) -> Cow<'r, [u8]> {
+        let (bare, apart) = (self.bare(request.key), request.routing_prefix());
+        if bare.len() == request.key.len() && apart.is_empty() {
+            return bare.into();
+        }
+        let whole = [apart, request.key].concat();
+        let way = |key| self.way_of(&(&Rc::new(OwnedRequest::sample(Op::Set, key))).into());
+        match way(&whole).places() == way(bare).places() {
+            true => bare.into(),
+            false => whole.into(),
+        }
     }
 
     /// Stops waiting for room at the servers, because the router stops.
@@ -153,11 +199,11 @@ impl CleanUp {
         let (began, first) = (cx.now(), Cell::new(None));
         let passed = |since: Micros| Duration::from_micros(cx.now().0 - since.0);
         let check = async |refused| {
-            let is_current = self.is_current(refused, cx).await;
+            let found = self.read(refused, cx).await;
             first.set(first.get().or(refused.digest.map(|_| passed(began))));
-            is_current
+            found
         };
-        let are_current = join_all(batch.iter().map(|refused| Box::pin(check(refused))).collect()).await;
+        let found = join_all(batch.iter().map(|refused| Box::pin(check(refused))).collect()).await;
         let (last, read_at) = (passed(began), cx.now());
         let (first, mut pace) = (first.get().unwrap_or(last), self.pace.get());
         let has_competed = batch.iter().any(is_crowded);
@@ -165,8 +211,8 @@ impl CleanUp {
             pace.quickest = first;
         }
         self.pace.set(pace.after((first, last), timeout));
-        let ends = batch.iter().zip(are_current);
-        let ends = ends.map(|(refused, is_current)| Box::pin(self.end(refused, is_current, cx)));
+        let ends = batch.iter().zip(found);
+        let ends = ends.map(|(refused, found)| Box::pin(self.end(refused, found, cx)));
         join_all(ends.collect()).await;
         // At a busy server, most of the time is spent behind the clients.
         let own_time = if has_competed {
@@ -188,39 +234,82 @@ impl CleanUp {
         cx.ask(&routes, &Rc::new(request)).await
     }
 
-    /// Whether the key has the refused value or a newer one. A miss does not count, because another copy or route may have an item.
-    async fn is_current(&self, refused: &Refused, cx: &TaskContext) -> bool {
+    /// Reads the item of a refused `set`.
+    async fn read(&self, refused: &Refused, cx: &TaskContext) -> Option<Found> {
         let write = OwnedRequest {
             needs_server: true,
             ..refused.sample()
         };
-        let Some(read) = refused.digest.and(write.read_item()) else {
-            return false;
+        let read = if self.has_only_pools() {
+            write.read_with_cas()
+        } else {
+            write.read_item()
         };
-        let reply = self.ask(read, cx).await;
-        let item = match write.get().filter(|_| reply.kind() == Kind::UnknownCommand) {
+        let reply = self.ask(refused.digest.and(read)?, cx).await;
+        match write.get().filter(|_| reply.kind() == Kind::UnknownCommand) {
             // A server without meta commands does not say how long the item lives.
-            Some(get) => self.ask(get, cx).await.item().map(|mut item| {
-                item.ttl = Some(0);
-                item
-            }),
-            None => reply.item(),
-        };
-        item.is_some_and(|item| refused.spares(&item))
+            Some(get) => Some((
+                CopiedItem {
+                    ttl: Some(0),
+                    ..self.ask(get, cx).await.item()?
+                },
+                None,
+            )),
+            None => Some((reply.item()?, reply.meta_flag(b'c').filter(|cas| *cas != 0))),
+        }
     }
 
-    async fn end(&self, refused: &Refused, is_current: bool, cx: &TaskContext) {
+    /// Deletes the key, unless another router has replaced the item that was `found`. Returns false after an error.
+    async fn delete(&self, refused: &Refused, found: Option<Found>, cx: &TaskContext) -> bool {
+        if let Some((item, Some(cas))) = found
+            && let Some(delete) = refused.sample().give_back(cas)
+        {
+            let mut refused = refused.clone();
+            refused.see(item.flags, &item.data);
+            // An item that has moved to another server has another cas unique too.
+            let is_newer = async || {
+                self.read(&refused, cx)
+                    .await
+                    .is_some_and(|(item, _)| refused.spares(&item))
+            };
+            match self.ask(delete, cx).await.kind() {
+                Kind::Deleted => return true,
+                Kind::Exists if is_newer().await => return true,
+                _ => {}
+            }
+        }
+        let Some(delete) = refused.sample().delete() else {
+            return true;
+        };
+        self.ask(
+            OwnedRequest {
+                from: FROM_ROUTER,
+                ..delete
+            },
+            cx,
+        )
+        .await
+        .settles_delete()
+    }
+
+    /// Ends the check of a key. A miss needs a delete too, because another copy or route may have an item.
+    async fn end(&self, refused: &Refused, found: Option<Found>, cx: &TaskContext) {
         let (table, counters) = (&self.common.refused_writes, &cx.worker().counters);
         counters.refused_checked.add(1);
         let mut has_failed = false;
-        if let Some(mut delete) = refused
-            .sample()
-            .delete()
-            .filter(|_| !is_current && table.is_last(refused))
-        {
-            counters.refused_deleted.add(1);
-            delete.from = FROM_ROUTER;
-            has_failed = !self.ask(delete, cx).await.settles_delete();
+        if !found.as_ref().is_some_and(|(item, _)| refused.spares(item)) {
+            let writes = &self.common.open_writes;
+            let _newer_writes_wait = writes.block(Arrival {
+                key: writes.hash(self.bare(&refused.key)),
+                op: Op::Delete,
+                sender: (0, ClientId::dangling()),
+                routes: ConfigId::of(&self.shared.config.load()),
+                at_us: clock::micros(),
+            });
+            if table.is_last(refused) {
+                counters.refused_deleted.add(1);
+                has_failed = !Box::pin(self.delete(refused, found, cx)).await;
+            }
         }
         // The routes may be others when the gate opens again.
         if table.end(refused) && has_failed && (self.shared.gate.is_open() || !table.add(refused.clone())) {

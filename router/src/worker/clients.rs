@@ -103,7 +103,7 @@ impl Core {
                     client.closing = true;
                     self.sessions.mark(id);
                     self.lose_client(id);
-                    self.abandon_writes(id);
+                    self.leave_writes(id);
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Scratch)) => {
@@ -306,24 +306,17 @@ impl Core {
         }
     }
 
-    /// Handles a connection that has broken. Its session lasts until the writes that it has abandoned have ended.
+    /// Handles a connection that has broken.
     #[cold]
     pub(super) fn client_gone(&mut self, id: ClientId, error: &io::Error) {
         debug!(%error, "client gone");
-        if !self.abandon_writes(id) {
-            return self.disconnect(id);
-        }
-        if let Some(client) = self.sessions.clients.get_mut(id) {
-            client.hang_up();
-            client.closing = true;
-        }
-        self.sessions.mark(id);
+        self.disconnect(id);
     }
 
     pub(super) fn disconnect(&mut self, id: ClientId) {
+        self.leave_writes(id);
         if let Some(mut client) = self.sessions.clients.remove(id) {
             self.lose_client(id);
-            self.end_abandoned(&client.abandoned_keys);
             self.release_client_memory(&mut client);
             self.give_up_dropped(client.dropped.close_all(&mut client.flow));
             self.sessions.counters.connections_open.sub(1);

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
 
+use super::open_writes::OpenWrites;
 use super::refused_writes::RefusedWrites;
 use super::shed_gets::ShedGets;
 use crate::net::timer::TimerThread;
@@ -20,6 +21,9 @@ pub(crate) struct Common {
     /// The timer thread, which wakes workers at their deadlines.
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
+    pub(super) open_writes: OpenWrites,
+    /// Until this microsecond of the process, a request may have waited in its socket while the router stood still.
+    pub(super) catches_up_until_us: AtomicU64,
     pub(super) shed_gets: ShedGets,
     pub(super) refused_writes: RefusedWrites,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
@@ -34,6 +38,8 @@ impl Common {
             client_bytes: Arc::default(),
             timer: TimerThread::start()?,
             reloads: Arc::default(),
+            open_writes: OpenWrites::default(),
+            catches_up_until_us: AtomicU64::new(0),
             shed_gets: ShedGets::default(),
             refused_writes: RefusedWrites::default(),
             background: OnceLock::new(),

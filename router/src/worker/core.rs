@@ -16,6 +16,7 @@ use super::batch_delay::BatchDelay;
 use super::clean_up::CleanUp;
 use super::overwrites::Overwrites;
 use super::retired_routes::RetiredRoutes;
+use super::write_order::OwnWrites;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::deadline::SERVER_WAITS_MAX;
 use crate::route::engine::reloads::ConfigId;
@@ -97,8 +98,7 @@ pub(crate) struct Core {
     /// The task that runs the next batch of `clean_up`.
     pub(super) cleaner: Option<TaskId>,
     pub(super) overwrites: Overwrites,
-    /// Until this time, a request may have waited in its socket while the router stood still.
-    pub(super) catches_up_until: Micros,
+    pub(super) own_writes: OwnWrites,
     /// The client, key and size of each write that runs as a task, by task index.
     pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize)>,
     pub(super) batch_delay: BatchDelay,
@@ -118,8 +118,9 @@ pub(crate) struct Core {
     has_old_requests: bool,
     /// Connections to servers that have left or have other settings. Requests of earlier configurations still need them.
     superseded: Vec<ServerId>,
-    number: usize,
+    pub(super) number: usize,
 }
+
 impl Core {
     pub(super) fn new(
         number: usize,
@@ -181,7 +182,7 @@ impl Core {
             serving: None,
             cleaner: None,
             overwrites: Overwrites::default(),
-            catches_up_until: Micros(0),
+            own_writes: OwnWrites::default(),
             writers: ahash::AHashMap::new(),
             dirty_servers: Vec::new(),
             nearest: None,
@@ -194,6 +195,12 @@ impl Core {
         };
         core.configure(config);
         core
+    }
+
+    /// The start of this iteration, in the microseconds of the process.
+    #[inline]
+    pub(super) const fn now_us(&self) -> u64 {
+        self.began_micros + self.now.0
     }
 
     /// Sets the worker's clock at the start of an event loop iteration.
@@ -306,6 +313,7 @@ impl Core {
         self.closed.routes.replace(root);
         self.follow_gate();
         self.trees.replaced(named.values());
+        self.clean_up.configure(&config);
         self.config = config;
         // A write to several copies takes several steps, and may still need a server that has just left.
         let gone = self.servers.iter().filter(|(id, _)| !kept.contains(&id.index()));

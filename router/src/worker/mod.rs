@@ -5,7 +5,6 @@
 //! sockets, polls its tasks, and then writes to servers and to clients. Requests that arrive together are
 //! therefore sent together.
 
-mod abandoned;
 mod acks;
 mod attempts;
 #[cfg(test)]
@@ -21,6 +20,7 @@ mod core;
 mod dispatch;
 mod downloads;
 pub(crate) mod listener;
+mod open_writes;
 mod overwrites;
 mod panics;
 mod pauses;
@@ -31,6 +31,7 @@ mod rounds;
 pub(crate) mod sessions;
 mod shed_gets;
 mod shedding;
+mod write_order;
 
 use std::future::Future;
 use std::io;

@@ -35,6 +35,7 @@ impl Core {
     pub(super) fn clean_up_after_panic(&mut self) {
         self.serving = None;
         self.calls().forget_walk();
+        self.forget_writes();
         if let Some(batch) = self.batch.take() {
             multiget_send::abandon(self, batch);
         }

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use invalidation::internal::lease_end;
@@ -12,6 +13,9 @@ use super::core::{Core, PAUSE_MIN_MICROS};
 use crate::net::timer::STANDSTILL;
 use crate::route::engine::Handle;
 use crate::route::state::recovery::Recovery;
+use crate::wire::fate::{Event, Fate};
+use crate::wire::ids::{ClientId, ReplyTo};
+use crate::wire::request::Op;
 
 /// How long requests wait for leases at most.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
@@ -22,8 +26,23 @@ impl Core {
     /// Finds out whether a worker that has not run since `before` was only idle.
     fn notice_pause(&mut self, before: Micros) {
         if before.after(STANDSTILL) <= self.now && self.common.timer.has_stood_still() {
-            self.catches_up_until = self.now.after(CATCHES_UP_WITHIN);
+            let until = Micros(self.now_us()).after(CATCHES_UP_WITHIN);
+            self.common.catches_up_until_us.fetch_max(until.0, Relaxed);
         }
+    }
+
+    #[inline]
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.now_us() < self.common.catches_up_until_us.load(Relaxed)
+    }
+
+    /// Whether a write that is read after a pause must count as never sent. Its client may have written the key again at
+    /// another router.
+    #[cold]
+    pub(super) fn was_left_in_pause(&mut self, id: ClientId, op: Op, whom: (ReplyTo, bool)) -> bool {
+        Fate::of(op, Event::LeftInPause(self.errors_for(whom))) == Fate::Forgotten
+            && (self.sessions.clients.get_mut(id))
+                .is_some_and(|client| client.socket.has_peer_closed(&client.waker))
     }
 
     /// Lets no request time out at once if the timer that was `due` is late. Its reply may have arrived meanwhile.

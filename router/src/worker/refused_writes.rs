@@ -15,6 +15,7 @@ use bytes::Bytes;
 use invalidation::ServerBacklog;
 use parking_lot::Mutex;
 use protocol::{Exptime, Response, UnixSeconds};
+use servers::server::Server;
 
 use crate::wire::request::{CopiedItem, KeyRequest, Op, OwnedRequest, RequestRef};
 
@@ -23,11 +24,24 @@ const KEYS_MAX: usize = 65_536;
 /// The most keys that one search for a batch looks at.
 const SEARCHED_MAX: usize = 1024;
 
+/// Tells values apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Content {
+    checksum: u64,
+    flags: u32,
+}
+
+impl Content {
+    fn of(flags: u32, data: &[u8]) -> Self {
+        let checksum = cluster::spooky64(data);
+        Self { checksum, flags }
+    }
+}
+
 /// What a `set` would have stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Digest {
-    checksum: u64,
-    flags: u32,
+    content: Content,
     ttl: Option<u64>,
 }
 
@@ -41,8 +55,8 @@ impl Digest {
                 ..=Exptime::RELATIVE_MAX => Some(seconds),
                 _ => Some(seconds.checked_sub(now.0)?),
             };
-            let checksum = cluster::spooky64(data);
-            Some(Self { checksum, flags, ttl })
+            let content = Content::of(flags, data);
+            Some(Self { content, ttl })
         };
         let of_set = |single: KeyRequest<'_>| match single {
             _ if request.op != Op::Set => None,
@@ -53,14 +67,12 @@ impl Digest {
         request.read(of_set).flatten()
     }
 
-    fn has_value(self, flags: u32, data: &[u8]) -> bool {
-        flags == self.flags && cluster::spooky64(data) == self.checksum
-    }
-
     /// Whether `item` can stand for the `set`. It must not live much longer, but a server may add jitter.
     fn fits(self, item: &CopiedItem) -> bool {
         let ends_in_time = |ttl: u64| item.ttl.is_some_and(|left| left <= ttl + ttl / 2);
-        !item.is_stale && self.ttl.is_none_or(ends_in_time) && self.has_value(item.flags, &item.data)
+        !item.is_stale
+            && self.ttl.is_none_or(ends_in_time)
+            && self.content == Content::of(item.flags, &item.data)
     }
 }
 
@@ -68,6 +80,8 @@ impl Digest {
 #[derive(Debug, Clone)]
 pub(super) struct Refused {
     pub key: Bytes,
+    /// Equal for all spellings of the key whose routing prefixes lead to the same item.
+    pub name: Bytes,
     op: Op,
     from: u64,
     routing_prefix: Bytes,
@@ -77,9 +91,10 @@ pub(super) struct Refused {
     pub busy: Option<Arc<ServerBacklog>>,
     /// When the first write was refused, in the microseconds of the process.
     pub since_us: u64,
-    /// A hit of a get that was sent after this time can show that the key had the refused value all along.
-    pub watched_from_us: Option<u64>,
-    was_seen: bool,
+    /// A hit at these servers, of a get that was sent after this time, shows what the refused write has left.
+    watched: Option<(Vec<Arc<Server>>, u64)>,
+    /// The first value that was found since the refusal.
+    seen: Option<Content>,
     /// Tells this write from a later one.
     number: u64,
     /// Its place in the line. `None` while a worker checks the key.
@@ -87,9 +102,10 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    pub(super) fn new(request: &RequestRef<'_>, now: UnixSeconds, now_us: u64) -> Self {
+    pub(super) fn new(request: &RequestRef<'_>, name: &[u8], now: UnixSeconds, now_us: u64) -> Self {
         Self {
             key: Bytes::copy_from_slice(request.key),
+            name: Bytes::copy_from_slice(name),
             op: if request.op == Op::Delete {
                 Op::Delete
             } else {
@@ -100,17 +116,28 @@ impl Refused {
             digest: Digest::of(request, now),
             busy: None,
             since_us: now_us,
-            watched_from_us: None,
-            was_seen: false,
+            watched: None,
+            seen: None,
             number: 0,
             place: None,
         }
     }
 
-    /// Whether `item` may stay. Once the key has had the refused value, any other value is a newer one.
+    pub(super) fn watch(&mut self, servers: &[Arc<Server>], from_us: u64) {
+        self.watched = Some((servers.to_vec(), from_us));
+    }
+
+    /// Notes a value that was read after the refusal.
+    pub(super) fn see(&mut self, flags: u32, data: &[u8]) {
+        self.seen.get_or_insert_with(|| Content::of(flags, data));
+    }
+
+    /// Whether `item` may stay. Once a value was read after the refusal, any other value is a newer one.
     pub(super) fn spares(&self, item: &CopiedItem) -> bool {
-        let is_newer = |digest: Digest| self.was_seen && !digest.has_value(item.flags, &item.data);
-        (self.digest).is_some_and(|digest| digest.fits(item) || is_newer(digest))
+        self.digest.is_some_and(|digest| digest.fits(item))
+            || self
+                .seen
+                .is_some_and(|seen| seen != Content::of(item.flags, &item.data))
     }
 
     /// A request that takes the way of the write.
@@ -159,19 +186,23 @@ impl RefusedWrites {
             *count += 1;
             (refused.number, refused.place) = (*count, Some(*count));
             let is_full = by_key.len() >= KEYS_MAX;
-            match by_key.entry(refused.key.clone()) {
+            match by_key.entry(refused.name.clone()) {
                 Entry::Vacant(_) if is_full => return false,
                 Entry::Occupied(mut earlier) if earlier.get().place.is_some() => {
                     (refused.since_us, refused.place) = (earlier.get().since_us, earlier.get().place);
                     earlier.insert(refused);
                 }
                 entry => {
-                    line.insert(*count, refused.key.clone());
+                    line.insert(*count, refused.name.clone());
                     entry.insert_entry(refused);
                 }
             }
             true
         })
+    }
+
+    pub(super) fn get(&self, name: &[u8]) -> Option<Refused> {
+        self.table.lock().by_key.get(name).cloned()
     }
 
     /// Forgets a key, because a later write takes care of its old value.
@@ -184,14 +215,15 @@ impl RefusedWrites {
 
     /// Notes the values in a server's `reply` to a get that was sent at `sent_us`.
     #[cold]
-    pub(super) fn note_hits(&self, reply: &[u8], sent_us: u64) {
+    pub(super) fn note_hits(&self, server: &Arc<Server>, reply: &[u8], sent_us: u64) {
         for part in protocol::responses(reply) {
             if let Response::Value { key, flags, data, .. } = part
                 && let Some(refused) = self.table.lock().by_key.get_mut(key)
-                && !refused.was_seen
-                && refused.watched_from_us.is_some_and(|from_us| from_us < sent_us)
+                && let Some((servers, from_us)) = &refused.watched
+                && *from_us < sent_us
+                && servers.contains(server)
             {
-                refused.was_seen = refused.digest.is_some_and(|digest| digest.has_value(flags, data));
+                refused.see(flags, data);
             }
         }
     }
@@ -219,13 +251,16 @@ impl RefusedWrites {
     /// Whether no later write of the key has come.
     pub(super) fn is_last(&self, refused: &Refused) -> bool {
         let table = self.table.lock();
-        (table.by_key.get(&refused.key)).is_some_and(|last| last.number == refused.number)
+        (table.by_key.get(&refused.name)).is_some_and(|last| last.number == refused.number)
     }
 
-    /// Ends the check of a key. Returns false if a later write has come.
+    /// Forgets a refused write. Returns false if a later write has come.
     pub(super) fn end(&self, refused: &Refused) -> bool {
-        self.change(|table| match table.by_key.entry(refused.key.clone()) {
-            Entry::Occupied(last) if last.get().number == refused.number => last.remove().place.is_none(),
+        self.change(|table| match table.by_key.entry(refused.name.clone()) {
+            Entry::Occupied(last) if last.get().number == refused.number => {
+                last.remove().place.map(|place| table.line.remove(&place));
+                true
+            }
             _ => false,
         })
     }
@@ -250,7 +285,8 @@ mod tests {
     const NOW: UnixSeconds = UnixSeconds(1_800_000_000);
 
     fn refused(line: &str) -> Refused {
-        Refused::new(&RequestRef::from(&Rc::new(OwnedRequest::spelled(line))), NOW, 0)
+        let request = Rc::new(OwnedRequest::spelled(line));
+        Refused::new(&RequestRef::from(&request), &request.key, NOW, 0)
     }
 
     #[test]
@@ -279,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn another_value_stays_only_if_a_later_get_has_found_the_refused_one() {
+    fn another_value_stays_only_if_a_later_get_has_found_a_different_one() {
         let item = |data, ttl| CopiedItem {
             flags: 7,
             ttl,
@@ -290,16 +326,21 @@ mod tests {
             ("VALUE a 7 1~y~VALUE k 7 1~x~END~", 11, true),
             ("VALUE k 7 1~x~END~", 10, false),
             ("VALUE k 7 1~y~END~", 11, false),
-            ("VALUE k 8 1~x~END~", 11, false),
+            ("VALUE k 8 1~x~END~", 11, true),
             ("VALUE a 7 1~x~END~", 11, false),
+            ("VALUE k 7 1~w~END~", 11, true),
         ] {
             let (table, mut write) = (RefusedWrites::default(), refused("set k 7 60 1~x~"));
-            write.watched_from_us = Some(10);
+            let [own, other] = ["a:1", "b:1"].map(Server::for_tests);
+            write.watch(std::slice::from_ref(&own), 10);
             table.add(write);
-            table.note_hits(reply.replace('~', "\r\n").as_bytes(), sent_us);
+            table.note_hits(&other, b"VALUE k 7 1\r\nx\r\nEND\r\n", 11);
+            table.note_hits(&own, reply.replace('~', "\r\n").as_bytes(), sent_us);
             let write = &table.next(1, |_| true)[0];
             assert_eq!(write.spares(&item(b"y", Some(60))), stays, "{reply} {sent_us}");
-            assert!(!write.spares(&item(b"x", None)), "it would live too long");
+            if reply.contains("k 7 1~x") {
+                assert!(!write.spares(&item(b"x", None)), "it would live too long");
+            }
         }
     }
 
@@ -324,8 +365,11 @@ mod tests {
     fn a_full_table_takes_only_the_keys_that_it_has() {
         let (table, write) = (RefusedWrites::default(), refused("delete k~"));
         let add = |number: usize| {
-            let key = number.to_string().into();
-            table.add(Refused { key, ..write.clone() })
+            let name = number.to_string().into();
+            table.add(Refused {
+                name,
+                ..write.clone()
+            })
         };
         assert!((0..KEYS_MAX).all(add) && !add(KEYS_MAX) && add(0));
         assert_eq!(table.take_all().len(), KEYS_MAX);

@@ -19,11 +19,12 @@ use super::sessions::flow::Hold;
 use super::sessions::multiget_reply::{Multiget, Room};
 use super::sessions::reads::HeldRequest;
 use crate::route::engine::step::Tried;
-use crate::route::engine::task::{Origin, PendingWrite, TaskWaker};
+use crate::route::engine::task::{Origin, PendingWrite, Task, TaskWaker};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
+use crate::wire::fate::{Errors, Fate};
 use crate::wire::ids::{ClientId, FrameId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{FROM_PEER, Op, OwnedRequest, ReplyFormat, RequestRef};
@@ -49,7 +50,7 @@ impl RequestSink for Core {
         let admitted = takes(upstream, request, &self.shared);
         if admitted.is_err() {
             upstream.count_unsent(request, self.calls.worker.attempt.get());
-            if request.op.leaves_old(false) {
+            if request.op.leaves_old() {
                 self.withhold(self.serving, server, Entries::All);
             }
         }
@@ -146,6 +147,9 @@ impl RequestSink for Core {
     }
 
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
+        if target.expect != ReplyFormat::Retrieval && !self.own_writes.is_empty() {
+            self.end_write(target.to, reply.kind());
+        }
         match target.to {
             ReplyTo::Client { id, seq } => self.sessions.answer_client((id, seq), target, reply),
             ReplyTo::Frame(id) => {
@@ -155,7 +159,7 @@ impl RequestSink for Core {
                 self.sessions.answer_frame(id, target, reply);
             }
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
-            ReplyTo::Discard => self.sessions.count_discarded_reply(target, reply),
+            ReplyTo::Discard | ReplyTo::Unread { .. } => self.sessions.count_discarded_reply(target, reply),
             ReplyTo::Superseded => self.calls.worker.discard_late(target.expect, reply),
             ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
         }
@@ -189,7 +193,7 @@ impl RequestSink for Core {
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => {
                 self.sessions.multigets.get(id).map(|retrieval| retrieval.client)
             }
-            ReplyTo::Discard => self.serving,
+            ReplyTo::Discard | ReplyTo::Unread { .. } => self.serving,
             ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Superseded | ReplyTo::Probe => None,
         }
     }
@@ -220,6 +224,7 @@ impl RequestSink for Core {
     }
 
     fn close_for_bug(&mut self, to: ReplyTo) {
+        self.end_write(to, Kind::ServerError);
         match to {
             ReplyTo::Client { id, .. } => self.close_client_for_bug(id),
             ReplyTo::Frame(id) => {
@@ -231,6 +236,7 @@ impl RequestSink for Core {
             ReplyTo::Call(_)
             | ReplyTo::Task { .. }
             | ReplyTo::Discard
+            | ReplyTo::Unread { .. }
             | ReplyTo::Superseded
             | ReplyTo::Probe => {}
         }
@@ -276,6 +282,19 @@ impl RequestSink for Core {
             client.gets.held.push(HeldRequest { gets, task });
         }
         is_held
+    }
+
+    fn joined_line(&mut self, to: ReplyTo) {
+        self.note_in_line(to);
+    }
+
+    fn routes_held(&mut self, task: &Task, reply: &Reply) -> bool {
+        !task.request.op.is_get()
+            && self.end_hold(
+                (task.client, &(&task.request).into()),
+                (task.to, task.quiet),
+                reply,
+            )
     }
 
     fn task_ended(&mut self, id: TaskId) {
@@ -332,7 +351,7 @@ fn refused(
     }
     upstream.counters.requests.add(1);
     upstream.counters.errors.count(error);
-    if request.op.needs_delete_at(server, request.key, error) {
+    if Fate::at(server, (request.op, request.key), error).deletes() {
         invalidations.miss(server, request.key);
     }
     Err((error, request.op.failure_at(server)))
@@ -343,10 +362,11 @@ impl Core {
     /// This is needed if the write may still execute, or if a route handle may report success.
     #[cold]
     fn write_failed(&mut self, server: ServerId, (op, to): (Op, ReplyTo), error: UpstreamError) {
+        let fate = Fate::after(op, error, Errors::Shown);
         let entries = match to {
-            _ if !op.leaves_old(error.may_have_been_done()) => return,
+            _ if fate == Fate::Forgotten => return,
             ReplyTo::Call(_) | ReplyTo::Task { .. } => Entries::All,
-            _ if op.may_land_late() && error.may_have_been_done() => Entries::LateWrites,
+            _ if fate.is_in_doubt() => Entries::LateWrites,
             _ => return,
         };
         if !matches!(self.calls.origin(to), ReplyTo::Discard) {
@@ -456,7 +476,11 @@ impl Core {
                     *used += body.len();
                     *to = entry.tag.to;
                     if has_refused_writes && kind == Kind::Hit {
-                        (self.common.refused_writes).note_hits(body, self.began_micros + entry.sent_at.0);
+                        (self.common.refused_writes).note_hits(
+                            &upstream.destination,
+                            body,
+                            self.began_micros + entry.sent_at.0,
+                        );
                     }
                     let mut is_missed = false;
                     if !given_up && let Some(key) = upstream.refused_write(&entry, kind) {
@@ -765,10 +789,10 @@ impl Core {
                 if let Some(ticket) = asked.overwrite {
                     core.overwrites.end(ticket);
                 }
-                if asked.op.needs_delete_at(&server, note, error) {
+                if Fate::at(&server, (asked.op, note), error).deletes() {
                     core.shared.invalidations.miss(&server, note);
-                    core.write_failed(id, (asked.op, to), error);
                 }
+                core.write_failed(id, (asked.op, to), error);
                 let failure = ReplyRef::Failed { error, gets };
                 if asked.attempt.pool != PoolId::NONE
                     && core.try_elsewhere((id, *asked), (note, &[]), failure)

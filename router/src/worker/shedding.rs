@@ -1,41 +1,32 @@
-//! Decides which writes the router does not carry out, and sees to it that they leave no old value.
+//! Carries out the [fate](Fate) of the writes that the router does not send.
 //!
 //! The store that follows a [shed get](super::shed_gets) would displace another get. It is dropped while one of its
 //! servers answers, and is short of time for the number of its requests.
-//!
-//! | write | what happens |
-//! |---|---|
-//! | such a `set` | it is refused at once, and [cleaned up](super::clean_up) when the server has room |
-//! | the same with `noreply`, quiet, with hidden errors, or if too many wait for that | its servers get a pending delete instead |
-//! | such an `add` | it is refused, unless errors are hidden. The item stays, because it may be a lock |
-//! | one that was [abandoned](super::abandoned) while the router stood still | it is refused and cleaned up |
-//! | a `set` or `delete` that the routes refuse, for example while the router may not serve | it is cleaned up |
 
 use std::rc::Rc;
 use std::sync::Arc;
 
+use invalidation::ServerBacklog;
+use invalidation::internal::has_room_for;
 use invalidation::own_items::is_own_name;
 use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
 
 use super::core::Core;
 use super::refused_writes::Refused;
-use crate::route::engine::Handle;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::unix;
 use crate::route::engine::walk::{self, RequestSink as _};
+use crate::route::engine::{Explanation, Handle};
 use crate::route::pool::fixed;
-use crate::upstream::{PendingRequest, ServerConnection};
+use crate::upstream::PendingRequest;
 use crate::wire::failure::UpstreamError;
+use crate::wire::fate::{Errors, Event, Fate};
 use crate::wire::ids::{ClientId, PoolId, ReplyTo, ServerId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{FROM_ROUTER, KeyRequest, Op, OwnedRequest, RequestRef};
 
 impl Core {
-    const fn now_us(&self) -> u64 {
-        self.began_micros + self.now.0
-    }
-
     pub(super) fn note_overload(&self) {
         self.common.shed_gets.note_overload(self.now_us());
     }
@@ -54,6 +45,11 @@ impl Core {
             && is_final
             && let Some(client) = self.client(to).and_then(|id| self.sessions.clients.get(id))
         {
+            // Such misses can begin most of a timeout before the first request expires.
+            let mut upstreams = self.servers.iter().map(|(_, upstream)| upstream);
+            if !self.common.shed_gets.may_have_any() && upstreams.any(|one| one.falls_behind(self.now)) {
+                self.note_overload();
+            }
             client.dropped_store.set(None);
             self.common.shed_gets.note(client.from, key, self.now_us());
         }
@@ -100,101 +96,95 @@ impl Core {
         }
     }
 
-    /// Whether a write must go through [`Self::drops_write`].
-    #[inline]
-    pub(super) fn may_drop_writes(&self) -> bool {
-        self.common.shed_gets.may_have_any()
-            || self.common.refused_writes.has_any()
-            || self.now < self.catches_up_until
+    /// Whether the client reads the reply to its write.
+    pub(super) fn errors_for(&self, (to, quiet): (ReplyTo, bool)) -> Errors {
+        let is_read = match to {
+            ReplyTo::Client { .. } => !quiet,
+            ReplyTo::Frame(id) => (self.sessions.awaited.get(id)).is_some_and(|frame| !frame.tag.is_quiet()),
+            _ => false,
+        };
+        if is_read { Errors::Shown } else { Errors::Unread }
     }
 
-    /// Answers a client's write if the router does not carry it out. Returns false for any other.
+    /// Whether this is the first store after a shed get of its key. A client that repeats its store means it.
+    fn follows_shed_get(&self, client: ClientId, request: &RequestRef<'_>) -> bool {
+        matches!(request.op, Op::Set | Op::Add)
+            && self
+                .common
+                .shed_gets
+                .take(request.from, request.key, self.now_us())
+            && self.sessions.clients.get(client).is_some_and(|client| {
+                let key = Some(cluster::spooky64(request.key));
+                client.dropped_store.replace(key) != key
+            })
+    }
+
+    /// The server on this way at which a store of `client` would take the place of a get.
+    fn busy_server(&self, client: ClientId, way: &Explanation) -> Option<Arc<ServerBacklog>> {
+        let upstreams = || {
+            let all = self.servers.iter().map(|(_, upstream)| upstream);
+            all.filter(|upstream| way.servers().contains(&upstream.destination))
+        };
+        let busy = upstreams().find(|upstream| upstream.lacks_time(self.now))?;
+        // An earlier write of this client may be among its waiting requests, and must not land last.
+        let is_first = upstreams().all(|upstream| !upstream.has_waiting_of(client));
+        is_first.then(|| Arc::clone(&busy.account))
+    }
+
+    /// Answers a client's store if the router drops it. Returns false for any other write.
     #[cold]
-    pub(super) fn drops_write(
+    pub(super) fn sheds_store(
         &mut self,
         (client, root): (ClientId, &Handle),
         request: &RequestRef<'_>,
         whom: (ReplyTo, bool),
     ) -> bool {
-        if self.was_abandoned_in_pause(client, request.op, whom.0) {
-            if request.op != Op::Add {
-                self.clean_up_later(request);
-            }
-            self.refuse(request, whom);
-            return true;
-        }
-        let is_delete =
-            || request.op == Op::Delete && !request.has_condition() && !request.owned().keeps_item();
-        let is_store = matches!(request.op, Op::Set | Op::Add);
-        let follows_shed_get = is_store
-            && self
-                .common
-                .shed_gets
-                .take(request.from, request.key, self.now_us());
-        if follows_shed_get && self.sheds_store((client, root), request, whom) {
-            return true;
-        }
-        // This write replaces the old value, leaves a pending delete, or is refused in its turn.
-        if self.common.refused_writes.has_any() && (request.op == Op::Set || is_delete()) {
-            self.common.refused_writes.forget(request.key);
-        }
-        false
-    }
-
-    fn sheds_store(
-        &mut self,
-        (client, root): (ClientId, &Handle),
-        request: &RequestRef<'_>,
-        (to, quiet): (ReplyTo, bool),
-    ) -> bool {
-        // A client that repeats its store means it.
-        let key = Some(cluster::spooky64(request.key));
-        if (self.sessions.clients.get(client)).is_none_or(|client| client.dropped_store.replace(key) == key) {
+        if !self.follows_shed_get(client, request) {
             return false;
         }
         let way = self.clean_up.way_of(request);
-        let upstreams = || {
-            let all = self.servers.iter().map(|(_, upstream)| upstream);
-            all.filter(|upstream| way.servers().contains(&upstream.destination))
-        };
-        let busy = upstreams().find(|upstream| upstream.lacks_time(self.now));
-        // An earlier write of this client may be among its waiting requests, and must not land last.
-        let is_first = |upstream: &ServerConnection| !upstream.has_waiting_of(client);
-        let Some(busy) = busy.filter(|_| upstreams().all(is_first)) else {
+        let Some(busy) = self.busy_server(client, &way) else {
             return false;
         };
-        let busy = Some(Arc::clone(&busy.account));
-        let hides_errors = (way.servers().iter()).any(|server| server.set_failure() != FailureReply::Error);
-        let is_silent = match to {
-            ReplyTo::Client { .. } => quiet,
-            ReplyTo::Frame(id) => (self.sessions.awaited.get(id)).is_none_or(|frame| frame.tag.is_quiet()),
-            _ => true,
+        let errors = match (way.servers().iter()).any(|server| server.set_failure() != FailureReply::Error) {
+            true => Errors::Hidden,
+            false => self.errors_for(whom),
         };
-        let is_refused = match request.op {
-            _ if hides_errors => false,
-            Op::Add => true,
-            _ if is_silent => false,
-            _ => {
-                let mut refused = Refused::new(request, unix(), self.now_us());
-                refused.busy = busy;
-                // Replies name a key as its server has it.
-                let keeps_key = way.places().iter().all(|(_, key)| key == request.key);
-                refused.watched_from_us = keeps_key.then(servers::clock::micros);
-                self.common.refused_writes.add(refused)
-            }
-        };
-        if is_refused {
-            self.begin_clean_up();
-            self.refuse(request, (to, quiet));
-            return true;
+        match Fate::of(request.op, Event::DisplacesGet(errors)) {
+            Fate::Sent => return false,
+            Fate::Forgotten => {}
+            Fate::Checked if self.check_when_idle(request, &way, busy) => self.begin_clean_up(),
+            // A key that the full table cannot take is deleted without a check.
+            _ => return self.delete_instead(root, &way, request, whom),
         }
+        self.refuse(request, whom);
+        true
+    }
+
+    /// Returns false if too many keys wait for their check.
+    fn check_when_idle(&self, request: &RequestRef<'_>, way: &Explanation, busy: Arc<ServerBacklog>) -> bool {
+        let mut refused = self.refused(request);
+        refused.busy = Some(busy);
+        // Replies name a key as its server has it.
+        if way.places().iter().all(|(_, key)| *key == refused.name) {
+            refused.watch(way.servers(), servers::clock::micros());
+        }
+        self.common.refused_writes.add(refused)
+    }
+
+    /// Lets the servers of a `set` miss it. Returns false if the other routers would not learn that at once.
+    fn delete_instead(
+        &mut self,
+        root: &Handle,
+        way: &Explanation,
+        request: &RequestRef<'_>,
+        (to, quiet): (ReplyTo, bool),
+    ) -> bool {
         let ledger = &self.shared.invalidations;
-        let has_room =
-            |(server, key): &(Arc<_>, Vec<u8>)| invalidation::internal::has_room_for(ledger, server, key);
-        if request.op == Op::Add || !way.places().iter().all(has_room) {
+        if !(way.places().iter()).all(|(server, key)| has_room_for(ledger, server, key)) {
             return false;
         }
-        self.common.refused_writes.forget(request.key);
+        self.common.refused_writes.forget(&self.clean_up.name_of(request));
         self.note_overload();
         self.calls.worker.sheds_set.set(true);
         walk::begin(self, root, request, to, quiet);
@@ -202,7 +192,33 @@ impl Core {
         true
     }
 
-    fn refuse(&mut self, request: &RequestRef<'_>, (to, quiet): (ReplyTo, bool)) {
+    /// Fails a write that has not entered the routes, as if each server on its `way` had missed it.
+    pub(super) fn fail_unsent(
+        &mut self,
+        way: &Explanation,
+        request: &RequestRef<'_>,
+        (to, quiet): (ReplyTo, bool),
+    ) {
+        let (error, mut gets, mut deletes) = (UpstreamError::Late, FailureReply::Error, false);
+        for (server, key) in way.places() {
+            gets = request.op.failure_at(server);
+            if Fate::at(server, (request.op, key), error).deletes() {
+                self.shared.invalidations.miss(server, key);
+                deletes = true;
+            }
+        }
+        // Pending deletes do not reach what the routes keep themselves, so such a write is cleaned up too.
+        let is_covered =
+            !deletes || self.is_open && way.places().len() == 1 && self.clean_up.has_only_pools();
+        let reply = match is_covered {
+            true => Reply::Failed { error, gets },
+            false => Reply::server_error("earlier writes of the key take too long"),
+        };
+        walk::begin(self, &fixed::route(reply), request, to, quiet);
+    }
+
+    /// Answers a write with an error that leaves its item alone.
+    pub(super) fn refuse(&mut self, request: &RequestRef<'_>, (to, quiet): (ReplyTo, bool)) {
         let (error, gets) = (UpstreamError::Shed, FailureReply::Error);
         walk::begin(
             self,
@@ -220,15 +236,24 @@ impl Core {
             ReplyRef::Failed { error, .. } => !error.leaves_pending() && error != UpstreamError::Circle,
             ReplyRef::Encoded { kind, .. } => kind == Kind::ServerError,
         };
-        let is_final = matches!(to, ReplyTo::Client { .. } | ReplyTo::Frame(_) | ReplyTo::Discard);
+        let is_final = matches!(
+            to,
+            ReplyTo::Client { .. } | ReplyTo::Frame(_) | ReplyTo::Discard | ReplyTo::Unread { .. }
+        );
         let is_clients = request.from != FROM_ROUTER && !is_own_name(request.key) && !request.key.is_empty();
-        if is_open && is_final && is_clients && !request.has_condition() && !request.is_claim() {
+        let is_checked = Fate::of(request.op, Event::RefusedByRoutes) == Fate::Checked;
+        if is_open && is_final && is_checked && is_clients && !request.has_condition() && !request.is_claim()
+        {
             self.clean_up_later(request);
         }
     }
 
-    pub(super) fn clean_up_later(&mut self, request: &RequestRef<'_>) {
-        let refused = Refused::new(request, unix(), self.now_us());
+    fn refused(&self, request: &RequestRef<'_>) -> Refused {
+        Refused::new(request, &self.clean_up.name_of(request), unix(), self.now_us())
+    }
+
+    fn clean_up_later(&mut self, request: &RequestRef<'_>) {
+        let refused = self.refused(request);
         if !self.common.refused_writes.add(refused.clone()) {
             self.clean_up.save(&refused);
         }

@@ -289,7 +289,7 @@ impl Exchange {
             for (_, patterns) in notice.matching.iter().filter(is_new) {
                 state.recent_patterns.note(patterns, now);
             }
-            if foreign.update(notice.clone(), now) {
+            if foreign.update(notice.clone()) {
                 state.flushes.fetch_add(1, Ordering::AcqRel);
             }
             state.refresh(number);
@@ -497,7 +497,7 @@ impl Exchange {
                     .values()
                     .all(|doubt| doubt.writes != *writes)
                 {
-                    let since_unix = now_unix.saturating_sub((now - since).as_secs());
+                    let since_unix = now_unix.saturating_sub((now - since.unwrap_or(now)).as_secs());
                     state.add_doubt(
                         number,
                         Unanswered::inherited(writes.clone(), since_unix, now, now_unix),

@@ -58,6 +58,7 @@ impl Router {
 
     /// Marks all of the server's due delete and fence jobs as done.
     fn deletes(&mut self) {
+        (self.state.accounts[0].foreign.values_mut()).for_each(|foreign| foreign.note_answer(self.now));
         while let Some(Job::Delete(_, owner, report) | Job::Fence(_, _, owner, report)) =
             self.state.accounts[0].next_job(None, self.now)
         {
@@ -140,6 +141,13 @@ fn only_a_fence_lets_another_router_end_a_doubt() {
     a.doubts("a", true);
     a.doubts("b", false);
     b.hears(&a.says());
+    b.now += Duration::from_secs(5);
+    b.deletes();
+    assert_eq!(
+        b.refuses(),
+        "ab",
+        "a server that has just woken has a second for its replies"
+    );
     b.now += Duration::from_secs(1);
     b.deletes();
     a.hears(&b.says());

@@ -14,20 +14,17 @@ pub(crate) struct Foreign {
     pub done: Report,
     /// The announced deletes that this router has applied.
     pub did: Report,
-    /// When this router first saw each of the late writes.
-    late_since: BTreeMap<u64, Instant>,
+    /// When the server first answered this router after each of the late writes.
+    server_answered_at: BTreeMap<u64, Instant>,
 }
 
 impl Foreign {
     /// Stores the other router's newer announcement. Returns whether it adds a flush or a delete by pattern.
-    pub(crate) fn update(&mut self, notice: Notice, now: Instant) -> bool {
+    pub(crate) fn update(&mut self, notice: Notice) -> bool {
         let is_listed = |id: &u64| notice.late.contains_key(id) || notice.matching.contains_key(id);
         self.done.ids.retain(is_listed);
         self.did.ids.retain(is_listed);
-        self.late_since.retain(|id, _| is_listed(id));
-        for id in notice.late.keys() {
-            self.late_since.entry(*id).or_insert(now);
-        }
+        self.server_answered_at.retain(|id, _| is_listed(id));
         let covers_more = notice.is_of_all() && !self.notice.is_of_all()
             || notice
                 .matching
@@ -41,14 +38,26 @@ impl Foreign {
         self.notice.upto > self.done.upto
     }
 
-    /// The late writes that may still arrive, with their ids and when they were first seen.
-    pub(crate) fn late(&self) -> impl Iterator<Item = (u64, &LateWrites, Instant)> {
+    /// The late writes that may still arrive, with their ids and when the server has answered since.
+    pub(crate) fn late(&self) -> impl Iterator<Item = (u64, &LateWrites, Option<Instant>)> {
         let open = self
             .notice
             .late
             .iter()
             .filter(|(id, _)| !self.done.ids.contains(id));
-        open.filter_map(|(id, writes)| Some((*id, writes, *self.late_since.get(id)?)))
+        open.map(|(id, writes)| (*id, writes, self.server_answered_at.get(id).copied()))
+    }
+
+    /// Whether the wait before a fence starts when the server next answers.
+    pub(crate) fn awaits_answer(&self) -> bool {
+        self.late()
+            .any(|(_, writes, answered_at)| writes.connection.is_some() && answered_at.is_none())
+    }
+
+    pub(crate) fn note_answer(&mut self, now: Instant) {
+        for id in self.notice.late.keys() {
+            self.server_answered_at.entry(*id).or_insert(now);
+        }
     }
 
     pub(crate) fn matching(&self) -> impl Iterator<Item = (u64, &Vec<Pattern>)> {

@@ -104,8 +104,7 @@ pub(crate) enum Job {
     /// connection's timed-out writes.
     Fence(ConnectionName, Vec<Text>, Owner, Report),
     Delete(Vec<Text>, Owner, Report),
-    /// Check that the server answers after a connection reset. That starts the time for which these timed-out
-    /// writes may still be executed.
+    /// Check that the server answers. That starts the wait for these timed-out writes, and for those of other routers.
     Ping(Vec<u64>),
     Wait(Instant),
 }
@@ -460,7 +459,8 @@ impl Account {
             let named = foreign
                 .late()
                 .filter(|(_, writes, _)| writes.connection.is_some());
-            named.map(move |(id, _, since)| (since + FENCE_AFTER, Some(process), id))
+            named
+                .filter_map(move |(id, _, answered_at)| Some((answered_at? + FENCE_AFTER, Some(process), id)))
         }))
     }
 
@@ -477,6 +477,7 @@ impl Account {
         has_deletes && !self.gate.is_set_aside()
             || self.fences().next().is_some()
             || self.doubts.values().any(Unanswered::awaits_answer)
+            || self.foreign.values().any(Foreign::awaits_answer)
     }
 
     /// Returns the next job for the task that applies this server's pending deletes.
@@ -486,11 +487,15 @@ impl Account {
             .min()
             .map(|(at, owner, id)| (at, owner.cloned(), id));
         if let Some((_, owner, id)) = fence.clone().filter(|(at, ..)| *at <= now) {
-            let writes = match &owner {
-                None => &self.doubts.get(&id)?.writes,
-                Some(process) => self.foreign.get(process)?.notice.late.get(&id)?,
+            let (writes, keys) = match &owner {
+                None => self
+                    .doubts
+                    .get(&id)
+                    .map(|doubt| (&doubt.writes, doubt.keys_to_delete()))?,
+                Some(process) => (self.foreign.get(process)?.notice.late.get(&id))
+                    .map(|writes| (writes, writes.keys.clone()))?,
             };
-            let keys = writes.keys.iter().cloned().collect();
+            let keys = keys.into_iter().collect();
             return Some(Job::Fence(
                 writes.connection.clone()?,
                 keys,
@@ -498,10 +503,10 @@ impl Account {
                 Report::of_id(id),
             ));
         }
-        let reset = self.doubts.iter().filter(|(_, doubt)| doubt.awaits_answer());
-        let reset: Vec<u64> = reset.map(|(id, _)| *id).collect();
-        if !reset.is_empty() {
-            return Some(Job::Ping(reset));
+        let waiting = self.doubts.iter().filter(|(_, doubt)| doubt.awaits_answer());
+        let waiting: Vec<u64> = waiting.map(|(id, _)| *id).collect();
+        if !waiting.is_empty() || self.foreign.values().any(Foreign::awaits_answer) {
+            return Some(Job::Ping(waiting));
         }
         if self.gate.is_set_aside() {
             return fence.map(|(at, ..)| Job::Wait(at));

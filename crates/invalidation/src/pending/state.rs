@@ -547,6 +547,7 @@ impl LedgerState {
         if self.accounts[account].late_keys() + doubt.writes.keys.len() > LATE_KEYS_MAX {
             self.will_empty(account, "too many of its writes have timed out");
             doubt.writes.keys = BTreeSet::from([Text(EVERYTHING.into())]);
+            doubt.in_order = Vec::new();
         }
         let id = self.new_id();
         self.accounts[account].doubts.insert(id, doubt);
@@ -586,7 +587,7 @@ impl LedgerState {
             .doubts
             .extract_if(.., |_, doubt| has_ended(doubt))
             .collect();
-        for key in ended.iter().flat_map(|(_, doubt)| &doubt.writes.keys) {
+        for key in ended.iter().flat_map(|(_, doubt)| doubt.keys_to_delete()) {
             self.carry_over(account, &key.0);
         }
         if let Some((first, _)) = ended.first() {
@@ -597,6 +598,7 @@ impl LedgerState {
                 need.sequence = sequence;
             }
             self.entries_changed(account);
+            self.release();
         }
     }
 

@@ -1,7 +1,8 @@
 //! Tracks keys whose write timed out and may still reach the server ("in doubt"). This module does no I/O.
 //!
 //! Deleting such a key is not enough, because the write can land after the delete. The key is not read until
-//! the write has arrived or never will. Then it becomes a pending delete.
+//! the write has arrived or never will. Then it becomes a pending delete, unless a late reply has shown that
+//! the write has changed nothing.
 //!
 //! ```text
 //! Open ──reply, fence, or restart of the server──────────────────────▶ ended
@@ -9,15 +10,16 @@
 //!   └──reset─▶ Reset ──the server answers──▶ Quiet ──quiet period────▶ ended
 //! ```
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::notices::statement::LateWrites;
+use crate::notices::statement::{LateWrites, Text};
 use crate::pending::contents::Identity;
 
 /// A write that has not arrived after this time counts as lost.
 pub(crate) const LATE_MAX: Duration = Duration::from_secs(300);
-/// How long the router waits for the reply to a timed-out write. It then asks the server to close that
-/// connection, so that the write can no longer run.
+/// How long the router waits for the reply to a timed-out write, once the server answers on other connections. It then
+/// asks the server to close that connection, so that the write can no longer run.
 pub(crate) const FENCE_AFTER: Duration = Duration::from_secs(1);
 
 /// The state of a connection on which writes timed out.
@@ -42,6 +44,11 @@ pub(crate) struct Unanswered {
     /// The connection's number, and how many late replies it must deliver until these writes are answered.
     /// `None` for a connection of another process.
     pub place: Option<(u64, u64)>,
+    /// The key of each write in the order of the replies, or `None` for one that has changed nothing. It is empty if
+    /// this process does not read these replies.
+    pub in_order: Vec<Option<Text>>,
+    /// When the server first answered on another connection.
+    pub server_answered_at: Option<Instant>,
     pub link: Link,
     pub since: Instant,
     pub since_unix: u64,
@@ -59,6 +66,8 @@ impl Unanswered {
             writes,
             sent_to: None,
             place: None,
+            in_order: Vec::new(),
+            server_answered_at: None,
             link: Link::Abandoned,
             since: now,
             since_unix,
@@ -67,19 +76,41 @@ impl Unanswered {
         }
     }
 
+    /// The keys that the writes may have changed.
+    pub(crate) fn keys_to_delete(&self) -> BTreeSet<Text> {
+        match self.in_order.is_empty() {
+            true => self.writes.keys.clone(),
+            false => self.in_order.iter().flatten().cloned().collect(),
+        }
+    }
+
+    fn awaits_replies(&self) -> bool {
+        self.place.is_some() && matches!(self.link, Link::Open | Link::Abandoned)
+    }
+
     /// When to fence the connection, if the server can do that.
     pub(crate) fn fence_at(&self) -> Option<Instant> {
         self.writes.connection.as_ref()?;
-        Some(match self.link {
-            Link::Open => self.since + FENCE_AFTER,
-            _ => self.since,
-        })
+        match self.awaits_replies() {
+            true => Some(self.server_answered_at? + FENCE_AFTER),
+            false => Some(self.since),
+        }
     }
 
-    /// Whether the connection was reset and cannot be fenced. The wait for its timed-out writes then starts
-    /// when the server next answers.
+    /// Whether a wait starts when the server next answers: for the replies before a fence, or for the writes of a
+    /// connection that was reset and cannot be fenced.
     pub(crate) fn awaits_answer(&self) -> bool {
-        self.link == Link::Reset && self.writes.connection.is_none()
+        match self.writes.connection {
+            Some(_) => self.fence_at().is_none(),
+            None => self.link == Link::Reset,
+        }
+    }
+
+    pub(crate) fn note_answer(&mut self, now: Instant, quiet_period: Duration) {
+        match self.writes.connection {
+            Some(_) => self.server_answered_at = Some(now),
+            None => self.link = Link::Quiet(now + quiet_period),
+        }
     }
 
     pub(crate) fn is_over(&self, now: Instant) -> bool {

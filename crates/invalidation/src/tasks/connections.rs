@@ -238,8 +238,10 @@ impl NamedConnection {
         let doubt = Unanswered {
             writes: LateWrites {
                 connection: self.can_be_fenced().then(|| self.name()),
-                keys: keys.into_iter().map(Text).collect(),
+                keys: keys.iter().cloned().map(Text).collect(),
             },
+            in_order: keys.into_iter().map(|key| Some(Text(key))).collect(),
+            server_answered_at: None,
             sent_to: self.identity.clone(),
             place: Some((self.number, self.late)),
             link: Link::Open,
@@ -275,6 +277,23 @@ impl NamedConnection {
             .filter(|doubt| is_its(doubt))
             .for_each(|doubt| doubt.link = link);
         state.refresh(account);
+    }
+}
+
+/// Notes that the oldest unanswered write of a connection has changed nothing, so that it causes no delete. Other writes
+/// of its key still do. Call [`NamedConnection::answered_late`] afterwards.
+pub fn withdraw_oldest(connection: &NamedConnection) {
+    let mut state = connection.ledger.state.lock();
+    let write = state.accounts[connection.gate.number]
+        .doubts
+        .values_mut()
+        .find_map(|doubt| {
+            let (_, last) = doubt.place.filter(|(number, _)| *number == connection.number)?;
+            let later = usize::try_from(last.checked_sub(connection.answered + 1)?).ok()?;
+            doubt.in_order.iter_mut().nth_back(later)
+        });
+    if let Some(write) = write {
+        *write = None;
     }
 }
 

@@ -25,7 +25,6 @@ use crate::pending::account::{Due, Job, Owner};
 use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
 use crate::pending::refusals::Refusals;
-use crate::pending::unanswered::Link;
 use crate::tasks::connections::is_outdated;
 use crate::tasks::contents::was_other_server;
 use crate::tasks::receipts::Receipts;
@@ -309,7 +308,7 @@ impl Deleter {
                     let _ = timeout_at(until.into(), self.gate.work.notified()).await;
                     continue;
                 }
-                Some(Job::Ping(doubts)) => self.begin_quiet_period(&mut connection, &doubts).await?,
+                Some(Job::Ping(doubts)) => self.ping(&mut connection, &doubts).await?,
                 Some(Job::Fence(name, keys, owner, report)) => {
                     connection.ask_for_lines(name.command("fence").as_bytes()).await?;
                     // A reply of `ERROR` means that another program now has the address, so the connection to
@@ -340,14 +339,20 @@ impl Deleter {
         (is_long && self.ledger.own_keys.are_all()).then(|| backlog.len())
     }
 
-    async fn begin_quiet_period(&self, connection: &mut Connection, doubts: &[u64]) -> io::Result<()> {
+    async fn ping(&self, connection: &mut Connection, doubts: &[u64]) -> io::Result<()> {
         connection.queue(&Request::Version);
         connection.expect(&[ReplyKind::Version]).await?;
-        let until = clock::now() + self.ledger.limits.quiet_period;
-        let mut state = self.ledger.state.lock();
-        let all = state.accounts[self.gate.number].doubts.iter_mut();
-        all.filter(|(id, _)| doubts.contains(id))
-            .for_each(|(_, doubt)| doubt.link = Link::Quiet(until));
+        let (mut state, now) = (self.ledger.state.lock(), clock::now());
+        let account = &mut state.accounts[self.gate.number];
+        for id in doubts {
+            if let Some(doubt) = account.doubts.get_mut(id) {
+                doubt.note_answer(now, self.ledger.limits.quiet_period);
+            }
+        }
+        account
+            .foreign
+            .values_mut()
+            .for_each(|foreign| foreign.note_answer(now));
         Ok(())
     }
 

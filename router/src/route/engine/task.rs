@@ -104,6 +104,8 @@ pub(crate) struct WorkerContext {
     /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
     /// of a get.
     pub sheds_set: Cell<bool>,
+    /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
+    pub has_joined_line: Cell<bool>,
     /// What the configuration adds to the [deadline](super::deadline) of each task.
     pub allowed_wait: Cell<Duration>,
     /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.

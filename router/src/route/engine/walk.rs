@@ -121,6 +121,14 @@ pub(crate) trait RequestSink {
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {}
     fn task_ended(&mut self, _id: TaskId) {}
 
+    /// Called when the write that replies to `to` has joined the line of its key.
+    fn joined_line(&mut self, _to: ReplyTo) {}
+
+    /// Whether a task that has ended with `reply` has only held its request back. The sink has then routed the request.
+    fn routes_held(&mut self, _task: &Task, _reply: &Reply) -> bool {
+        false
+    }
+
     /// Whether a new task must wait for its client's earlier requests. The sink then wakes it later.
     fn holds_task(&mut self, _id: TaskId, _to: ReplyTo, _request: &OwnedRequest) -> bool {
         false
@@ -205,20 +213,6 @@ impl RequestTable {
         }
     }
 
-    /// The operations and keys of the tasks that could bring back an old value, and whose reply `client` awaits.
-    pub(crate) fn awaited_writes(&self, client: ClientId) -> impl Iterator<Item = (Op, Bytes)> {
-        let tasks = self.tasks.iter().map(|(_, task)| task).filter(move |task| {
-            let is_awaited = || matches!(self.end(task.to), ReplyTo::Client { .. } | ReplyTo::Frame(_));
-            task.client == Some(client) && task.request.op.may_land_late() && is_awaited()
-        });
-        tasks.map(|task| {
-            (
-                task.request.op,
-                self.original_key(task.to).unwrap_or(&task.request.key).clone(),
-            )
-        })
-    }
-
     /// Number of running tasks.
     pub(crate) fn tasks(&self) -> usize {
         self.tasks.len()
@@ -246,6 +240,7 @@ impl RequestTable {
                 Some(task) => self.origin(task.to),
                 None => ReplyTo::Discard,
             },
+            ReplyTo::Unread { .. } => ReplyTo::Discard,
             to => to,
         }
     }
@@ -860,7 +855,12 @@ pub(crate) fn begin_task<C: RequestSink>(
     (to, quiet): (ReplyTo, bool),
 ) -> Option<TaskId> {
     let calls = sink.calls();
-    if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Discard | ReplyTo::Task { .. }) {
+    if calls.tasks.len() >= TASKS_MAX
+        && matches!(
+            to,
+            ReplyTo::Discard | ReplyTo::Unread { .. } | ReplyTo::Task { .. }
+        )
+    {
         calls.worker.counters.background_dropped.add(1);
         let busy = ReplyRef::Failed {
             error: UpstreamError::Busy,
@@ -946,7 +946,9 @@ fn end_task<C: RequestSink>(sink: &mut C, id: TaskId, reply: Reply) {
     sink.task_ended(id);
     contain(sink, task.to, |sink| {
         let whom = (task.to, task.quiet);
-        conclude(sink, &RequestRef::from(&task.request), whom, Some(reply.as_ref()));
+        if !sink.routes_held(&task, &reply) {
+            conclude(sink, &RequestRef::from(&task.request), whom, Some(reply.as_ref()));
+        }
     });
 }
 
@@ -958,10 +960,15 @@ fn poll<C: RequestSink>(sink: &mut C, id: TaskId) {
     let polled = catch_unwind(AssertUnwindSafe(|| {
         answer.as_mut().poll(&mut Context::from_waker(Waker::noop()))
     }));
+    let has_joined_line = calls.worker.has_joined_line.take();
     match polled {
         Ok(Poll::Pending) => {
             if let Some(task) = calls.tasks.get_mut(id) {
                 (task.answer, task.has_run) = (Some(answer), true);
+                if has_joined_line {
+                    let to = task.to;
+                    sink.joined_line(to);
+                }
             }
         }
         Ok(Poll::Ready(reply)) => end_task(sink, id, reply),

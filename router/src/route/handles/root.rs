@@ -109,6 +109,11 @@ fn prefix(key: &[u8]) -> Option<(&[u8], &[u8], usize)> {
     named.then(|| (&rest[..region], &rest[region + 1..region + 1 + cluster], length))
 }
 
+/// The key without its routing prefix, if it has one.
+pub(crate) fn without_prefix(key: &[u8]) -> &[u8] {
+    prefix(key).map_or(key, |(.., length)| &key[length..])
+}
+
 fn region_of(prefix: &[u8]) -> &[u8] {
     prefix.split(|byte| *byte == b'/').nth(1).unwrap_or_default()
 }

@@ -31,7 +31,7 @@ use super::config::check::{Checker, ConfigError};
 use super::config::defaults::{Defaults, Setup, UnknownPrefix};
 use super::config::definition::{Definition, ServerList};
 use super::config::live_state::LiveState;
-use super::engine::Blueprint;
+use super::engine::{Blueprint, Effect};
 use super::handles::{TABLE, big_value, late_stores, lease, logging, only_gets, read_after, root};
 use super::pool::checked::PoolView;
 use super::pool::hash::ring::KeyRing;
@@ -97,6 +97,27 @@ pub(crate) const NAMES_PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) const NAMES_ROUNDS: usize = 3;
 
 impl Config {
+    fn has_effect(&self, is_meant: impl Fn(&Effect) -> bool) -> bool {
+        let mut has = false;
+        self.root.visit(&mut |_, effect| has |= is_meant(effect));
+        has
+    }
+
+    pub(crate) fn has_routing_prefixes(&self) -> bool {
+        self.has_effect(|effect| matches!(effect, Effect::ByRoutingPrefix { .. }))
+    }
+
+    /// Whether the key alone chooses a pool, and no handle keeps or copies items.
+    pub(crate) fn has_only_pools(&self) -> bool {
+        use super::engine::effect::Effect::{ByKey, ByPrefix, ByRoutingPrefix, Pool, Server, To};
+        !self.has_effect(|effect| {
+            !matches!(
+                effect,
+                To(_) | Server | Pool { .. } | ByKey { .. } | ByPrefix { .. } | ByRoutingPrefix { .. }
+            )
+        })
+    }
+
     pub(crate) fn check(
         definition: impl Into<Definition>,
         defaults: &Defaults,

@@ -11,11 +11,9 @@ mod rewrite;
 mod turn;
 mod view;
 
-use super::failure::UpstreamError;
 use bytes::{BufMut, BytesMut};
 
 pub(crate) use client::ReplyFormat;
-use invalidation::is_routers_item;
 use protocol::encode;
 use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Get, Key, Request, Store, StoreVerb, Touch};
@@ -140,38 +138,6 @@ impl Op {
     #[inline]
     pub(crate) const fn is_get(self) -> bool {
         matches!(self, Self::Get | Self::Gets | Self::Gat | Self::Gats)
-    }
-
-    /// Whether a failed request may leave an outdated value on the server. That happens if the server missed
-    /// the write, or may still execute it after newer writes. Conditional updates do not count, because the
-    /// client knows that they failed.
-    pub(crate) const fn leaves_old(self, may_have_been_done: bool) -> bool {
-        match self {
-            Self::Set | Self::Replace | Self::Append | Self::Prepend | Self::Delete => true,
-            Self::Add => may_have_been_done,
-            Self::Get | Self::Gets | Self::Gat | Self::Gats => false,
-            Self::Cas | Self::Incr | Self::Decr | Self::Touch => false,
-        }
-    }
-
-    /// Whether this operation needs a pending delete of `key` if it fails at `server`. A client that gets "not found"
-    /// in place of the error relies on that too.
-    pub(crate) fn needs_delete_at(self, server: &Server, key: &[u8], error: UpstreamError) -> bool {
-        let is_hidden = || {
-            let is_write = !self.is_get() && !key.is_empty() && !is_routers_item(key);
-            let is_missing = error.leaves_pending() || error == UpstreamError::Enqueued;
-            is_write
-                && is_missing
-                && !host::without(host::Rule::HiddenErrorsDelete)
-                && self.failure_at(server) == FailureReply::NotStored
-        };
-        self.leaves_old(error.may_have_been_done()) || is_hidden()
-    }
-
-    /// Whether the operation can bring back an old value if it reaches the server after a newer write. A
-    /// delete cannot: arriving late, it only causes a miss.
-    pub(crate) const fn may_land_late(self) -> bool {
-        self.leaves_old(true) && !matches!(self, Self::Delete)
     }
 
     /// What the client gets if this operation fails at `server`.

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use protocol::{Arith, ArithVerb, Request};
 
-use crate::route::engine::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
@@ -59,7 +58,7 @@ impl Core {
         let all = KeyRequest::Arith(Arith { delta, ..*first });
         // It has waited for an earlier write of its key, which came after all gets.
         let root = Rc::clone(&self.root);
-        walk::begin(self, &root, &RequestRef::new(&all, key, from), to, false);
+        self.begin_write((id, false), &root, &RequestRef::new(&all, key, from), (to, false));
         self.serving = None;
         Some(used)
     }

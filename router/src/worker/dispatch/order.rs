@@ -69,16 +69,12 @@ impl Core {
         (to, quiet): (ReplyTo, bool),
     ) {
         let held = may_wait.then(|| self.behind_gets(id, root, request)).flatten();
+        if !request.op.is_get() {
+            return self.begin_write((id, held.is_some()), root, request, (to, quiet));
+        }
         let (route, shared) = held.unzip();
         let route = route.as_ref().unwrap_or(root);
-        if !request.op.is_get()
-            && self.may_drop_writes()
-            && self.drops_write((id, route), request, (to, quiet))
-        {
-            return;
-        }
         if walk::begin(self, route, request, to, quiet) == Way::InSteps
-            && request.op.is_get()
             && let Some((seq, client)) = seq.zip(self.sessions.clients.get_mut(id))
         {
             client.gets.note(seq, request.key, shared.flatten());
@@ -118,7 +114,7 @@ impl Core {
     }
 }
 
-/// Passes a request to the route tree when its client's earlier gets of the key have ended.
+/// Passes a get to the route tree when its client's earlier gets of the key have ended.
 struct AfterReads {
     root: Handle,
     shared: Option<Rc<SharedGet>>,

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use invalidation::internal::Doubt;
 use protocol::RequestDecoder;
-use servers::clock::Micros;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -115,15 +113,8 @@ pub(crate) struct Client {
     pub multiplexes: bool,
     /// The size that the servers expect of the reply to the client's last request.
     pub expected_bytes: usize,
-    /// When the router last took a request of the client, and the reply slot of its last write.
-    pub asked_at: Micros,
-    last_write: Option<u32>,
     /// The hash of the key whose store the router has dropped last, unless a get of the client was shed since.
     pub dropped_store: Cell<Option<u64>>,
-    /// The keys of the writes that the client has given up on.
-    pub abandoned: Vec<Doubt>,
-    /// Those whose routes may still change, as the client has sent them.
-    pub abandoned_keys: Vec<Bytes>,
 }
 
 impl Client {
@@ -158,11 +149,7 @@ impl Client {
             sender: None,
             multiplexes: false,
             expected_bytes: 0,
-            asked_at: Micros(0),
-            last_write: None,
             dropped_store: Cell::new(None),
-            abandoned: Vec::new(),
-            abandoned_keys: Vec::new(),
         }
     }
 
@@ -311,19 +298,10 @@ impl Client {
     /// Notes a write, which the client's outstanding reads must not show. `has_slot` says whether it has reserved one.
     #[inline]
     pub(crate) fn note_write(&mut self, key: &[u8], has_slot: bool) {
-        if has_slot {
-            self.last_write = Some(self.queue.newest());
-        }
         if self.queue.len() > usize::from(has_slot) {
             let last = self.queue.newest().wrapping_sub(has_slot.into());
             self.dropped.note_write(last, key, &self.queue);
         }
-    }
-
-    /// Whether a write may be among the requests whose replies the client lacks.
-    pub(crate) fn awaits_write_reply(&self) -> bool {
-        (self.last_write)
-            .is_some_and(|last| (last.wrapping_sub(self.queue.first()) as usize) < self.queue.len())
     }
 
     /// Whether the client has no outstanding or unsent replies.

@@ -44,7 +44,7 @@ const NOT_CLEARED: Reply = Reply::Failed {
 /// Only a `set` and a delete are sure to have. Another write may have failed in a read before it, as during a change of
 /// servers, or other servers of the child may have refused it and kept their item.
 pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
-    op.ignores_item() && reply.is_pending() || host::without("FailoverTrustsOnlySets") && op.leaves_old(false)
+    op.ignores_item() && reply.is_pending() || host::without("FailoverTrustsOnlySets") && op.leaves_old()
 }
 
 impl FailoverRoute {
@@ -171,13 +171,14 @@ impl FailoverRoute {
         let is_answered = is_missing || may_remain || is_done(&reply);
         // The router, or a route above this one, may acknowledge a failed write that has left a pending delete.
         let may_count = !forgetting.is_empty() || request.op == Op::Delete;
-        let is_hidden = matches!(
-            reply,
-            Reply::Failed {
-                gets: FailureReply::NotStored,
-                ..
-            }
-        );
+        let is_hidden = request.op != Op::Add
+            && matches!(
+                reply,
+                Reply::Failed {
+                    gets: FailureReply::NotStored,
+                    ..
+                }
+            );
         let has_failed = reply.failed();
         if request.op.is_get() || !is_answered && !is_hidden && !may_count && (child > 0 || has_failed) {
             return reply;

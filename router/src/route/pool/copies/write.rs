@@ -40,6 +40,7 @@ use crate::route::engine::TaskContext;
 use crate::route::engine::task::{Subrequest, join_all, unix};
 use crate::route::pool::held::{Held, as_reply_to, is_done};
 use crate::wire::failure::UpstreamError;
+use crate::wire::fate::{Errors, Event, Fate};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, RequestRef, Value};
 
@@ -287,7 +288,11 @@ impl<'m> Write<'m, '_> {
         let (says_missing, reply) = match refusal {
             Reply::Failed { error, .. } => {
                 let gets = request.op.failure_at(&leader.server);
-                (gets == FailureReply::NotStored, Reply::Failed { error, gets })
+                let deletes = Fate::of(request.op, Event::Unsent(Errors::Hidden)).deletes();
+                (
+                    gets == FailureReply::NotStored && deletes,
+                    Reply::Failed { error, gets },
+                )
             }
             reply @ Reply::Encoded { .. } => (self.survey.held.is_absent() && !request.op.is_get(), reply),
         };

@@ -79,6 +79,7 @@ impl Writes {
         let deadline = cx.now().after(PATIENCE);
         let queues = self.shared.queues(&request.key);
         let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
+        cx.worker().has_joined_line.set(true);
         if let Some(reply) = place.result().await {
             return reply;
         }

@@ -1,0 +1,232 @@
+//! A write that its client or the router gives up on undoes no later write, and costs no item that it has not changed.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use host::simulation::{Direction, Link, elapsed};
+use tokio::time::sleep;
+
+use super::plan::{Cluster, Extra, Process, ServerKind};
+use super::script::{SECOND, cluster, in_cluster, in_edited_cluster};
+use super::talk::Talk;
+use super::world::World;
+
+const MS: Duration = Duration::from_millis(1);
+const KEYS: Range<usize> = 0..40;
+
+/// Sends a request for each key, each on a connection of its own.
+async fn send(world: &World, router: usize, request: &str) -> Vec<Talk> {
+    let send = async |key| {
+        let mut talk = Talk::with(world, router).await;
+        talk.ask(&request.replace("KEY", &format!("k{key}")), 0).await;
+        talk
+    };
+    join_all(KEYS.map(send)).await
+}
+
+/// How many replies have a line that begins like this.
+async fn count(mut talks: Vec<Talk>, beginning: &str) -> usize {
+    let replies = join_all(talks.iter_mut().map(|talk| talk.ask("", 1))).await;
+    let lines = replies.into_iter().flat_map(|(lines, _)| lines);
+    lines.filter(|line| line.starts_with(beginning)).count()
+}
+
+async fn fill(world: &World, router: usize, value: &str) {
+    let talks = send(world, router, &format!("set KEY 0 0 {}~{value}~", value.len())).await;
+    assert_eq!(count(talks, "STORED").await, KEYS.len());
+}
+
+async fn keys_with(world: &World, value: &str) -> usize {
+    count(send(world, world.routers.len() - 1, "get KEY~").await, value).await
+}
+
+/// Delays every other connection of the first router, as a busy thread of each server would.
+fn delay_some_connections(world: &World, lasts: Duration) {
+    for server in 0..world.servers.len() {
+        let connections = (world.routers[0].machine).connections_to(world.machine(Process::Server(server)));
+        for connection in connections.into_iter().step_by(2) {
+            connection.stick(Direction::ToServer, lasts);
+        }
+    }
+}
+
+async fn stall_servers(world: &World, lasts: Duration, meanwhile: impl Future<Output = ()>) {
+    let servers = || (0..world.servers.len()).map(|server| world.machine(Process::Server(server)));
+    servers().for_each(|server| server.pause());
+    tokio::join!(biased; meanwhile, async {
+        sleep(lasts).await;
+        servers().for_each(|server| server.resume());
+    });
+}
+
+fn with_workers(routers: usize, copies: usize, extra: Extra) -> Cluster {
+    Cluster {
+        workers: 4,
+        extra,
+        ..cluster(routers, copies)
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_late_write_does_not_undo_the_next_one_at_another_worker() {
+    let undone = |without: Option<&str>, cluster, (write, pauses): (&'static str, bool)| {
+        in_edited_cluster(
+            without.map(str::to_owned),
+            (cluster, |_| {}),
+            async move |world| {
+                count(send(&world, 0, "md KEY~").await, "NF").await;
+                delay_some_connections(&world, 700 * MS);
+                // The client has not even closed its first connection.
+                let _first = send(&world, 0, write).await;
+                sleep(20 * MS).await;
+                // The router has read the write, and its server has not got it.
+                pauses.then(|| world.routers[0].machine.pause());
+                let deletes = send(&world, 0, "delete KEY~").await;
+                sleep(400 * MS).await;
+                pauses.then(|| world.routers[0].machine.resume());
+                assert_eq!(count(deletes, "SERVER_ERROR").await, 0);
+                sleep(SECOND).await;
+                keys_with(&world, "old").await
+            },
+        )
+    };
+    let (set, add) = ("set KEY 0 0 3~old~", "add KEY 0 0 3~old~");
+    for (copies, extra) in [
+        (1, Extra::Nothing),
+        (2, Extra::Nothing),
+        (1, Extra::Failover),
+        (2, Extra::Rows),
+    ] {
+        let cluster = with_workers(2, copies, extra);
+        for case in [
+            (set, false),
+            (set, true),
+            (add, false),
+            ("set KEY 0 0 3 noreply~old~", false),
+        ] {
+            assert_eq!(undone(None, cluster, case), 0, "{case:?}, {cluster:?}");
+        }
+        assert!(
+            undone(Some("WritesKeepTheirOrder"), cluster, (add, false)) > 0,
+            "{cluster:?}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_write_waits_within_its_timeout_and_then_leaves_no_old_value() {
+    in_cluster(with_workers(2, 1, Extra::Nothing), async |world| {
+        for server in 0..world.servers.len() {
+            (world.routers[0].machine).set_link(world.machine(Process::Server(server)), Link::Slow(700 * MS));
+        }
+        for _ in 0..3 {
+            drop(send(&world, 0, "set KEY 0 0 3~old~").await);
+            sleep(50 * MS).await;
+        }
+        let mut talk = Talk::with(&world, 0).await;
+        let (reply, took) = talk.ask("delete k0~", 1).await;
+        assert!(
+            reply == ["NOT_FOUND"] && took < 1500 * MS,
+            "{reply:?} after {took:?}"
+        );
+        let mut reader = Talk::with(&world, 1).await;
+        for _ in 0..300 {
+            assert_eq!(reader.ask("get k0~", 1).await.0, ["END"]);
+            sleep(10 * MS).await;
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_router_that_wakes_forgets_only_the_awaited_stores_of_clients_that_have_left() {
+    for (write, left) in [
+        ("set KEY 0 0 3~old~", "new"),
+        ("ms KEY 3~old~", "new"),
+        ("prepend KEY 0 0 3~old~", "new"),
+        ("ms KEY 3 q~old~", "old"),
+        ("set KEY 0 0 3 noreply~old~", "old"),
+        ("delete KEY~", ""),
+    ] {
+        in_cluster(with_workers(2, 2, Extra::Nothing), async move |world| {
+            world.routers[0].machine.pause();
+            drop(send(&world, 0, write).await);
+            sleep(400 * MS).await;
+            fill(&world, 1, "new").await;
+            world.routers[0].machine.resume();
+            sleep(3 * SECOND).await;
+            for value in ["old", "new"] {
+                let expected = if value == left { KEYS.len() } else { 0 };
+                assert_eq!(keys_with(&world, value).await, expected, "{write}");
+            }
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
+    let add = "add KEY 0 0 3~add~";
+    for (server_kind, copies, hides_errors, stall_ms) in [
+        (ServerKind::Node, 1, false, 1500),
+        (ServerKind::Node, 1, true, 6000),
+        (ServerKind::Memcached, 1, false, 6000),
+        (ServerKind::Node, 2, true, 6000),
+    ] {
+        let cluster = Cluster {
+            server_kind,
+            hides_errors,
+            ..with_workers(2, copies, Extra::Nothing)
+        };
+        for (is_held, first, kept) in [
+            (true, "", KEYS.len()),
+            (false, "", 0),
+            (true, "set KEY 0 0 3~set~", 0),
+        ] {
+            in_cluster(cluster, async move |world| {
+                if is_held {
+                    fill(&world, 0, "holder").await;
+                }
+                let adds = async {
+                    count(send(&world, 0, &format!("{first}{add}")).await, "").await;
+                    for _ in 0..if is_held && first.is_empty() { 4 } else { 0 } {
+                        sleep(300 * MS).await;
+                        assert_eq!(count(send(&world, 0, add).await, "STORED").await, 0);
+                    }
+                };
+                stall_servers(&world, stall_ms * MS, adds).await;
+                sleep(8 * SECOND).await;
+                assert_eq!(keys_with(&world, "holder").await, kept, "{first}, {cluster:?}");
+                if copies == 1 {
+                    assert_eq!(
+                        keys_with(&world, "VALUE").await,
+                        kept,
+                        "{is_held}, {first}, {cluster:?}"
+                    );
+                }
+            });
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_server_is_marked_down_after_two_timeouts_of_silence_and_not_before() {
+    for (stall_ms, asked_at_ms, hits) in [(1500, 1200, KEYS.len()), (2700, 2400, 0)] {
+        in_cluster(cluster(1, 1), async move |world| {
+            fill(&world, 0, "login").await;
+            let visits = async {
+                let (mut talks, asked_at) = (Vec::new(), elapsed() + asked_at_ms * MS);
+                while elapsed() < asked_at {
+                    talks.push(send(&world, 0, "get KEY~").await);
+                    sleep(50 * MS).await;
+                }
+                assert_eq!(keys_with(&world, "login").await, hits);
+            };
+            stall_servers(&world, stall_ms * MS, visits).await;
+        });
+    }
+}

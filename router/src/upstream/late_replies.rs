@@ -1,0 +1,56 @@
+//! Tells the ledger what the replies to writes say that have come after their timeout. This module does no I/O.
+
+use bytes::{Buf as _, BytesMut};
+use client::{ParsedReply, Pipeline};
+use invalidation::NamedConnection;
+use servers::clock::Micros;
+
+use super::PendingRequest;
+use crate::wire::fate::{Event, Fate};
+use crate::wire::reply::Kind;
+use crate::wire::request::Op;
+
+/// Behind a longer reply, the replies of a closing connection are not examined.
+const REPLY_MAX_BYTES: usize = 16 << 20;
+
+/// Notes the reply to the oldest request that has timed out on a connection.
+pub(super) fn note(named: &mut NamedConnection, op: Op, kind: Kind) {
+    if op.may_land_late() {
+        if kind == Kind::NotStored && Fate::of(op, Event::NotStoredLate) == Fate::Forgotten {
+            invalidation::internal::withdraw_oldest(named);
+        }
+        named.answered_late();
+    }
+}
+
+/// The replies that a connection still owes which the router has given up.
+pub(super) struct LateReplies {
+    pub flight: Pipeline<PendingRequest, Micros>,
+    /// The start of an incomplete reply.
+    pub partial: BytesMut,
+}
+
+impl LateReplies {
+    /// Takes the next bytes of the server. Returns false if further ones can tell nothing.
+    pub(super) fn read(&mut self, bytes: &[u8], named: &mut NamedConnection) -> bool {
+        self.partial.extend_from_slice(bytes);
+        while !self.partial.is_empty() && named.has_late_writes() {
+            let (op, kind, used) = match self.flight.next(&self.partial) {
+                // A server that does not know a command also answers its data block.
+                ParsedReply::Reply {
+                    kind: Kind::UnknownCommand,
+                    ..
+                }
+                | ParsedReply::Broken(_) => return false,
+                ParsedReply::Reply {
+                    entry, kind, body, ..
+                } => (entry.tag.op, kind, body.len()),
+                ParsedReply::NeedMore { .. } => return self.partial.len() <= REPLY_MAX_BYTES,
+            };
+            note(named, op, kind);
+            self.flight.clear_values();
+            self.partial.advance(used);
+        }
+        named.has_late_writes()
+    }
+}

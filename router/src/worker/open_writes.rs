@@ -1,0 +1,435 @@
+//! The writes that a router's workers have read and not answered yet, and which of them must wait. This module does no
+//! I/O.
+//!
+//! A client that gives up on a write sends its next one on another connection, which another worker may have. So a
+//! write waits for each earlier write of its key that may have been given up: one that is late, or whose client has left.
+//! Writes that merely overlap have no order on memcached either. They do not wait, so a popular key keeps its speed.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use invalidation::internal::Doubt;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::route::engine::reloads::ConfigId;
+use crate::route::engine::task::RemoteWaker;
+use crate::wire::ids::ClientId;
+use crate::wire::request::Op;
+
+/// The keys are spread over this many locks.
+const SLOTS: usize = 512;
+/// A slot without writes keeps room for at most this many.
+const WRITES_KEPT: usize = 16;
+/// A write is late after this many microseconds, unless its key has a [`Pace`] that allows more.
+const LATE_MIN_US: u64 = 5_000;
+/// A write is late when it has taken this many times as long as is usual.
+const LATE_FACTOR: u64 = 3;
+/// For how many keys a slot remembers the pace.
+const PACES_MAX: usize = 4;
+
+/// A write at the moment when its worker reads it. Times are the microseconds of the process.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Arrival {
+    /// From [`OpenWrites::hash`].
+    pub key: u64,
+    pub op: Op,
+    /// The number of the worker, and its client.
+    pub sender: (usize, ClientId),
+    pub routes: ConfigId,
+    pub at_us: u64,
+}
+
+/// Names a write until [`OpenWrites::end`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ticket {
+    key: u64,
+    number: u64,
+}
+
+/// How far a write has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Waiting,
+    Sent,
+    /// Its route may need several round trips, or wait for a change of servers.
+    InSteps,
+    /// It stands in the line of a pool with copies, which keeps the order among the writes of the same routes.
+    InLine,
+}
+
+struct Write {
+    arrival: Arrival,
+    number: u64,
+    stage: Stage,
+    has_left: bool,
+    /// When its wait ended.
+    began_us: u64,
+    delay: Option<Box<Delay>>,
+}
+
+/// What only a write has that waits, or that has held up another.
+#[derive(Default)]
+struct Delay {
+    waker: Option<RemoteWaker>,
+    doubts: Option<Arc<[Doubt]>>,
+}
+
+/// How long the writes of a key take that has had several at a time.
+struct Pace {
+    key: u64,
+    /// The times of two writes that did not overlap, so that one stall lengthens only one of them.
+    took_us: [u64; 2],
+    measured_at_us: u64,
+}
+
+#[derive(Default)]
+struct Slot {
+    /// The oldest comes first.
+    writes: VecDeque<Write>,
+    paces: Vec<Pace>,
+    last_number: u64,
+    /// How many of the writes wait, and how many have no client any more.
+    waiting: u32,
+    left: u32,
+}
+
+/// Two of the same kind, such as increments, cannot undo each other.
+fn can_undo(earlier: Op, later: Op) -> bool {
+    earlier != later || !matches!(later, Op::Add | Op::Cas | Op::Delete | Op::Incr | Op::Decr)
+}
+
+impl Slot {
+    fn place(&self, ticket: Ticket) -> Option<usize> {
+        match self.writes.front()?.number == ticket.number {
+            true => Some(0),
+            false => (self
+                .writes
+                .binary_search_by_key(&ticket.number, |write| write.number))
+            .ok(),
+        }
+    }
+
+    /// The places of those among the first `count` writes that `later` must wait for.
+    fn obstacles(&self, count: usize, later: Arrival) -> impl Iterator<Item = usize> {
+        let pace = self.paces.iter().find(|pace| pace.key == later.key);
+        let usual_us = pace.map_or(0, |pace| pace.took_us[0].min(pace.took_us[1]));
+        let late_us = LATE_MIN_US.max(LATE_FACTOR * usual_us);
+        let is_late = move |write: &Write| write.arrival.at_us + late_us <= later.at_us;
+        let earlier = self
+            .writes
+            .range(..count)
+            .take_while(move |write| self.left > 0 || is_late(write));
+        earlier.enumerate().filter_map(move |(place, write)| {
+            let Arrival {
+                key,
+                op,
+                sender,
+                routes,
+                ..
+            } = write.arrival;
+            let is_ordered = sender == later.sender || write.stage == Stage::InLine && routes == later.routes;
+            let may_be_given_up = write.has_left || is_late(write);
+            (key == later.key && may_be_given_up && !is_ordered && can_undo(op, later.op)).then_some(place)
+        })
+    }
+
+    fn must_wait(&self, arrival: Arrival) -> bool {
+        let facts = |of: Arrival| (of.key, of.op, of.sender, of.at_us);
+        // A long pipeline for one key is searched once.
+        let is_repeat = |last: &Write| last.stage == Stage::Sent && facts(last.arrival) == facts(arrival);
+        self.writes.back().is_some_and(|last| !is_repeat(last))
+            && self.obstacles(self.writes.len(), arrival).next().is_some()
+    }
+
+    #[cold]
+    fn release(&mut self, key: u64, now_us: u64) {
+        for place in 0..self.writes.len() {
+            let Write { arrival, stage, .. } = self.writes[place];
+            if stage == Stage::Waiting
+                && arrival.key == key
+                && self.obstacles(place, arrival).next().is_none()
+            {
+                self.waiting -= 1;
+                let write = &mut self.writes[place];
+                (write.stage, write.began_us) = (Stage::Sent, now_us);
+                if let Some(waker) = write.delay.as_mut().and_then(|delay| delay.waker.take()) {
+                    waker.wake();
+                }
+            }
+        }
+    }
+
+    fn learn_pace(&mut self, ended: &Write, now_us: u64) {
+        let (key, took_us) = (ended.arrival.key, now_us.saturating_sub(ended.began_us));
+        if let Some(pace) = self.paces.iter_mut().find(|pace| pace.key == key) {
+            if pace.measured_at_us <= ended.began_us {
+                (pace.took_us, pace.measured_at_us) = ([pace.took_us[1], took_us], now_us);
+            }
+        } else if LATE_FACTOR * took_us > LATE_MIN_US
+            && self.writes.iter().any(|other| other.arrival.key == key)
+        {
+            self.paces
+                .sort_by_key(|pace| std::cmp::Reverse(pace.measured_at_us));
+            self.paces.truncate(PACES_MAX - 1);
+            self.paces.push(Pace {
+                key,
+                took_us: [0, took_us],
+                measured_at_us: now_us,
+            });
+        }
+    }
+}
+
+pub(crate) struct OpenWrites {
+    slots: Box<[Mutex<Slot>]>,
+    hasher: ahash::RandomState,
+}
+
+impl Default for OpenWrites {
+    fn default() -> Self {
+        let slot = |_| {
+            Mutex::new(Slot {
+                writes: VecDeque::with_capacity(1),
+                ..Slot::default()
+            })
+        };
+        Self {
+            slots: (0..SLOTS).map(slot).collect(),
+            hasher: ahash::RandomState::new(),
+        }
+    }
+}
+
+impl OpenWrites {
+    #[inline]
+    pub(super) fn hash(&self, key: &[u8]) -> u64 {
+        self.hasher.hash_one(key)
+    }
+
+    #[inline]
+    fn slot(&self, key: u64) -> MutexGuard<'_, Slot> {
+        self.slots[usize::try_from(key % SLOTS as u64).unwrap_or(0)].lock()
+    }
+
+    /// Notes a write. It is [`Stage::Waiting`] or [`Stage::Sent`].
+    #[inline]
+    pub(super) fn begin(&self, arrival: Arrival) -> (Ticket, Stage) {
+        let mut slot = self.slot(arrival.key);
+        let waits = slot.must_wait(arrival);
+        let stage = if waits { Stage::Waiting } else { Stage::Sent };
+        slot.waiting += u32::from(waits);
+        slot.last_number += 1;
+        let (key, number) = (arrival.key, slot.last_number);
+        slot.writes.push_back(Write {
+            arrival,
+            number,
+            stage,
+            has_left: false,
+            began_us: arrival.at_us,
+            delay: None,
+        });
+        (Ticket { key, number }, stage)
+    }
+
+    /// Forgets a write that has its reply. If that is an error, the ledger has taken over.
+    #[inline]
+    pub(super) fn end(&self, ticket: Ticket, now_us: u64) {
+        let mut slot = self.slot(ticket.key);
+        let ended = match slot.place(ticket) {
+            Some(0) => slot.writes.pop_front(),
+            place => place.and_then(|place| slot.writes.remove(place)),
+        };
+        let Some(ended) = ended else { return };
+        slot.left -= u32::from(ended.has_left);
+        match ended.stage {
+            Stage::Waiting => slot.waiting -= 1,
+            _ => slot.learn_pace(&ended, now_us),
+        }
+        // Its doubts become pending deletes before the next write begins, so that this write can end them.
+        drop(ended);
+        if slot.waiting > 0 {
+            slot.release(ticket.key, now_us);
+        } else if slot.writes.is_empty() && slot.writes.capacity() > WRITES_KEPT {
+            slot.writes.shrink_to(1);
+        }
+    }
+
+    fn with<R>(&self, ticket: Ticket, change: impl FnOnce(&mut Slot, usize) -> R) -> Option<R> {
+        let mut slot = self.slot(ticket.key);
+        slot.place(ticket).map(|place| change(&mut slot, place))
+    }
+
+    /// Moves a write that does not wait to a later stage, which it has reached by these `routes`.
+    pub(super) fn advance(&self, ticket: Ticket, (stage, routes): (Stage, ConfigId), now_us: u64) {
+        self.with(ticket, |slot, place| {
+            let write = &mut slot.writes[place];
+            if write.stage == Stage::Sent {
+                (write.stage, write.arrival.routes) = (stage, routes);
+            } else if write.stage == Stage::InSteps {
+                write.stage = stage;
+            }
+            if stage == Stage::InLine && slot.waiting > 0 {
+                slot.release(ticket.key, now_us);
+            }
+        });
+    }
+
+    /// Notes that no client waits for this write.
+    pub(super) fn leave(&self, ticket: Ticket) {
+        self.with(ticket, |slot, place| {
+            slot.left += u32::from(!std::mem::replace(&mut slot.writes[place].has_left, true));
+        });
+    }
+
+    /// Notes a write of the router's own. All later writes of its key wait until the result is dropped.
+    pub(super) fn block(&self, arrival: Arrival) -> Block<'_> {
+        let (ticket, _) = self.begin(arrival);
+        self.leave(ticket);
+        Block(self, ticket)
+    }
+
+    /// Whether the write must still wait. If so, the end of its wait wakes `waker`.
+    pub(super) fn waits(&self, ticket: Ticket, waker: RemoteWaker) -> bool {
+        let waits = self.with(ticket, |slot, place| {
+            let write = &mut slot.writes[place];
+            write.delay.get_or_insert_default().waker = Some(waker);
+            write.stage == Stage::Waiting
+        });
+        waits == Some(true)
+    }
+
+    /// Whether a write of the same key may take longer than one reply of a server.
+    pub(super) fn has_steps(&self, ticket: Ticket) -> bool {
+        let has_steps = |write: &Write| matches!(write.stage, Stage::InSteps | Stage::InLine);
+        let slot = self.slot(ticket.key);
+        (slot.writes.iter()).any(|write| write.arrival.key == ticket.key && has_steps(write))
+    }
+
+    /// Lets the stores that hold up this write keep its key in doubt until they have ended.
+    pub(super) fn doubt_obstacles(&self, ticket: Ticket, doubt: impl Fn() -> Arc<[Doubt]>) {
+        self.with(ticket, |slot, own| {
+            let mut doubts = None;
+            for place in Vec::from_iter(slot.obstacles(own, slot.writes[own].arrival)) {
+                let write = &mut slot.writes[place];
+                if write.arrival.op.may_land_late() {
+                    let shared = || Arc::clone(doubts.get_or_insert_with(&doubt));
+                    write
+                        .delay
+                        .get_or_insert_default()
+                        .doubts
+                        .get_or_insert_with(shared);
+                }
+            }
+        });
+    }
+}
+
+pub(super) struct Block<'w>(&'w OpenWrites, Ticket);
+
+impl Drop for Block<'_> {
+    fn drop(&mut self) {
+        self.0.end(self.1, servers::clock::micros());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: u64 = 1000;
+
+    #[derive(Default)]
+    struct Table {
+        writes: OpenWrites,
+        configs: [Arc<u8>; 2],
+    }
+
+    impl Table {
+        /// A write of the key 7.
+        fn arrival(&self, op: Op, worker: usize, at_ms: u64) -> Arrival {
+            let (sender, routes) = ((worker, ClientId::dangling()), ConfigId::of(&self.configs[0]));
+            Arrival {
+                key: 7,
+                op,
+                sender,
+                routes,
+                at_us: at_ms * MS,
+            }
+        }
+
+        fn set(&self, worker: usize, at_ms: u64) -> Ticket {
+            self.writes.begin(self.arrival(Op::Set, worker, at_ms)).0
+        }
+
+        fn waits(&self, ticket: Ticket) -> bool {
+            self.writes.with(ticket, |slot, place| slot.writes[place].stage) == Some(Stage::Waiting)
+        }
+    }
+
+    #[test]
+    fn a_write_waits_only_for_one_of_its_key_that_may_have_been_given_up() {
+        for (earlier, has_left, (later, key, worker, at_ms), waits) in [
+            (Op::Set, false, (Op::Delete, 7, 1, 250), true),
+            (Op::Add, false, (Op::Delete, 7, 1, 250), true),
+            (Op::Delete, false, (Op::Add, 7, 1, 250), true),
+            (Op::Set, true, (Op::Set, 7, 1, 0), true),
+            (Op::Set, false, (Op::Set, 7, 1, 1), false),
+            (Op::Set, false, (Op::Set, 7, 0, 250), false),
+            (Op::Set, true, (Op::Set, 7 + SLOTS as u64, 1, 250), false),
+            (Op::Incr, true, (Op::Incr, 7, 1, 250), false),
+        ] {
+            let table = Table::default();
+            let (first, _) = table.writes.begin(table.arrival(earlier, 0, 0));
+            if has_left {
+                table.writes.leave(first);
+            }
+            let (second, _) = table.writes.begin(Arrival {
+                key,
+                ..table.arrival(later, worker, at_ms)
+            });
+            assert_eq!(
+                table.waits(second),
+                waits,
+                "{earlier:?} {has_left} {later:?} {key} {worker} {at_ms}"
+            );
+        }
+    }
+
+    #[test]
+    fn after_a_stall_the_waiting_writes_go_one_by_one() {
+        let table = Table::default();
+        let tickets =
+            [(0, 0), (1, 1), (2, 250), (3, 500), (4, 750)].map(|(worker, at)| table.set(worker, at));
+        for (ended, waiting) in [3, 2, 1, 0].into_iter().enumerate() {
+            table.writes.end(tickets[ended], (900 + ended as u64) * MS);
+            assert_eq!(
+                tickets.iter().filter(|ticket| table.waits(**ticket)).count(),
+                waiting
+            );
+        }
+    }
+
+    #[test]
+    fn the_writes_of_a_popular_key_at_a_far_server_wait_only_for_its_first_two_replies() {
+        let table = Table::default();
+        let tickets = Vec::from_iter((0..20).map(|worker| table.set(worker, 10 * worker as u64)));
+        table.writes.end(tickets[0], 200 * MS);
+        table.writes.end(tickets[1], 400 * MS);
+        assert!(tickets.iter().all(|ticket| !table.waits(*ticket)));
+        assert!(!table.waits(table.set(20, 500)));
+        assert!(table.waits(table.set(21, 1200)), "the others are late by now");
+    }
+
+    #[test]
+    fn the_line_of_a_pool_with_copies_orders_only_the_writes_of_its_routes() {
+        let table = Table::default();
+        let [first, second] = [table.set(0, 0), table.set(1, 250)];
+        let [old, routes] = table.configs.each_ref().map(ConfigId::of);
+        let (reloaded, _) = table.writes.begin(Arrival {
+            routes,
+            ..table.arrival(Op::Set, 2, 250)
+        });
+        table.writes.advance(first, (Stage::InLine, old), 300 * MS);
+        assert!(!table.waits(second) && table.waits(reloaded));
+    }
+}

@@ -1,0 +1,299 @@
+//! Keeps the writes of a key in order across clients and workers. [`OpenWrites`](super::open_writes) decides which write
+//! waits, and this module lets it wait before it enters the routes.
+
+use std::borrow::Cow;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use ahash::AHashMap;
+use invalidation::internal::Doubt;
+
+use super::common::Common;
+use super::core::{Core, PAUSE_MIN_MICROS};
+use super::open_writes::{Arrival, Stage, Ticket};
+use super::refused_writes::Refused;
+use crate::route::engine::reloads::ConfigId;
+use crate::route::engine::walk::{self, Way};
+use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::wire::fate::{Event, Fate};
+use crate::wire::ids::{ClientId, ReplyTo};
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest, RequestRef};
+
+/// How much longer than its server's timeout a write waits for one that takes several steps. That one may have to
+/// outlast the fence of a change, or the turn of a router that has died.
+const STEPS_TAKE: Duration = Duration::from_secs(4);
+
+/// The open writes of one worker, by the recipients of their replies.
+#[derive(Default)]
+pub(super) struct OwnWrites {
+    by_recipient: AHashMap<u128, OwnWrite>,
+    last_unread: u32,
+}
+
+struct OwnWrite {
+    ticket: Ticket,
+    /// The client, unless it waits for no reply.
+    awaited_by: Option<ClientId>,
+    is_held: bool,
+    /// The refused write that needs no clean-up any more if this one is stored.
+    replaces: Option<Box<Refused>>,
+}
+
+/// One number for each recipient of a client's write, because that is the cheapest to hash.
+#[inline]
+fn recipient(to: ReplyTo) -> Option<u128> {
+    let (kind, id, number) = match to {
+        ReplyTo::Client { id, seq } => (0, id.bits(), seq),
+        ReplyTo::Unread { id, number } => (1, id.bits(), number),
+        ReplyTo::Frame(id) => (2, id.bits(), 0),
+        _ => return None,
+    };
+    Some(kind << 96 | u128::from(number) << 64 | u128::from(id))
+}
+
+impl OwnWrites {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_recipient.is_empty()
+    }
+
+    fn get_mut(&mut self, to: ReplyTo) -> Option<&mut OwnWrite> {
+        self.by_recipient.get_mut(&recipient(to)?)
+    }
+}
+
+impl Core {
+    /// Routes a client's write. One that `follows_get` must first wait for its client's earlier gets of the key.
+    #[inline(never)]
+    pub(super) fn begin_write(
+        &mut self,
+        (id, follows_get): (ClientId, bool),
+        root: &Handle,
+        request: &RequestRef<'_>,
+        (mut to, quiet): (ReplyTo, bool),
+    ) {
+        let mut awaited_by = Some(id).filter(|_| !quiet);
+        if let ReplyTo::Discard = to {
+            let number = self.own_writes.last_unread.wrapping_add(1);
+            (self.own_writes.last_unread, to, awaited_by) = (number, ReplyTo::Unread { id, number }, None);
+        }
+        let (ticket, stage) = self.common.open_writes.begin(Arrival {
+            key: self.common.open_writes.hash(self.clean_up.bare(request.key)),
+            op: request.op,
+            sender: (self.number, id),
+            routes: ConfigId::of(&self.config),
+            at_us: self.now_us(),
+        });
+        // The ticket comes first. A worker that has overtaken this one in a pause has then noticed that pause.
+        if self.is_catching_up() && self.was_left_in_pause(id, request.op, (to, quiet)) {
+            self.common.open_writes.end(ticket, self.now_us());
+            return self.refuse(request, (to, quiet));
+        }
+        let is_held = follows_get || stage == Stage::Waiting && !host::without("WritesKeepTheirOrder");
+        let recipient = recipient(to).expect("a client's write has a recipient");
+        (self.own_writes.by_recipient).insert(
+            recipient,
+            OwnWrite {
+                ticket,
+                awaited_by,
+                is_held,
+                replaces: None,
+            },
+        );
+        match is_held {
+            true => self.hold_write((ticket, stage), follows_get, request, (to, quiet)),
+            false => self.send_write((Some(id), ticket), root, request, (to, quiet)),
+        }
+    }
+
+    #[inline]
+    fn send_write(
+        &mut self,
+        (client, ticket): (Option<ClientId>, Ticket),
+        root: &Handle,
+        request: &RequestRef<'_>,
+        (to, quiet): (ReplyTo, bool),
+    ) {
+        if self.common.shed_gets.may_have_any()
+            && client.is_some_and(|client| self.sheds_store((client, root), request, (to, quiet)))
+        {
+            return;
+        }
+        if self.common.refused_writes.has_any() {
+            self.replace_refused(request, to);
+        }
+        if walk::begin(self, root, request, to, quiet) == Way::InSteps {
+            self.advance(ticket, Stage::InSteps);
+        }
+    }
+
+    /// Keeps the clean-up of a refused write away from the value of this newer one.
+    #[cold]
+    fn replace_refused(&mut self, request: &RequestRef<'_>, to: ReplyTo) {
+        let (table, name) = (&self.common.refused_writes, self.clean_up.name_of(request));
+        match request.op {
+            // These replace the old value, leave a pending delete, or are refused in their turn.
+            Op::Set => table.forget(&name),
+            Op::Delete if !request.has_condition() && !request.owned().keeps_item() => table.forget(&name),
+            Op::Add | Op::Replace | Op::Cas if let Some(own) = self.own_writes.get_mut(to) => {
+                own.replaces = table.get(&name).map(Box::new);
+            }
+            _ => {}
+        }
+    }
+
+    fn advance(&self, ticket: Ticket, stage: Stage) {
+        (self.common.open_writes).advance(ticket, (stage, ConfigId::of(&self.config)), self.now_us());
+    }
+
+    pub(super) fn note_in_line(&mut self, to: ReplyTo) {
+        if let Some(ticket) = self.own_writes.get_mut(to).map(|own| own.ticket) {
+            self.advance(ticket, Stage::InLine);
+        }
+    }
+
+    #[cold]
+    fn hold_write(
+        &mut self,
+        (ticket, stage): (Ticket, Stage),
+        follows_get: bool,
+        request: &RequestRef<'_>,
+        whom: (ReplyTo, bool),
+    ) {
+        let mut patience = Duration::ZERO;
+        if stage == Stage::Waiting {
+            let way = self.clean_up.way_of(request);
+            let timeouts = way.servers().iter().map(|server| server.server_timeout);
+            patience = timeouts.max().unwrap_or_default();
+            if way.servers().len() != 1 || self.common.open_writes.has_steps(ticket) {
+                patience += STEPS_TAKE;
+            }
+        } else {
+            self.advance(ticket, Stage::InSteps);
+        }
+        let common = Arc::clone(&self.common);
+        let route: Handle = Rc::new(Held {
+            common,
+            ticket,
+            patience,
+            follows_get,
+        });
+        walk::begin_task(self, &route, Tried::default(), request.owned(), whom);
+    }
+
+    /// Routes the write of a [`Held`] task, which has ended with `reply`. Returns false for any other task.
+    pub(super) fn end_hold(
+        &mut self,
+        (client, request): (Option<ClientId>, &RequestRef<'_>),
+        whom: (ReplyTo, bool),
+        reply: &Reply,
+    ) -> bool {
+        let Some(own) = self.own_writes.get_mut(whom.0).filter(|own| own.is_held) else {
+            return false;
+        };
+        own.is_held = false;
+        let (ticket, root) = (own.ticket, Rc::clone(&self.root));
+        let silent = client.filter(|_| matches!(whom.0, ReplyTo::Unread { .. }));
+        let serving = std::mem::replace(&mut self.serving, silent);
+        match reply.failed() {
+            true => self.fail_stuck(ticket, request, whom),
+            false => self.send_write((client, ticket), &root, request, whom),
+        }
+        self.serving = serving;
+        true
+    }
+
+    /// Fails a write that has waited in vain, like one that has timed out in the queue of its servers.
+    #[cold]
+    fn fail_stuck(&mut self, ticket: Ticket, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
+        let way = self.clean_up.way_of(request);
+        if Fate::of(request.op, Event::StuckBehindStore).is_in_doubt() {
+            let doubt = || Doubt::of_all(&self.shared.invalidations, way.places().to_vec()).into();
+            self.common.open_writes.doubt_obstacles(ticket, doubt);
+        }
+        self.fail_unsent(&way, request, whom);
+    }
+
+    /// Ends the write whose reply goes to `to`, if it is one.
+    #[inline]
+    pub(super) fn end_write(&mut self, to: ReplyTo, kind: Kind) {
+        let Some(own) = recipient(to).and_then(|to| self.own_writes.by_recipient.remove(&to)) else {
+            return;
+        };
+        if let Some(refused) = own.replaces.filter(|_| kind == Kind::Stored) {
+            self.common.refused_writes.end(&refused);
+        }
+        self.common.open_writes.end(own.ticket, self.now_us());
+    }
+
+    /// Lets later writes wait for those of a client that has closed its connection.
+    pub(super) fn leave_writes(&self, id: ClientId) {
+        if (self.sessions.clients.get(id)).is_some_and(|client| !client.queue.is_empty()) {
+            let own = self.own_writes.by_recipient.values();
+            own.filter(|own| own.awaited_by == Some(id))
+                .for_each(|own| self.common.open_writes.leave(own.ticket));
+        }
+    }
+
+    /// Ends the writes that have no way to a reply after a panic, so that they hold up no other.
+    #[cold]
+    pub(super) fn forget_writes(&mut self) {
+        let now_us = self.now_us();
+        for (_, own) in self.own_writes.by_recipient.extract_if(|_, own| !own.is_held) {
+            self.common.open_writes.end(own.ticket, now_us);
+        }
+    }
+}
+
+/// The wait of one write. Its task replies with an error if the earlier writes have taken too long.
+struct Held {
+    common: Arc<Common>,
+    ticket: Ticket,
+    patience: Duration,
+    follows_get: bool,
+}
+
+impl Held {
+    /// Returns false at the deadline.
+    async fn wait(&self, cx: &TaskContext) -> bool {
+        let mut timer = None;
+        std::future::poll_fn(|context| {
+            if !self.common.open_writes.waits(self.ticket, cx.remote_waker()) {
+                return Poll::Ready(true);
+            }
+            let timer = timer.get_or_insert_with(|| cx.sleep(self.patience));
+            Pin::new(timer).poll(context).map(|()| false)
+        })
+        .await
+    }
+}
+
+impl Route for Held {
+    fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
+        Step::Task
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            let deadline = cx.now().after(self.patience);
+            // After a pause of the router, the replies to the earlier writes have yet to be read.
+            let was_paused = || deadline.0 + PAUSE_MIN_MICROS < cx.now().0;
+            match self.wait(&cx).await || was_paused() && self.wait(&cx).await {
+                true => Reply::nothing(&request),
+                false => Reply::server_error("earlier writes of the key take too long"),
+            }
+        })
+    }
+
+    fn keeps_order_of_reads(&self) -> bool {
+        self.follows_get
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        None
+    }
+}
