@@ -77,6 +77,8 @@ router:
     tlsPort: 11212
     # true: clients connect to the routers of their own zone, if it has one. Empty: true if the pool has copies.
     preferOwnZone:
+    # ClientIP: all connections from one address go to the same router. None: each connection may go to any router.
+    sessionAffinity: None
   # TLS for clients. Name of a Secret with tls.crt and tls.key.
   tlsSecret: ""
   # true: the Service and the network policy offer only the TLS port.

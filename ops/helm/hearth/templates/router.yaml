@@ -107,6 +107,11 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.router.service.type }}
+  {{- if eq .Values.router.service.sessionAffinity "ClientIP" }}
+  sessionAffinity: ClientIP
+  # The longest time that Kubernetes allows. It counts from a client's last new connection.
+  sessionAffinityConfig: { clientIP: { timeoutSeconds: 86400 } }
+  {{- end }}
   {{- $choice := toString .Values.router.service.preferOwnZone }}
   {{- if or (eq $choice "true") (and (ne $choice "false") (or .Values.router.replicated (gt (int .Values.router.copies) 1))) }}
   # Kubernetes 1.35 has renamed the value.
