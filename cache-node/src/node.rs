@@ -187,6 +187,17 @@ impl Node {
         Self::with_drives(config, secrets, clock, Locked::start)
     }
 
+    pub(crate) fn store_config(config: &Config) -> StoreConfig {
+        StoreConfig {
+            memory_limit_bytes: config.memory_limit_bytes,
+            item_size_max_bytes: config.item_size_max_bytes,
+            shards: None,
+            segment_bytes: None,
+            evict: config.evict,
+            threads: config.threads,
+        }
+    }
+
     /// Like `new`. `start` starts each flash file, so that tests can make a drive fail.
     pub(crate) fn with_drives(
         config: Config,
@@ -205,14 +216,7 @@ impl Node {
             cluster_key,
         } = secrets;
         let watchers = Arc::new(Watchers::new(config.watch_buffer_bytes, clock.clone()));
-        let store_config = StoreConfig {
-            memory_limit_bytes: config.memory_limit_bytes,
-            item_size_max_bytes: config.item_size_max_bytes,
-            shards: None,
-            segment_bytes: None,
-            evict: config.evict,
-            threads: config.threads,
-        };
+        let store_config = Self::store_config(&config);
         // Restore the saved items last. They can be loaded only once, so a later startup error would lose them.
         let Opened {
             mut store,

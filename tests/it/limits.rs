@@ -250,3 +250,26 @@ fn a_long_line_of_keys_to_touch_is_served_and_costs_no_other_client_its_replies(
     }
     bystander.exchange("get bystander\r\n", "VALUE bystander 0 4\r\nhere\r\nEND\r\n");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_node_that_cannot_reserve_its_memory_says_so() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for more in [
+        &[][..],
+        &["--persist", folder.path().to_str().expect("a plain path")],
+    ] {
+        let output = std::process::Command::new("sh")
+            .args(["-c", r#"ulimit -v 2000000 && exec timeout 60 "$@""#, "sh"])
+            .arg(Program::CacheNode.locate().expect("built"))
+            .args(["-l", "127.0.0.1", "-p", "0", "-m", "64GB"])
+            .args(more)
+            .output()
+            .expect("a shell");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && said.contains("cannot reserve") && !said.contains("panicked"),
+            "{said}"
+        );
+    }
+}

@@ -16,6 +16,7 @@ use crate::clock::Clock;
 use crate::config::{Additions, Config, Listen, OTHER_FILES, UnixSocket};
 use crate::node::{Listener, Node, Secrets};
 use crate::stats::tcp_name;
+use crate::store::Store;
 
 /// Binds all configured addresses, with one TCP listener per worker. Calls `give_up_root` after the last step
 /// that may need root, and before the `--persist` folder is opened.
@@ -43,6 +44,15 @@ pub(crate) fn bind(
     let clock = Clock::system();
     let secrets = Secrets::read(&config, clock.now())?;
     give_up_root()?;
+    Store::check_memory(&Node::store_config(&config)).map_err(|error| {
+        let what = format!(
+            "reserve memory for a cache of {} MiB",
+            config.memory_limit_bytes >> 20
+        );
+        let why =
+            format!("{error}; lower -m, or raise the limit of the process (ulimit -v, or ulimit -l with -k)");
+        StartError::system(what, std::io::Error::new(error.kind(), why))
+    })?;
     let mut node = Node::new(config, secrets, clock)?;
     node.listeners = listeners;
     node.additions = additions;

@@ -16,10 +16,11 @@ mod words;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use mapped::MappedFile;
+use mapped::{MappedFile, Region};
 use protocol::UnixSeconds;
 
 use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -96,6 +97,14 @@ impl Store {
     #[must_use]
     pub fn new(config: StoreConfig, now: UnixSeconds) -> Self {
         Self::in_files(&config, now, |_shard| None)
+    }
+
+    /// Checks that the system grants what an empty store maps: an extent for each shard, and one for their tables. A
+    /// store that is refused more memory later goes on with what it has.
+    pub(crate) fn check_memory(config: &StoreConfig) -> io::Result<()> {
+        let geometry = Geometry::new(config);
+        let extents = (0..=geometry.shards).map(|_| Region::anonymous(geometry.extent_bytes));
+        extents.collect::<io::Result<Vec<_>>>().map(drop)
     }
 
     /// An empty store whose shards are mapped from the files that `file` returns, so that their memory
