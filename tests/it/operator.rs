@@ -373,3 +373,69 @@ fn a_prefix_beyond_the_routers_own_keys_is_refused() {
     assert!(code == 2 && text.contains("--own-keys"), "{text}");
     succeeds(router, "delete --prefix shop:1 --yes");
 }
+
+#[test]
+fn a_key_is_deleted_at_all_its_copies_with_the_token_and_no_other_key_is() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let token = folder.path().join("token").display().to_string();
+    std::fs::write(&token, "0123456789abcdef0123456789abcdef").expect("a file");
+    let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let servers = tests::cluster::server_list(&nodes);
+    let router = Process::start(
+        Program::Router,
+        &["-t", "1", "--replicated", &servers, "--admin-token", &token],
+    );
+    let delete = |words: &str| format!("delete {words} --admin-token {token}");
+    let mut client = Client::behind_router(router.addr());
+    ["user:1", "user:10"].iter().for_each(|key| client.set(key, "v"));
+    // This is the key "a b".
+    client.exchange("ms YSBi 1 b\r\nv\r\n", "HD\r\n");
+    assert_eq!(
+        scrape::post(router.admin(), "/keys/delete-one", r#"{"key": "user:1"}"#).0,
+        401
+    );
+    for words in [
+        "delete user:1".to_owned(),
+        delete("user:1 --prefix u"),
+        delete(&format!("user:1 {}", "k".repeat(251))),
+    ] {
+        assert_eq!(run(&router, &words).0, 2, "{words}");
+    }
+    succeeds(&router, &delete("user:1 --dry-run"));
+    assert!(hearth(&router, &delete("user:*")).1.contains("--prefix"));
+    assert!(client.get("user:1").is_some());
+    succeeds(&router, &delete(r"user:1 a\x20b x\x0d\x0adelete\x20user:10"));
+    assert_eq!(client.ask("mg YSBi b"), "EN");
+    assert!(client.get("user:1").is_none() && client.get("user:10").is_some());
+    for node in &nodes {
+        eventually(PATIENCE, "the copy is gone", || {
+            match Client::connect(node.addr()).get("user:1") {
+                Some(value) if value == b"v" => Err("it has the value".to_owned()),
+                _ => Ok(()),
+            }
+        });
+    }
+}
+
+#[test]
+fn the_delete_of_a_key_whose_server_is_down_succeeds_only_if_it_is_saved() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (state, dead) = (
+        folder.path().display().to_string(),
+        tests::ports::unused_address().to_string(),
+    );
+    for (more, wanted) in [(&[][..], 1), (&["--state", &state, "--coordinator", "own"], 0)] {
+        let router = Process::start(
+            Program::Router,
+            &[&["-t", "1", "--sharded", &dead], more].concat(),
+        );
+        eventually(PATIENCE, "the router is ready", || {
+            match scrape::get(router.admin(), "/readyz") {
+                (200, _) => Ok(()),
+                (_, why) => Err(why),
+            }
+        });
+        let (code, text) = hearth(&router, "delete user:1");
+        assert_eq!(code, wanted, "{text}");
+    }
+}

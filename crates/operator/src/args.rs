@@ -28,8 +28,8 @@ pub enum Command {
     /// Show where a key is, and what each copy holds
     #[command(after_help = "Example: hearth key user:1")]
     Key(Key),
-    /// Delete all keys with a prefix. They are misses at once
-    #[command(after_help = "Example: hearth delete --prefix shop:")]
+    /// Delete a key, or all keys with a prefix. They are misses at once
+    #[command(after_help = "Examples:\n  hearth delete user:1\n  hearth delete --prefix shop:")]
     Delete(Delete),
 }
 
@@ -182,10 +182,13 @@ pub struct Key {
 /// The arguments of `hearth delete`.
 #[derive(Debug, clap::Args)]
 pub struct Delete {
-    /// The beginning of the keys. \xNN is one byte. Example: shop:
-    #[arg(long, value_name = "TEXT")]
-    pub(crate) prefix: String,
-    /// Only count the keys
+    /// The keys, as clients send them or as `hearth top` shows them. \xNN is one byte
+    #[arg(value_name = "KEY", required_unless_present = "prefix")]
+    pub(crate) keys: Vec<String>,
+    /// Instead delete all keys with this beginning. Example: shop:
+    #[arg(long, value_name = "TEXT", conflicts_with = "keys")]
+    pub(crate) prefix: Option<String>,
+    /// Only show what would be deleted
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask

@@ -1,6 +1,6 @@
-//! The answers to a delete by prefix and to its dry run, as text.
+//! The answers to a delete and to its dry run, as text.
 
-use admin_api::keys::{Counted, Deletion};
+use admin_api::keys::{Counted, Deletion, Inspection};
 
 use crate::text::{count, paragraph, percent, share};
 
@@ -111,6 +111,41 @@ pub(crate) fn result(deletion: &Deletion) -> String {
     paragraph(
         "",
         &format!("The keys that begin with \"{prefix}\" are now misses at {reach}."),
+    )
+}
+
+/// The servers that have an item with the key.
+pub(crate) fn holders(found: &Inspection) -> Vec<&str> {
+    let holders = found.copies.iter().filter(|copy| copy.item.is_some());
+    holders.map(|copy| copy.server.as_str()).collect()
+}
+
+/// Where a key was before its delete.
+fn whereabouts(found: &Inspection) -> String {
+    let silent = found.copies.iter().filter(|copy| copy.error.is_some());
+    let silent = String::from_iter(silent.map(|copy| format!(" {} did not answer.", copy.server)));
+    match holders(found).join(", ") {
+        names if !names.is_empty() => format!(" It was found at {names}.{silent}"),
+        _ if !silent.is_empty() => silent,
+        _ => " No server had it. To delete keys by their beginning, use --prefix.".to_owned(),
+    }
+}
+
+pub(crate) fn key_preview(found: &Inspection) -> String {
+    paragraph(
+        "",
+        &format!(
+            "The key \"{}\" would be deleted.{}",
+            found.key,
+            whereabouts(found)
+        ),
+    )
+}
+
+pub(crate) fn key_result(found: &Inspection) -> String {
+    paragraph(
+        "",
+        &format!("The key \"{}\" is now a miss.{}", found.key, whereabouts(found)),
     )
 }
 

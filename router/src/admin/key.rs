@@ -15,7 +15,7 @@ use servers::plain::connection;
 use servers::server::Server;
 
 use super::body::Posted;
-use super::{Admin, Answer, answer, bad};
+use super::{Admin, Answer, Refusal, answer, bad};
 use crate::route::tree::explain;
 use crate::shared::Shared;
 use crate::wire::reply::{Kind, Reply};
@@ -36,7 +36,8 @@ fn text_key(key: &[u8]) -> Option<Keys<'_>> {
     Keys::one(Key::new(key).ok()?)
 }
 
-pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer {
+/// Reads the key that a request names.
+pub(super) fn posted_key(body: &Posted) -> Result<Vec<u8>, Refusal> {
     let Question { key: written } = body.read()?;
     let key = key_text::read(&written);
     if Key::new(&key).is_err() || written.contains([' ', '\r', '\n']) {
@@ -44,6 +45,11 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
             "key: expected 1 to 250 bytes without blanks and line ends. Write a blank as \\x20",
         ));
     }
+    Ok(key)
+}
+
+pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer {
+    let key = posted_key(&body)?;
     let (shared, config) = (&admin.shared, admin.shared.config.load_full());
     // A delete also reaches the servers that gets do not ask at the moment.
     let mut places = Vec::new();

@@ -5,6 +5,7 @@ mod change;
 mod changes;
 mod checks;
 mod delete;
+mod delete_key;
 mod edit;
 mod forecast;
 mod former;
@@ -138,6 +139,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/routers/remove", post(lost_router::remove))
         .route("/keys/inspect", post(key::inspect))
         .route("/keys/delete", post(delete::by_prefix))
+        .route("/keys/delete-one", post(delete_key::delete))
         .route("/drain", post(leave))
         .route("/invalidations", get(spool))
         .route("/invalidations/discard", post(discard))
@@ -159,7 +161,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 37] = [
+const PATHS: [&str; 38] = [
     "/",
     "/history",
     "/traffic",
@@ -194,6 +196,7 @@ const PATHS: [&str; 37] = [
     "/routers/remove",
     "/keys/inspect",
     "/keys/delete",
+    "/keys/delete-one",
     "/drain",
     "/invalidations",
     "/invalidations/discard",

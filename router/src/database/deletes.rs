@@ -42,7 +42,7 @@ fn is_plain(key: &[u8]) -> bool {
 }
 
 /// Whether `key` has a valid length for a memcached key.
-pub(super) fn is_key(key: &[u8]) -> bool {
+pub(crate) fn is_key(key: &[u8]) -> bool {
     let max = if is_plain(key) {
         KEY_MAX_BYTES
     } else {
@@ -52,7 +52,7 @@ pub(super) fn is_key(key: &[u8]) -> bool {
 }
 
 /// Writes the request that deletes a key.
-fn encode(key: &[u8], out: &mut BytesMut) {
+pub(crate) fn encode(key: &[u8], out: &mut BytesMut) {
     if is_plain(key) {
         out.extend_from_slice(b"delete ");
         out.extend_from_slice(key);
@@ -66,7 +66,7 @@ fn encode(key: &[u8], out: &mut BytesMut) {
 
 /// The outcome of a delete, as read from its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Said {
+pub(crate) enum Said {
     Deleted,
     /// Some servers missed the delete, and a pending delete is queued for them.
     Pending,
@@ -75,7 +75,7 @@ enum Said {
     Refused,
 }
 
-fn said(reply: &[u8]) -> Said {
+pub(crate) fn said(reply: &[u8]) -> Said {
     let is_pending = |error: UpstreamError| error.leaves_pending() && error.line().trim_ascii_end() == reply;
     match reply.split(|byte| *byte == b' ').next().unwrap_or_default() {
         b"DELETED" | b"NOT_FOUND" | b"HD" | b"NF" => Said::Deleted,

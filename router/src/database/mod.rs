@@ -13,7 +13,7 @@
 pub(crate) mod backups;
 mod checks;
 mod delay;
-mod deletes;
+pub(crate) mod deletes;
 pub(crate) mod key_changes;
 pub(crate) mod marker;
 pub(crate) mod markers;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_api::key_text;
-use admin_api::keys::Deletion;
+use admin_api::keys::{Deletion, Inspection};
 use admin_api::pending::Invalidations;
 use host::clock;
 use serde_json::json;
@@ -41,9 +41,35 @@ pub(super) fn inspect(session: &Session, args: &args::Key) -> Result<(), Failure
 }
 
 pub(super) fn delete(session: &Session, args: &args::Delete) -> Result<(), Failure> {
-    delete::check(&args.prefix).map_err(Failure::Input)?;
+    match &args.prefix {
+        Some(prefix) => delete_prefix(session, prefix, args),
+        None => delete_keys(session, args),
+    }
+}
+
+fn delete_keys(session: &Session, args: &args::Delete) -> Result<(), Failure> {
+    let request = |path, key: &String| session.post(path, &json!({"key": plain(key)}));
+    // The router refuses an invalid key here, before any is deleted.
+    let before = args.keys.iter().map(|key| read(&request("/keys/inspect", key)?));
+    let before: Vec<Inspection> = before.collect::<Result<_, _>>()?;
+    let mut results = Vec::new();
+    for (key, before) in args.keys.iter().zip(&before) {
+        if args.dry_run {
+            session.say(&delete::key_preview(before));
+        } else {
+            request("/keys/delete-one", key)?;
+            session.say(&delete::key_result(before));
+        }
+        results.push(json!({"key": before.key, "found_at": delete::holders(before)}));
+    }
+    session.result(&json!({"keys": results}), "");
+    Ok(())
+}
+
+fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result<(), Failure> {
+    delete::check(prefix).map_err(Failure::Input)?;
     let request = |dry_run| {
-        let body = json!({"prefix": plain(&args.prefix), "dry_run": dry_run});
+        let body = json!({"prefix": plain(prefix), "dry_run": dry_run});
         let mut answer = session.post("/keys/delete", &body);
         for _ in 0..RETRIES {
             if let Err(Failure::Unavailable(_)) = answer {

@@ -1,0 +1,78 @@
+//! The admin endpoint `POST /keys/delete-one`. It deletes a key at every place from which a client could read it.
+
+use std::io;
+use std::time::Duration;
+
+use admin_api::key_text;
+use axum::extract::State;
+use axum::http::StatusCode;
+use bytes::BytesMut;
+use invalidation::own_items::is_own_item;
+use invalidation::{Ack, AckOutcome, Ledger};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::body::Posted;
+use super::key::posted_key;
+use super::{Admin, Answer, Refusal, answer, bad};
+use crate::database::deletes::{Said, encode, is_key, said};
+
+/// Longer than a write waits for a failed copy, and shorter than `hearth` waits for the answer.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+pub(super) async fn delete(State(admin): State<Admin>, body: Posted) -> Answer {
+    let key = posted_key(&body)?;
+    if !is_key(&key) {
+        return Err(bad(
+            "key: expected at most 186 bytes, because it has blanks or control characters",
+        ));
+    }
+    if is_own_item(&key) {
+        return Err(bad("key: the routers need this item for themselves"));
+    }
+    admin.expect_writable()?;
+    info!("an operator deletes a key");
+    let outcome = match admin.why_unready() {
+        Some(why) => Err(why.to_owned()),
+        None => (timeout(PATIENCE, carry_out(&admin, &key)).await)
+            .unwrap_or_else(|_elapsed| Err("a server does not answer".to_owned())),
+    };
+    outcome.map_err(|why| {
+        let why = format!("the delete is not confirmed: {why}. Look at `hearth status`, and try again");
+        Refusal(StatusCode::SERVICE_UNAVAILABLE, why)
+    })?;
+    Ok(answer(StatusCode::OK, &json!({"key": key_text::write(&key)})))
+}
+
+/// Succeeds when no client can read the key's value any more.
+async fn carry_out(admin: &Admin, key: &[u8]) -> Result<(), String> {
+    let reply = ask_worker(admin, key).await.map_err(|error| error.to_string())?;
+    let (reply, ledger) = (reply.trim_ascii_end(), &admin.shared.invalidations);
+    match said(reply) {
+        Said::Deleted => Ok(()),
+        Said::Pending if ledger.stand_for_deletes() && is_kept(ledger).await => Ok(()),
+        Said::Pending | Said::Failed | Said::Refused => Err(reply.escape_ascii().to_string()),
+    }
+}
+
+async fn ask_worker(admin: &Admin, key: &[u8]) -> io::Result<Vec<u8>> {
+    let stopping = || io::Error::other("the router is stopping");
+    let mut stream = admin.control.workers.0.first().ok_or_else(stopping)?.connect()?;
+    let (mut request, mut reply) = (BytesMut::new(), Vec::new());
+    encode(key, &mut request);
+    stream.write_all(&request).await?;
+    match BufReader::new(stream).read_until(b'\n', &mut reply).await? {
+        0 => Err(stopping()),
+        _ => Ok(reply),
+    }
+}
+
+/// Waits until the pending deletes are saved, and known to the other routers.
+async fn is_kept(ledger: &Ledger) -> bool {
+    let (report, mut reported) = mpsc::channel(1);
+    ledger.when_kept(Ack::new(move |outcome| _ = report.try_send(outcome)));
+    reported.recv().await == Some(AckOutcome::Durable)
+}
