@@ -84,7 +84,7 @@ fn read_in_all_ways(router: &Process) -> (f64, f64) {
 }
 
 /// The same query for the totals since the start, which do not depend on when Prometheus has looked.
-fn totals(query: &str) -> String {
+pub(crate) fn totals(query: &str) -> String {
     filled(query).replace("rate(", "last_over_time(")
 }
 
@@ -187,7 +187,9 @@ fn check(copies: usize) {
                 return None;
             }
             "Evictions" => SumAbout(evictions),
-            "Items removed and stored" if query.contains("items_total") => SumAbout(sets * copies as f64),
+            "Items removed and stored" if query.contains("items_stored_total") => {
+                SumAbout(sets * copies as f64)
+            }
             "Items" => SumAbout(items),
             // A node also counts the gets of the routers themselves.
             _ if dashboard == "nodes.json" => return None,
@@ -255,7 +257,13 @@ fn check(copies: usize) {
     });
     let metrics = scrape::metrics(router.admin());
     let found = scrape::sum(&metrics, "mcrouter_server_memcached_found_count", &[]);
-    assert_eq!([found, sum_in_stats_of_servers(&mut client, "found:")], [hits; 2]);
+    assert_eq!(found, sum_in_stats_of_servers(&mut client, "found:"));
+    // A get that a second copy has answered sooner is no hit of the first.
+    let asked_first = scrape::sum(&metrics, "router_upstream_gets_total", &[]);
+    assert!(
+        (hits - (gets - asked_first)..=hits).contains(&found),
+        "{found} of {hits}"
+    );
     assert_eq!(scrape::sum(&metrics, "router_pool_gets_total", &[]), gets);
     assert!(copies > 1 || sum_in_stats_of_servers(&mut client, "notfound:") == misses);
 
@@ -356,5 +364,26 @@ fn a_pool_keeps_its_hit_rate_while_keys_move_and_after_a_server_is_lost() {
         let figures =
             ["router_pool_hits_total", "router_pool_gets_total"].map(|name| scrape::sum(&metrics, name, &[]));
         assert_eq!(figures, [GROUPS as f64, asked.len() as f64], "{copies} copies");
+        if copies == "2" {
+            // The other servers count no misses for the lost server's keys, so they must not count their hits.
+            let found = sum_in_stats_of_servers(&mut client, "found:");
+            let lacked = sum_in_stats_of_servers(&mut client, "notfound:");
+            let of_gets = |result| scrape::sum(&metrics, "router_upstream_gets_total", &[result]);
+            assert!(
+                found == of_gets("\"hit\"") && found < GROUPS as f64 && lacked >= of_gets("\"miss\""),
+                "{found} and {lacked}"
+            );
+        }
     }
+}
+
+#[test]
+fn tools_can_divide_by_the_uptime_of_a_new_process() {
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    assert!(Client::connect(node.addr()).stat("uptime") > 0);
+    let router = Process::start(
+        Program::Router,
+        &["-t", "1", "--sharded", &node.addr().to_string()],
+    );
+    assert!(Client::connect(router.addr()).stat("uptime") > 0);
 }

@@ -284,7 +284,7 @@ fn named(expression: &str) -> BTreeSet<String> {
         let end = tail.find(|c| !is_word(c)).unwrap_or(tail.len());
         let (word, after) = tail.split_at(end);
         let called = after.trim_start().starts_with('(');
-        if (word.contains('_') || word.contains(':')) && !called && word != "group_left" {
+        if (word.contains('_') || word.contains(':')) && !called && !word.starts_with("group_") {
             names.insert(word.to_owned());
         }
         rest = after;
@@ -350,6 +350,14 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
     rules_are_healthy(&prometheus);
+    let of_load_test = include_str!("../../ops/grafana/dashboards/loadtest.json");
+    for name in prometheus
+        .names()
+        .iter()
+        .filter(|name| name.starts_with("loadtest_misses_"))
+    {
+        assert!(of_load_test.contains(name), "no line shows the reason {name}");
+    }
     let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}");
     assert!(
         matches!(ages.as_deref(), Ok([age]) if age.abs() < 86_400.0),

@@ -85,6 +85,7 @@ mod serve_stale;
 mod server_compatibility;
 mod server_lists;
 mod server_login;
+mod shared_prometheus;
 mod shipped;
 mod simultaneous_clients;
 mod slow_clients;

@@ -178,3 +178,49 @@ fn each_configuration_of_the_manual_is_accepted() {
     }
     assert!(configurations > 1, "{configurations} configurations");
 }
+
+/// All files under `folder`, without those that links lead to.
+fn files(folder: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder)
+        .expect("a folder")
+        .map(|entry| entry.expect("an entry"))
+    {
+        match entry.file_type().expect("a type") {
+            kind if kind.is_dir() => files(&entry.path(), found),
+            kind if kind.is_file() => found.push(entry.path()),
+            _link => {}
+        }
+    }
+}
+
+/// The packages install only `hearth`.
+#[test]
+fn pages_alerts_runbooks_and_messages_advise_no_program_but_hearth() {
+    let (mut all, mut wrong) = (Vec::new(), Vec::new());
+    for folder in "ops/grafana ops/prometheus ops/runbook ops/config router/src/admin router/src/args cache-node/src/admin cache-node/src/config crates/charts crates/config-file/src crates/miss-reason crates/operator".split(' ') {
+        files(&root().join(folder), &mut all);
+    }
+    let commands = [
+        "router -",
+        "cache-node -",
+        "loadtest run",
+        "loadtest forecast",
+        "loadtest record",
+        "loadtest resize",
+    ];
+    for file in all {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        let shipped = text.lines().take_while(|line| *line != "mod tests {");
+        for line in shipped.filter(|line| !line.trim_start().starts_with("//")) {
+            let mut places = commands.iter().flat_map(|command| line.match_indices(command));
+            if places.any(|(at, _)| {
+                !["hearth ", "-", "mc"]
+                    .iter()
+                    .any(|word| line[..at].ends_with(word))
+            }) {
+                wrong.push(format!("{}: {line}", file.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}

@@ -41,7 +41,8 @@ const OF_OTHER_PROGRAMS: [&str; 7] = [
     "--user",
 ];
 /// Metrics that a process describes only when it has a sample. The test waits for them.
-const LATE_METRICS: [&str; 3] = [
+const LATE_METRICS: [&str; 4] = [
+    "router_server_items",
     "cache_node_memory_by_prefix_ratio",
     "router_server_ejected",
     "router_region_connected",

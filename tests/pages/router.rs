@@ -320,3 +320,27 @@ fn each_key_of_a_request_counts_for_the_hit_rate_of_its_server() {
         "{server}"
     );
 }
+
+#[test]
+#[ignore = "needs chromium"]
+fn a_prefix_with_few_requests_has_a_hit_rate_with_its_margin() {
+    let server = Process::start(Program::CacheNode, &["-t", "1"]);
+    let router = Process::start(
+        Program::Router,
+        &["-t", "1", "--sharded", &server.addr().to_string()],
+    );
+    let mut client = Client::connect(router.addr());
+    eventually(PATIENCE, "the router has run for two seconds", || {
+        (client.stat("uptime") >= 2)
+            .then_some(())
+            .ok_or("it has not".to_owned())
+    });
+    // These are 30 requests a second for a minute, and give about 28 samples.
+    client.exchange("get absent\r\n".repeat(1800), "END\r\n".repeat(1800));
+    let Some(page) = browser::open(router.admin()) else {
+        return;
+    };
+    let (_, table) = page.split_once("id=\"prefixes\"").expect("the table");
+    let (table, _) = table.split_once("</section>").expect("its end");
+    assert!(table.contains(">below "), "{table}");
+}

@@ -33,10 +33,19 @@ impl Prometheus {
     /// Starts Prometheus with `ops/prometheus/prometheus.yml` and its rules, but with shorter intervals and
     /// the given targets.
     pub fn start(targets: &[(&str, Vec<SocketAddr>)]) -> Result<Self, String> {
+        let targets = targets
+            .iter()
+            .map(|(job, addresses)| (*job, "main", addresses.clone()));
+        Self::shared(&Vec::from_iter(targets), "groups: []")
+    }
+
+    /// The same for targets by job and cluster, and with a further file of rules.
+    pub fn shared(targets: &[(&str, &str, Vec<SocketAddr>)], other_rules: &str) -> Result<Self, String> {
         let scratch = TempDir::new().map_err(|error| format!("scratch folder: {error}"))?;
         let from = ops().join("prometheus");
         let rules = scratch.path().join("rules");
         fs::create_dir(&rules).map_err(|error| error.to_string())?;
+        fs::write(rules.join("others.yml"), other_rules).map_err(|error| error.to_string())?;
         for entry in fs::read_dir(from.join("rules")).map_err(|error| error.to_string())? {
             let path = entry.map_err(|error| error.to_string())?.path();
             if let Some(name) = path.file_name().filter(|_| path.is_file()) {
@@ -48,11 +57,12 @@ impl Prometheus {
         fs::write(&config, hurried(&text)).map_err(|error| error.to_string())?;
         let folder = scratch.path().join("targets");
         fs::create_dir(&folder).map_err(|error| error.to_string())?;
-        for (job, addresses) in targets {
-            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-            let labels = serde_json::json!({"cluster": "main", "namespace": "cache"});
+        for (job, ..) in targets {
+            let groups = targets.iter().filter(|(of, ..)| of == job).map(|(_, cluster, addresses)| {
+                serde_json::json!({"targets": addresses, "labels": {"cluster": cluster, "namespace": "cache"}})
+            });
             // Write the targets file as JSON, which is valid YAML.
-            let document = serde_json::json!([{"targets": addresses, "labels": labels}]).to_string();
+            let document = Value::from_iter(groups).to_string();
             fs::write(folder.join(format!("{job}.yml")), document).map_err(|error| error.to_string())?;
         }
         let address = crate::ports::unused_address();

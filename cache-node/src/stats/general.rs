@@ -83,7 +83,8 @@ fn process(node: &Node, lines: &mut Lines<'_>) {
     let version = node.config.version.split(' ').next().unwrap_or_default();
     lines
         .line("pid", std::process::id())
-        .line("uptime", node.uptime())
+        // Tools divide by it, because it is never 0 in memcached.
+        .line("uptime", node.uptime().max(1))
         .line("time", node.now().0)
         .line("version", version)
         .line("pointer_size", usize::BITS)

@@ -268,7 +268,7 @@ pub fn parse(text: &str) -> Result<Value, ConfigError> {
         Ok(value) => Ok(value),
         Err(_) if text.lines().any(|line| line.trim_start().starts_with("listen:")) => Err(ConfigError {
             path: "config".to_owned(),
-            message: "this is a file of twemproxy; `router --convert FILE` converts it".to_owned(),
+            message: "this is a file of twemproxy; `hearth router --convert FILE` converts it".to_owned(),
         }),
         Err(_) if !text.trim_start().starts_with(['{', '/', '[', '"']) => Err(ConfigError {
             path: "1".to_owned(),

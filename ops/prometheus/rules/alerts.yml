@@ -23,10 +23,19 @@ groups:
           description: "Your database gets one more read for every 100 requests and percentage point."
           runbook_url: ops/runbook/HitRateDrop.md
       - alert: NodeCold
+        # Routers compare a server with its pool. Without a router, a node is compared with its cluster.
         expr: |
-          instance:memcached_hit_ratio:rate1m
+          label_replace(
+            server:router_get_hits:rate1m / (server:router_gets:rate1m > 1)
+              < on (cluster, pool) group_left
+                0.8 * sum by (cluster, pool) (server:router_get_hits:rate1m) / sum by (cluster, pool) (server:router_gets:rate1m)
+              and on (cluster, server) router_server_uptime_seconds < 600,
+            "instance", "$1", "server", "(.+)"
+          )
+          or instance:memcached_hit_ratio:rate1m
             < on (cluster) group_left 0.8 * cluster:memcached_hit_ratio:rate1m
             and on (cluster, instance) memcached_uptime_seconds < 600
+            unless on (cluster) server:router_gets:rate1m
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -15,9 +15,16 @@ groups:
         expr: sum by (cluster) (instance:memcached_get_hits:rate1m) / (cluster:memcached_gets:rate1m > 0)
       - record: cluster:memcached_misses:rate1m
         expr: sum by (cluster) (rate(memcached_commands_total{command="get",status="miss"}[1m]))
-      # 1 is perfect balance; a node at 1.3 has 30 % more to do than its share.
+      # Routers also know stock memcached, and the pool of each server.
+      - record: server:router_gets:rate1m
+        expr: sum by (cluster, server) (rate(router_upstream_gets_total[1m])) * on (cluster, server) group_right group by (cluster, pool, server) (router_server_uptime_seconds)
+      - record: server:router_get_hits:rate1m
+        expr: sum by (cluster, server) (rate(router_upstream_gets_total{result="hit"}[1m])) * on (cluster, server) group_right group by (cluster, pool, server) (router_server_uptime_seconds)
+      # 1 is perfect balance; a server at 1.3 has 30 % more to do than its share. Below one get a second, that is noise.
+      - record: pool:router_gets:max_over_mean
+        expr: max by (cluster, pool) (server:router_gets:rate1m) / (avg by (cluster, pool) (server:router_gets:rate1m) > 1)
       - record: cluster:memcached_gets:max_over_mean
-        expr: max by (cluster) (instance:memcached_gets:rate1m) / (avg by (cluster) (instance:memcached_gets:rate1m) > 0)
+        expr: max by (cluster) (pool:router_gets:max_over_mean) or (max by (cluster) (instance:memcached_gets:rate1m) / (avg by (cluster) (instance:memcached_gets:rate1m) > 0) unless on (cluster) server:router_gets:rate1m)
       # What the application sees. Servers know nothing of the gets that a router could not send to them, so they
       # count only in clusters without a router.
       - record: cluster:gets:rate1m

@@ -212,6 +212,7 @@ async fn readyz(State(admin): State<Admin>) -> Response {
 async fn page(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Exposition {
     let mut page = metrics::page(&admin.shared);
     metrics::servers_needed(&mut page, &recorder.servers_needed(&admin.shared));
+    recorder.write_reports(&mut page);
     let explained = recorder.explained();
     metrics::misses(&mut page, &admin.shared, explained.pools(), &explained.events);
     page

@@ -848,9 +848,9 @@ pub struct Options {
 
 const EXAMPLES: &str = "\
 Examples:
-  router --sharded 10.0.0.1:11211,10.0.0.2:11211  two servers share the keys
-  router -c router.json --state /var/lib/hearth   routes from a file
-  router -c router.json --check-config            check the file
+  hearth router --sharded 10.0.0.1:11211,10.0.0.2:11211  shard over two servers
+  hearth router -c router.json --state /var/lib/hearth   routes from a file
+  hearth router -c router.json --check-config            check the file
 The environment variable ROUTER_LOG sets the log level [default: info].";
 
 /// Builds the clap command. Each option's first line shows its default, and `--help` prints an option's

@@ -298,10 +298,11 @@ impl ServerCounters {
         self.keys.read(self.requests.get())
     }
 
-    /// The server's results as mcrouter counts them: a get counts once for each key.
+    /// The server's results as mcrouter counts them: a get counts once for each key. Hits and misses both count only
+    /// where a key is asked first, so that they give the server's hit rate.
     pub(crate) fn results(&self, kind: Kind) -> u64 {
         match kind {
-            Kind::Hit => self.by_key().found,
+            Kind::Hit => self.keys.hits.get(),
             Kind::Miss => self.keys.misses.get(),
             _ => self.replies.get(kind),
         }

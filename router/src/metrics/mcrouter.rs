@@ -80,7 +80,7 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         gauge "mcrouter_server_proxy_reqs_processing" by "server" = servers.sum(|c| c.counters.inflight()),
             "Requests that wait for a reply of this server";
         gauge "mcrouter_server_memcached_found_count" by "server" = servers.sum(|c| c.counters.results(Kind::Hit)),
-            "Keys that this server has returned";
+            "Keys that this server has returned when it was asked first";
         gauge "mcrouter_server_memcached_not_found_count" by "server" =
             servers.sum(|c| c.counters.results(Kind::Miss) + c.counters.results(Kind::NotFound)),
             "Keys that this server has lacked, in gets and other commands";

@@ -15,6 +15,7 @@ mod pools;
 mod prefixes;
 mod process;
 mod regions;
+mod reported;
 mod servers;
 
 use service::exposition::Exposition;
@@ -24,6 +25,7 @@ use crate::shared::Shared;
 use by::By;
 pub(crate) use misses::misses;
 pub(crate) use pools::servers_needed;
+pub(crate) use reported::{Reported, reported};
 
 /// Renamed metrics, as pairs of old and new name. `/metrics` reports both names.
 #[rustfmt::skip]

@@ -55,7 +55,8 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     let settings = &shared.settings;
     tell! { stats;
         "pid" = std::process::id();
-        "uptime" = settings.started.elapsed().as_secs();
+        // Tools divide by it, because it is never 0 in memcached.
+        "uptime" = settings.started.elapsed().as_secs().max(1);
         "time" = clock::unix().as_secs();
         "version" = settings.version_string;
         "pointer_size" = usize::BITS;

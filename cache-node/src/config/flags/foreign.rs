@@ -56,7 +56,7 @@ impl MemcachedNames {
         let is_option = |word: &&String| extended::has_no_effect(word);
         if let Some(word) = self.words.iter().find(|word| !is_option(word)) {
             return Err(ConfigError::Usage(format!(
-                "unexpected word `{word}`: each value needs its option, such as -m 64; `cache-node --help` lists all options"
+                "unexpected word `{word}`: each value needs its option, such as -m 64; `hearth cache-node --help` lists all options"
             )));
         }
         Ok(())

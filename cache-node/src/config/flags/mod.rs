@@ -261,10 +261,10 @@ struct Flags {
 
 const EXAMPLES: &str = "\
 Examples:
-  cache-node -m 1024 -l 127.0.0.1       1 GiB of memory, for local clients only
-  cache-node -m 1024 -e /dev/shm/cache  keep the items over a restart
-  cache-node --ttl-jitter 0             exact times to live, as deny lists need
-  cache-node --config node.toml -v      read options from a file, log the start";
+  hearth cache-node -m 1024 -l 127.0.0.1       1 GiB, for local clients only
+  hearth cache-node -m 1024 -e /dev/shm/cache  keep the items over a restart
+  hearth cache-node --ttl-jitter 0             exact TTLs, as deny lists need
+  hearth cache-node --config node.toml -v      read a file, and log the start";
 
 /// The help text of `-o`. Its lines have at most 70 characters, so that they fit in a terminal of 80 columns.
 const EXTENDED_HELP: &str = "\
@@ -364,7 +364,7 @@ fn usage(error: &clap::Error) -> ConfigError {
         .unwrap_or_default()
         .to_owned();
     if error.kind() == ErrorKind::UnknownArgument && !text.contains("tip:") {
-        text += "; `cache-node --help` lists all options";
+        text += "; `hearth cache-node --help` lists all options";
     }
     ConfigError::Usage(text)
 }

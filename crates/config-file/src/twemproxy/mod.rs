@@ -203,7 +203,8 @@ impl Pool<'_> {
                 (Some((host, port)), _) => format!("-l {host} -p {port}"),
                 (None, _) => format!("-p {address}"),
             };
-            self.notes.push(format!("start it with: router {flags} -c FILE"));
+            self.notes
+                .push(format!("start it with: hearth router {flags} -c FILE"));
         }
         if let Some(count) = self.text("client_connections")? {
             let note = format!("client_connections is a flag: --conn-limit {count}");
@@ -286,7 +287,7 @@ mod tests {
         );
         assert_eq!(
             converted.notes,
-            ["start it with: router -l 127.0.0.1 -p 22121 -c FILE"]
+            ["start it with: hearth router -l 127.0.0.1 -p 22121 -c FILE"]
         );
     }
 
@@ -297,7 +298,7 @@ mod tests {
         let converted = convert(with_redis, None).expect("the one for memcached");
         assert_eq!(
             converted.notes,
-            ["start it with: router -s /run/b -a 0666 -c FILE"]
+            ["start it with: hearth router -s /run/b -a 0666 -c FILE"]
         );
         let two = "a:\n  servers: [h:1:1]\nb:\n  distribution: random\n  servers: [h:2:1]\n";
         assert!(convert(two, None).expect_err("two pools").ends_with("a, b"));

@@ -161,6 +161,47 @@ tests:
               description: "Typical causes are a very popular key, unequal weights, or a hash that is uneven."
               runbook_url: "ops/runbook/ShardSkew.md"
 
+  # Two routers know stock memcached: a young server at 30 %, and an old one at 90 % with three times its load.
+  - interval: 15s
+    input_series:
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:1", server="a", pool="pages"}', values: '9000+15x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="a", result="hit"}', values: '0+2700x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="a", result="miss"}', values: '0+300x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:2", server="a", pool="pages"}', values: '9000+15x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:1", server="b", pool="pages"}', values: '0+15x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="b", result="hit"}', values: '0+300x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="b", result="miss"}', values: '0+700x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:2", server="b", pool="pages"}', values: '0+15x60' }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="NodeCold", instance="b"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="ShardSkew"}', value: 1 }
+
+  # The same servers in two pools are not compared, even if Prometheus also reads them directly.
+  - interval: 15s
+    input_series:
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:1", server="a", pool="pages"}', values: '9000+15x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="a", result="hit"}', values: '0+2700x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="a", result="miss"}', values: '0+300x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:2", server="a", pool="pages"}', values: '9000+15x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:1", server="b", pool="locks"}', values: '0+15x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="b", result="hit"}', values: '0+300x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="r:1", server="b", result="miss"}', values: '0+700x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="r:2", server="b", pool="locks"}', values: '0+15x60' }
+      - { series: 'memcached_commands_total{command="get", status="hit", cluster="main", instance="a:1"}', values: '0+2700x60' }
+      - { series: 'memcached_commands_total{command="get", status="hit", cluster="main", instance="b:1"}', values: '0+300x60' }
+      - { series: 'memcached_commands_total{command="get", status="miss", cluster="main", instance="b:1"}', values: '0+700x60' }
+      - { series: 'memcached_uptime_seconds{cluster="main", instance="b:1"}', values: '0+15x60' }
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 5m
+        exp_samples: []
+
   # 3,000 misses per second where 5,000 can be answered.
   - interval: 15s
     input_series:

@@ -133,7 +133,7 @@ const memoryOf = ({ name, memory, servers }) => {
     return card;
   }
   if (memory.missing) {
-    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “loadtest forecast --servers A,B,C” to estimate it from the traffic.", "dim"));
+    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “hearth forecast --servers A,B,C” to estimate it from the traffic.", "dim"));
     return card;
   }
   if (memory.is_per_server) head.append(make("span", "memory of each server", "dim"));
@@ -197,6 +197,9 @@ const estimated = (share, samples) => {
   return `${rounded(100 * share, Math.round)} ± ${rounded(margin, Math.ceil)} %`;
 };
 
+/* A prefix shows its margin, so it needs few samples. With fewer than these, the margin covers nearly all rates. */
+const SAMPLES_MIN = 5;
+
 const drawCluster = (cluster) => {
   const [tone, scope] = scopeOf(cluster), { coordinator, routers, traffic } = cluster;
   put("scope", scope);
@@ -214,7 +217,7 @@ const drawCluster = (cluster) => {
   byId("routers").replaceChildren(folded("routers", rows, (some) => blocksOf(["Router", "State", "Hit rate", "Requests", "Errors", "Clients", "Up"], some, ["", "text"])));
   const kinds = traffic.prefixes.map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
-    const samples = (hits + misses) * seconds / 64, rate = samples < READS_MIN ? "–" : estimated(hits / (hits + misses), samples);
+    const samples = (hits + misses) * seconds / 64, rate = samples >= SAMPLES_MIN ? estimated(hits / (hits + misses), samples) : "too few reads";
     /* The reasons rest on a larger sample, and add up to the exact number of misses. */
     const reads = one.miss_reasons ? Object.values(one.miss_reasons).reduce((sum, part) => sum + part, 0) : misses;
     return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(reads, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];

@@ -1,6 +1,7 @@
 //! Reads the router's counters every ten seconds for the charts, and keeps what the servers report.
 
 mod needed;
+mod reports;
 pub(super) mod traffic;
 mod watch;
 
@@ -14,6 +15,7 @@ use miss_reason::ByReason;
 use parking_lot::{Mutex, MutexGuard};
 use servers::clock;
 use servers::server::Address;
+use service::exposition::Exposition;
 use service::histogram::Totals;
 use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
 use tokio::task::spawn_blocking;
@@ -32,6 +34,7 @@ use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 use needed::{Needed, Traffic};
+use reports::Reports;
 use traffic::{Reading, Readings};
 use watch::Watcher;
 
@@ -71,6 +74,7 @@ pub(crate) struct Recorder {
     /// Lock it after `history`.
     explained: Mutex<Explained>,
     memory: Mutex<HashMap<String, ServerMemory>>,
+    reports: Mutex<Option<Reports>>,
     /// Each server's forecast of misses with more or less memory.
     estimates: Mutex<HashMap<String, forecast::Answer>>,
     /// The number of servers that each sharded pool needs.
@@ -106,6 +110,7 @@ impl Recorder {
             overload: overload::Readings::start(shared),
             explained: Mutex::default(),
             memory: Mutex::default(),
+            reports: Mutex::default(),
             estimates: Mutex::default(),
             needed: Mutex::default(),
         });
@@ -149,6 +154,13 @@ impl Recorder {
 
     pub(super) fn memory(&self, server: &str) -> Option<ServerMemory> {
         self.memory.lock().get(server).copied()
+    }
+
+    /// Adds the metrics that come from the servers' `stats`.
+    pub(super) fn write_reports(&self, page: &mut Exposition) {
+        if let Some(reports) = &*self.reports.lock() {
+            reports.write(page, clock::now());
+        }
     }
 
     /// Returns the memory limit and miss forecast of each given server. The limit is 0 for a server that has
@@ -388,8 +400,10 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
             warm,
             wants_forecast,
         };
+        let asked_at = clock::now();
         if let Some(visits) = explainer.round(taken, news).await {
             recorder.record_visits(&config, &visits, now);
+            *recorder.reports.lock() = Some(Reports::of(&config, &visits, asked_at));
         }
         if wants_forecast {
             forecast_at = now + FORECAST_SECONDS;

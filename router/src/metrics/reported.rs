@@ -1,0 +1,72 @@
+//! Metrics that servers report in their `stats`. Stock memcached has no other way to the dashboards.
+
+use std::time::Duration;
+
+use service::exposition::Exposition;
+
+/// One server's answer to `stats`.
+#[derive(Debug)]
+pub(crate) struct Reported {
+    pub pool: String,
+    /// No other server has this name, so that a query can count each server once.
+    pub server: String,
+    /// A server that takes over a name has other counters. This label begins new series for it.
+    pub address: String,
+    pub used_bytes: u64,
+    pub limit_bytes: u64,
+    pub items: u64,
+    pub evictions: u64,
+    pub flushes: u64,
+    pub uptime_seconds: u64,
+}
+
+/// Adds the figures that `servers` have reported `age` ago.
+pub(crate) fn reported(page: &mut Exposition, servers: &[Reported], age: Duration) {
+    let mut add = |name, kind, help, of: &dyn Fn(&Reported) -> u64| {
+        page.metric(name, kind, help);
+        for one in servers {
+            let labels = [
+                ("pool", &*one.pool),
+                ("server", &one.server),
+                ("address", &one.address),
+            ];
+            page.record(&labels, of(one));
+        }
+    };
+    add(
+        "router_server_memory_bytes",
+        "gauge",
+        "Memory in use, from a server's stats. For memcached, that is the items alone",
+        &|one| one.used_bytes,
+    );
+    add(
+        "router_server_memory_limit_bytes",
+        "gauge",
+        "Memory limit (-m), from a server's stats",
+        &|one| one.limit_bytes,
+    );
+    add(
+        "router_server_items",
+        "gauge",
+        "Items, from a server's stats",
+        &|one| one.items,
+    );
+    add(
+        "router_server_evictions_total",
+        "counter",
+        "Items that were removed to make room, from a server's stats",
+        &|one| one.evictions,
+    );
+    add(
+        "router_server_flushes_total",
+        "counter",
+        "Times that a server has got flush_all, from its stats",
+        &|one| one.flushes,
+    );
+    add(
+        "router_server_uptime_seconds",
+        "gauge",
+        "Time since a server's start, from its stats",
+        &|one| one.uptime_seconds.saturating_add(age.as_secs()),
+    );
+}
