@@ -83,6 +83,11 @@ reference:
     cargo build --workspace --bins
     HEARTH_WRITE_REFERENCE=1 HEARTH_BIN_DIR="${CARGO_TARGET_DIR:-$PWD/target}/debug" cargo test -p tests --test it reference::the_page -- --include-ignored
 
+# Copy the values, rules and dashboards into the chart
+[group('generators')]
+chart-files:
+    ops/helm/copy
+
 # Build the packages, the image and the chart, for example `just release --only chart`
 [group('generators')]
 release *args:

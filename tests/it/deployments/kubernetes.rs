@@ -1,6 +1,6 @@
-//! Checks that the Helm chart works with the Prometheus operator, Argo CD and IPv6.
+//! Checks that the Helm chart works with the Prometheus operator, Argo CD, Flux and IPv6.
 
-use std::{collections::BTreeSet, fs, process::Command};
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use tests::prometheus::ops;
 
@@ -11,8 +11,12 @@ fn render(settings: &str) -> Option<String> {
 }
 
 fn render_release(name: &str, settings: &str) -> Option<String> {
+    render_chart(&ops().join("helm/hearth"), name, settings)
+}
+
+fn render_chart(chart: &Path, name: &str, settings: &str) -> Option<String> {
     let mut helm = Command::new("helm");
-    helm.args(["template", name]).arg(ops().join("helm/hearth"));
+    helm.args(["template", name]).arg(chart);
     let Ok(output) = helm.args(["--namespace", "shop", "--set", settings]).output() else {
         crate::skipped("the chart", "no helm on PATH");
         return None;
@@ -140,6 +144,13 @@ fn two_releases_share_no_series_and_no_dashboard() {
             let text: String = serde_json::from_str(&format!("\"{text}")).expect("a quoted text");
             let dashboard: serde_json::Value = serde_json::from_str(&text).expect("a dashboard");
             assert!(dashboard["uid"].as_str().is_some_and(|uid| uid.len() <= 40));
+            for link in crate::dashboards::list(&dashboard, "links") {
+                let uid = link["url"].as_str().and_then(|url| url.split(['/', '?']).nth(2));
+                assert!(
+                    rendered.contains(&format!(" {}.json: ", uid.expect("a uid"))),
+                    "{link}"
+                );
+            }
             for name in [
                 file.to_owned(),
                 dashboard["uid"].to_string(),
@@ -265,4 +276,53 @@ fn the_network_policy_admits_the_prometheus_of_the_pod_monitor() {
         policies.filter(|policy| policy.contains("- prometheus")).count(),
         2
     );
+}
+
+/// Copies a folder as Flux reads it from Git.
+fn copy_without_links(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a folder");
+    for entry in fs::read_dir(from)
+        .expect("a folder")
+        .map(|entry| entry.expect("an entry"))
+    {
+        let (kind, to) = (entry.file_type().expect("a type"), to.join(entry.file_name()));
+        if kind.is_dir() {
+            copy_without_links(&entry.path(), &to);
+        } else if kind.is_file() {
+            fs::copy(entry.path(), to).expect("a copy");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn flux_gets_the_same_objects_without_links_and_with_a_digest_in_the_version() {
+    let folder = tempfile::TempDir::new().expect("a scratch folder");
+    copy_without_links(&ops().join("helm/hearth"), folder.path());
+    let file = folder.path().join("Chart.yaml");
+    let text = fs::read_to_string(&file).expect("the chart");
+    let version = text
+        .lines()
+        .find(|line| line.starts_with("version: "))
+        .expect("a version");
+    fs::write(file, text.replace(version, &format!("{version}+0123456789ab"))).expect("written");
+    let settings = format!("{MONITORING},coordinator.pod=true");
+    assert!(render_chart(folder.path(), "try", &settings) == render(&settings));
+}
+
+#[test]
+fn the_files_of_the_chart_are_current_copies() {
+    let dashboards = crate::dashboards::dashboards().into_iter();
+    let dashboards = dashboards.map(|(name, _)| ("grafana", format!("dashboards/{name}")));
+    let rules = ["alerts", "recording"].map(|name| ("prometheus", format!("rules/{name}.yml")));
+    let pairs = dashboards
+        .chain(rules)
+        .map(|(folder, name)| (format!("{folder}/{name}"), name));
+    for (original, copy) in pairs.chain([("helm/hearth/values.yaml".into(), "defaults.yaml".into())]) {
+        let copy = fs::read(ops().join("helm/hearth/files").join(copy)).unwrap_or_default();
+        assert!(
+            copy == fs::read(ops().join(&original)).expect("a file"),
+            "{original} has changed: run ops/helm/copy"
+        );
+    }
 }

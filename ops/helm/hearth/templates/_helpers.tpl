@@ -1,7 +1,7 @@
 {{/*
 Adds the default of every missing setting to .Values. Each template includes this first.
 `helm upgrade --reuse-values` passes only the values of the installed release, so newer settings are missing.
-Templates cannot read values.yaml. They read files/defaults.yaml, which is a link to it.
+Templates cannot read values.yaml. They read files/defaults.yaml, which ops/helm/copy makes of it.
 */}}
 {{- define "hearth.defaults" -}}
 {{- $defaults := .Files.Get "files/defaults.yaml" | required "files/defaults.yaml is missing from the chart" | fromYaml }}
@@ -39,11 +39,15 @@ app.kubernetes.io/name: hearth
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
+{{/* Flux appends "+DIGEST" to the version. A label cannot contain "+", and a new digest must not replace the pods. */}}
 {{- define "hearth.labels" -}}
 {{ include "hearth.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ include "hearth.versionLabel" .Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+helm.sh/chart: {{ include "hearth.versionLabel" (printf "%s-%s" .Chart.Name .Chart.Version) }}
+{{- end }}
+{{- define "hearth.versionLabel" -}}
+{{ splitList "+" . | first | trunc 63 | trimAll "-_." | quote }}
 {{- end }}
 
 {{/* The labels of the objects for Prometheus and Grafana. */}}

@@ -54,7 +54,9 @@ spec:
 {{- /* Grafana needs another file name, uid and title for the dashboards of each release. A uid has at most 40 characters. */}}
 {{- $dashboard := toString $file | mustFromJson }}
 {{- $id := printf "%s/%s" $.Release.Namespace $.Release.Name }}
-{{- $_ := set $dashboard "uid" (printf "%s-%s" $dashboard.uid (sha256sum $id | trunc 12)) }}
+{{- $suffix := sha256sum $id | trunc 12 }}
+{{- $_ := set $dashboard "uid" (printf "%s-%s" $dashboard.uid $suffix) }}
+{{- range $dashboard.links }}{{ $_ := set . "url" (replace "?" (printf "-%s?" $suffix) .url) }}{{ end }}
 {{- $_ := set $dashboard "title" (printf "%s (%s)" $dashboard.title $id) }}
 {{- range $dashboard.templating.list }}
 {{- if eq .name "cluster" }}{{ $_ := set . "current" (dict "selected" true "text" (list $cluster) "value" (list $cluster)) }}{{ end }}
