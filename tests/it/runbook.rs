@@ -45,8 +45,7 @@ fn blocks(text: &str) -> Vec<String> {
     blocks
 }
 
-/// A `PATH` prefix for the test build: one folder with the `hearth` link, as packages install it, and one
-/// with the other programs.
+/// A `PATH` prefix for the test build: a folder with only `hearth`, as packages install it.
 fn programs() -> String {
     let binary = Program::Loadtest
         .locate()
@@ -62,7 +61,7 @@ fn programs() -> String {
     }
     match std::os::unix::fs::symlink(&binary, &link) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => panic!("{}: {error}", link.display()),
-        _ => format!("{}:{}", installed.display(), folder.display()),
+        _ => installed.display().to_string(),
     }
 }
 

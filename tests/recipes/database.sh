@@ -25,7 +25,7 @@ the_urls_of_the_page_about_switchovers_lead_to_the_primary() { # … SCHEME
   addresses 127.0.0.1=db.example.com 127.0.0.2=db1.example.com 127.0.0.1=db2.example.com
   urls=$("$ROOT/tests/recipes/manual.py" operate/database-switchover.md "$1" | grep "^$1")
   for url in $urls; do
-    enter "router -p 11312 --sharded 127.0.0.1:11211 --admin 127.0.0.1:9312 --invalidation-rules rules.toml --database '${url/:5433/:5432}' &"
+    enter "hearth router -p 11312 --sharded 127.0.0.1:11211 --admin 127.0.0.1:9312 --invalidation-rules rules.toml --database '${url/:5433/:5432}' &"
     reads_the_log 9312
     stop $!
   done

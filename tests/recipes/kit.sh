@@ -151,11 +151,11 @@ servers() { # servers IP:PORT…: starts a cache-node at each address
   local each
   for each in "$@"; do
     [[ $each == 127.* ]] || addresses "${each%:*}"
-    enter "cache-node -t 1 -l ${each%:*} -p ${each##*:} &"
+    enter "hearth cache-node -t 1 -l ${each%:*} -p ${each##*:} &"
   done
 }
 
-stop() { # stop JOB [SIGNAL]: ends a process, such as %router or $!, and waits for it
+stop() { # stop JOB [SIGNAL]: ends a process, such as $!, and waits for it
   kill "-${2:-TERM}" "$1"
   wait "$1" || true
 }

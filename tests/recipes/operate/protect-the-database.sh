@@ -5,7 +5,7 @@ run 'router_(misses'
 says router_misses_{in_flight,in_flight_limit,waiting,refused_total} router_database_response_seconds
 
 block LeaseRoute >router.json
-enter 'router -p 11312 -c router.json --admin 127.0.0.1:9312 &'
+enter 'hearth router -p 11312 -c router.json --admin 127.0.0.1:9312 &'
 prints '^END STORED VALUE' ask 11312 'get report:1' 'set report:1 0 0 1' x 'get report:1'
 prints 'router_database_response_seconds' curl -fsS http://127.0.0.1:9312/metrics
 

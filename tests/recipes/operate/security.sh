@@ -12,7 +12,7 @@ addresses 10.0.0.1 10.0.0.2 10.0.0.7
 stop $!
 
 # Only one of the servers asks for a login.
-enter 'cache-node -l 10.0.0.1 -Y /etc/hearth/users &'
+enter 'hearth cache-node -l 10.0.0.1 -Y /etc/hearth/users &'
 servers 10.0.0.2:11211
 start --server-login
 store_keys 11211

@@ -21,6 +21,6 @@ run 'set greeting'
 says 'STORED VALUE greeting 0 5 hello END'
 
 block '"pools"' >router.json
-enter 'router -p 11312 -c router.json &'
+enter 'hearth router -p 11312 -c router.json &'
 has_keys 11312
 prints ERROR ask 11312 flush_all

@@ -2,7 +2,7 @@
 python=${HEARTH_CLIENTS_DIR:-$ROOT/target/clients}/venv/bin/python
 needs php ruby "$python"
 servers 127.0.0.1:11211
-enter 'router -p 11311 --sharded 127.0.0.1:11211 &'
+enter 'hearth router -p 11311 --sharded 127.0.0.1:11211 &'
 
 mkdir php
 block session.save_handler >php/sessions.ini

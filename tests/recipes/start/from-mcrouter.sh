@@ -13,4 +13,4 @@ has_keys 11211
 
 run --check-config
 sed 's/NullRoute/NulRoute/' /etc/mcrouter.json >wrong.json
-prints 'wrong.json:3.*NullRoute' router --check-config -f wrong.json
+prints 'wrong.json:3.*NullRoute' hearth router --check-config -f wrong.json
