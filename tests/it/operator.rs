@@ -420,22 +420,23 @@ fn a_key_is_deleted_at_all_its_copies_with_the_token_and_no_other_key_is() {
 #[test]
 fn the_delete_of_a_key_whose_server_is_down_succeeds_only_if_it_is_saved() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (state, dead) = (
-        folder.path().display().to_string(),
-        tests::ports::unused_address().to_string(),
-    );
+    let state = folder.path().display().to_string();
     for (more, wanted) in [(&[][..], 1), (&["--state", &state, "--coordinator", "own"], 0)] {
+        let mut node = Process::start(Program::CacheNode, &["-t", "1"]);
+        let server = node.addr().to_string();
         let router = Process::start(
             Program::Router,
-            &[&["-t", "1", "--sharded", &dead], more].concat(),
+            &[&["-t", "1", "--sharded", &server], more].concat(),
         );
-        eventually(PATIENCE, "the router is ready", || {
-            match scrape::get(router.admin(), "/readyz") {
-                (200, _) => Ok(()),
-                (_, why) => Err(why),
-            }
-        });
-        let (code, text) = hearth(&router, "delete user:1");
-        assert_eq!(code, wanted, "{text}");
+        let ends_with = |words, wanted| {
+            eventually(PATIENCE, words, || {
+                let (code, text) = hearth(&router, words);
+                (code == wanted).then_some(()).ok_or(text)
+            });
+        };
+        ends_with("wait", 0);
+        ends_with("status", 0);
+        node.kill();
+        ends_with("delete user:1", wanted);
     }
 }

@@ -136,8 +136,12 @@ impl View<'_> {
         for up_and_young in 0..2 {
             self.shows("cluster", "Servers", up_and_young, || servers.len() as f64);
         }
-        let starts = self.lines(&self.query("cluster", "Server was restarted", 0));
-        assert_eq!(starts.len(), servers.len());
+        let starts = eventually(PATIENCE, "each start has one mark", || {
+            let starts = self.lines(&self.query("cluster", "Server was restarted", 0));
+            (starts.len() == servers.len())
+                .then(|| starts.clone())
+                .ok_or(format!("{starts:?}"))
+        });
         let now = sum_at(&servers[..1], "time");
         assert!(
             starts.iter().all(|start| (start / 1000.0 - now).abs() < 600.0),

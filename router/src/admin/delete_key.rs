@@ -8,10 +8,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use bytes::BytesMut;
 use invalidation::own_items::is_own_item;
-use invalidation::{Ack, AckOutcome, Ledger};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -41,19 +39,19 @@ pub(super) async fn delete(State(admin): State<Admin>, body: Posted) -> Answer {
             .unwrap_or_else(|_elapsed| Err("a server does not answer".to_owned())),
     };
     outcome.map_err(|why| {
-        let why = format!("the delete is not confirmed: {why}. Look at `hearth status`, and try again");
+        let why = format!("the delete is not confirmed: {why}. Look at `hearth status`, and try again when the key's servers answer");
         Refusal(StatusCode::SERVICE_UNAVAILABLE, why)
     })?;
     Ok(answer(StatusCode::OK, &json!({"key": key_text::write(&key)})))
 }
 
-/// Succeeds when no client can read the key's value any more.
+/// Succeeds when no client can read the key's value any more. As for a client, the worker decides whether a pending
+/// delete is enough for that.
 async fn carry_out(admin: &Admin, key: &[u8]) -> Result<(), String> {
     let reply = ask_worker(admin, key).await.map_err(|error| error.to_string())?;
-    let (reply, ledger) = (reply.trim_ascii_end(), &admin.shared.invalidations);
+    let reply = reply.trim_ascii_end();
     match said(reply) {
         Said::Deleted => Ok(()),
-        Said::Pending if ledger.stand_for_deletes() && is_kept(ledger).await => Ok(()),
         Said::Pending | Said::Failed | Said::Refused => Err(reply.escape_ascii().to_string()),
     }
 }
@@ -68,11 +66,4 @@ async fn ask_worker(admin: &Admin, key: &[u8]) -> io::Result<Vec<u8>> {
         0 => Err(stopping()),
         _ => Ok(reply),
     }
-}
-
-/// Waits until the pending deletes are saved, and known to the other routers.
-async fn is_kept(ledger: &Ledger) -> bool {
-    let (report, mut reported) = mpsc::channel(1);
-    ledger.when_kept(Ack::new(move |outcome| _ = report.try_send(outcome)));
-    reported.recv().await == Some(AckOutcome::Durable)
 }
