@@ -27,7 +27,7 @@ enter 'hearth router -p 11312 --sharded 127.0.0.1:11211,127.0.0.1:11299 --server
 cat >outage.py <<'END'
 from swift.common.memcached import load_memcache
 from swift.common.utils import get_logger
-ring = load_memcache({"__file__": "./proxy-server.conf"}, get_logger({}))
+ring = load_memcache({"swift_dir": "."}, get_logger({}))
 for number in range(100): ring.set(f"account/{number}", 1)
 print("hits:", sum(ring.get(f"account/{number}") or 0 for number in range(100)))
 END
