@@ -136,7 +136,6 @@ fn every_command_runs() {
         client.set(&format!("key{key}"), "value");
         client.get(&format!("key{key}"));
     }
-    let list: Vec<String> = nodes.iter().take(3).map(|node| node.addr().to_string()).collect();
     let path = format!("{}:{}", programs(), std::env::var("PATH").unwrap_or_default());
     let mut ran = 0;
     for (page, text) in pages() {
@@ -151,7 +150,6 @@ fn every_command_runs() {
                 .env("CONFIG", &config)
                 .env("NODE", nodes[3].addr().to_string())
                 .env("NODE_ADMIN", nodes[3].admin().to_string())
-                .env("NODES", list.join(","))
                 .output()
                 .expect("bash starts");
             let found = [output.stdout, output.stderr].concat();

@@ -303,7 +303,7 @@ fn flux_gets_the_same_objects_without_links_and_with_a_digest_in_the_version() {
     let text = fs::read_to_string(&file).expect("the chart");
     let version = text
         .lines()
-        .find(|line| line.starts_with("version: "))
+        .find_map(|line| line.strip_prefix("version: "))
         .expect("a version");
     fs::write(file, text.replace(version, &format!("{version}+0123456789ab"))).expect("written");
     let settings = format!("{MONITORING},coordinator.pod=true");

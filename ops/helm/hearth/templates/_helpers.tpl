@@ -31,7 +31,7 @@ Templates cannot read values.yaml. They read files/defaults.yaml, which ops/helm
 {{- end }}
 
 {{- define "hearth.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default (splitList "+" .Chart.AppVersion | first) }}
 {{- end }}
 
 {{- define "hearth.selector" -}}
