@@ -49,8 +49,7 @@ pub(crate) fn bind(
             "reserve memory for a cache of {} MiB",
             config.memory_limit_bytes >> 20
         );
-        let why =
-            format!("{error}; lower -m, or raise the limit of the process (ulimit -v, or ulimit -l with -k)");
+        let why = format!("{error}; lower -m, or raise the limit of the process (ulimit -v)");
         StartError::system(what, std::io::Error::new(error.kind(), why))
     })?;
     let mut node = Node::new(config, secrets, clock)?;

@@ -30,6 +30,9 @@ pub enum Command {
     Key(Key),
     /// Delete a key, or all keys with a prefix. They are misses at once
     #[command(after_help = "Examples:\n  hearth delete user:1\n  hearth delete --prefix shop:")]
+    #[command(
+        override_usage = "hearth delete [OPTIONS] <KEY>...\n       hearth delete [OPTIONS] --prefix <TEXT>"
+    )]
     Delete(Delete),
 }
 
