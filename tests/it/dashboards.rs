@@ -347,6 +347,10 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
         place: "the memcached mixin".to_owned(),
         text: line.to_owned(),
     }));
+    asked.push(Asked {
+        place: "the last rule to get a value".to_owned(),
+        text: "pool:router_gets:max_over_mean".to_owned(),
+    });
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
     rules_are_healthy(&prometheus);
@@ -358,11 +362,12 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     {
         assert!(of_load_test.contains(name), "no line shows the reason {name}");
     }
-    let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}");
-    assert!(
-        matches!(ages.as_deref(), Ok([age]) if age.abs() < 86_400.0),
-        "the mark of an event is at its time: {ages:?}"
-    );
+    eventually(PATIENCE, "the mark of an event is at its time", || {
+        let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}")?;
+        matches!(ages[..], [age] if age.abs() < 86_400.0)
+            .then_some(())
+            .ok_or(format!("{ages:?}"))
+    });
 }
 
 /// The first query of the first panel with this title.
