@@ -23,8 +23,7 @@ use tests::{
     scrape,
 };
 
-/// This timeout is long enough for a counter to change twice on a busy machine, with a scrape every half
-/// second.
+/// This timeout is long enough for a counter to change twice on a busy machine, with a scrape every 2 s.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Metrics that are exported only with a TLS certificate, which these tests do not configure. The

@@ -150,10 +150,11 @@ impl Drop for Prometheus {
     }
 }
 
-/// Shortens every interval in a Prometheus configuration to 500 ms.
+/// Sets every interval in a Prometheus configuration to 2 s. That is also the timeout of a scrape, so less would fail
+/// on a busy machine.
 fn hurried(text: &str) -> String {
     let hurry = |line: &str| match line.split_once("_interval: ") {
-        Some((name, _)) => format!("{name}_interval: 500ms\n"),
+        Some((name, _)) => format!("{name}_interval: 2s\n"),
         None => format!("{line}\n"),
     };
     text.lines().map(hurry).collect()
