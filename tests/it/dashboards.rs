@@ -23,8 +23,7 @@ use tests::{
     scrape,
 };
 
-/// This timeout is long enough for a counter to change twice on a busy machine, with a scrape every half
-/// second.
+/// This timeout is long enough for a counter to change twice on a busy machine, with a scrape every 2 s.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Metrics that are exported only with a TLS certificate, which these tests do not configure. The
@@ -284,7 +283,7 @@ fn named(expression: &str) -> BTreeSet<String> {
         let end = tail.find(|c| !is_word(c)).unwrap_or(tail.len());
         let (word, after) = tail.split_at(end);
         let called = after.trim_start().starts_with('(');
-        if (word.contains('_') || word.contains(':')) && !called && word != "group_left" {
+        if (word.contains('_') || word.contains(':')) && !called && !word.starts_with("group_") {
             names.insert(word.to_owned());
         }
         rest = after;
@@ -347,14 +346,27 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
         place: "the memcached mixin".to_owned(),
         text: line.to_owned(),
     }));
+    asked.push(Asked {
+        place: "the last rule to get a value".to_owned(),
+        text: "pool:router_gets:max_over_mean".to_owned(),
+    });
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
     rules_are_healthy(&prometheus);
-    let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}");
-    assert!(
-        matches!(ages.as_deref(), Ok([age]) if age.abs() < 86_400.0),
-        "the mark of an event is at its time: {ages:?}"
-    );
+    let of_load_test = include_str!("../../ops/grafana/dashboards/loadtest.json");
+    for name in prometheus
+        .names()
+        .iter()
+        .filter(|name| name.starts_with("loadtest_misses_") && !name.ends_with("_total"))
+    {
+        assert!(of_load_test.contains(name), "no line shows the reason {name}");
+    }
+    eventually(PATIENCE, "the mark of an event is at its time", || {
+        let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}")?;
+        matches!(ages[..], [age] if age.abs() < 86_400.0)
+            .then_some(())
+            .ok_or(format!("{ages:?}"))
+    });
 }
 
 /// The first query of the first panel with this title.

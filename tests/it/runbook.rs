@@ -45,8 +45,7 @@ fn blocks(text: &str) -> Vec<String> {
     blocks
 }
 
-/// A `PATH` prefix for the test build: one folder with the `hearth` link, as packages install it, and one
-/// with the other programs.
+/// A `PATH` prefix for the test build: a folder with only `hearth`, as packages install it.
 fn programs() -> String {
     let binary = Program::Loadtest
         .locate()
@@ -62,7 +61,7 @@ fn programs() -> String {
     }
     match std::os::unix::fs::symlink(&binary, &link) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => panic!("{}: {error}", link.display()),
-        _ => format!("{}:{}", installed.display(), folder.display()),
+        _ => installed.display().to_string(),
     }
 }
 
@@ -137,7 +136,6 @@ fn every_command_runs() {
         client.set(&format!("key{key}"), "value");
         client.get(&format!("key{key}"));
     }
-    let list: Vec<String> = nodes.iter().take(3).map(|node| node.addr().to_string()).collect();
     let path = format!("{}:{}", programs(), std::env::var("PATH").unwrap_or_default());
     let mut ran = 0;
     for (page, text) in pages() {
@@ -152,7 +150,6 @@ fn every_command_runs() {
                 .env("CONFIG", &config)
                 .env("NODE", nodes[3].addr().to_string())
                 .env("NODE_ADMIN", nodes[3].admin().to_string())
-                .env("NODES", list.join(","))
                 .output()
                 .expect("bash starts");
             let found = [output.stdout, output.stderr].concat();
