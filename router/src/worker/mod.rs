@@ -22,6 +22,7 @@ mod downloads;
 pub(crate) mod listener;
 mod open_writes;
 mod overwrites;
+mod own_writes;
 mod panics;
 mod pauses;
 mod refused_writes;

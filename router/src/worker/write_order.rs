@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use ahash::AHashMap;
 use invalidation::internal::Doubt;
 
 use super::common::Common;
 use super::core::{Core, PAUSE_MIN_MICROS};
 use super::open_writes::{Arrival, Stage, Ticket};
-use super::refused_writes::Refused;
+use super::own_writes::{OwnWrite, recipient};
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::walk::{self, Way};
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
@@ -26,45 +25,6 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef};
 /// How much longer than its server's timeout a write waits for one that takes several steps. That one may have to
 /// outlast the fence of a change, or the turn of a router that has died.
 const STEPS_TAKE: Duration = Duration::from_secs(4);
-
-/// The open writes of one worker, by the recipients of their replies.
-#[derive(Default)]
-pub(super) struct OwnWrites {
-    by_recipient: AHashMap<u128, OwnWrite>,
-    last_unread: u32,
-}
-
-struct OwnWrite {
-    ticket: Ticket,
-    /// The client, unless it waits for no reply.
-    awaited_by: Option<ClientId>,
-    is_held: bool,
-    /// The refused write that needs no clean-up any more if this one is stored.
-    replaces: Option<Box<Refused>>,
-}
-
-/// One number for each recipient of a client's write, because that is the cheapest to hash.
-#[inline]
-fn recipient(to: ReplyTo) -> Option<u128> {
-    let (kind, id, number) = match to {
-        ReplyTo::Client { id, seq } => (0, id.bits(), seq),
-        ReplyTo::Unread { id, number } => (1, id.bits(), number),
-        ReplyTo::Frame(id) => (2, id.bits(), 0),
-        _ => return None,
-    };
-    Some(kind << 96 | u128::from(number) << 64 | u128::from(id))
-}
-
-impl OwnWrites {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_recipient.is_empty()
-    }
-
-    fn get_mut(&mut self, to: ReplyTo) -> Option<&mut OwnWrite> {
-        self.by_recipient.get_mut(&recipient(to)?)
-    }
-}
 
 impl Core {
     /// Routes a client's write. One that `follows_get` must first wait for its client's earlier gets of the key.
