@@ -212,10 +212,6 @@ fn check(copies: usize) {
         .filter_map(|asked| Some((wanted(&asked.place, &asked.text)?, asked.place, asked.text)));
     let mut queries = Vec::from_iter(panels);
     assert!(queries.len() >= 24, "{queries:#?}");
-    for (_, _, query) in queries.iter_mut().filter(|_| copies > 1) {
-        // A slow write renews its turn with `touch`, and the router counts these replies too.
-        *query = query.replace("result_count{", r#"result_count{reply!~"touched|not_found","#);
-    }
     let rules = rules();
     for (rule, wanted) in [
         ("cluster:gets:rate1m", Each(gets)),

@@ -159,6 +159,8 @@ impl RequestSink for Core {
                 self.sessions.answer_frame(id, target, reply);
             }
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
+            // The renewal of a turn is no client's request.
+            ReplyTo::Discard if target.op == Op::Touch && matches!(reply, ReplyRef::Encoded { .. }) => {}
             ReplyTo::Discard | ReplyTo::Unread { .. } => self.sessions.count_discarded_reply(target, reply),
             ReplyTo::Superseded => self.calls.worker.discard_late(target.expect, reply),
             ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
