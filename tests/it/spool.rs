@@ -482,3 +482,25 @@ fn one_spool_is_not_shared_by_two_routers() {
     .expect_err("the spool is in use");
     assert!(error.contains("another router uses it"), "{error}");
 }
+
+#[test]
+#[ignore = "needs a release build for its short timeouts"]
+fn a_key_whose_turn_never_ends_does_not_hold_up_the_repair_of_others() {
+    let (replicas, keys) = (Replicas::start(2, 1, ALONE), keys(300));
+    let mut client = replicas.client(0);
+    // The turn of the first key.
+    let turn = "hearth.turn.259ad46d49d061f9";
+    replicas.direct(1).set(turn, "");
+    replicas.freeze(1);
+    keys.iter().rev().for_each(|key| client.set(key, "new"));
+    replicas.direct(0).set(turn, "");
+    replicas.thaw(1);
+    eventually(
+        Duration::from_secs(60),
+        "the other keys are repaired",
+        || match held(&mut replicas.direct(1), &keys[1..]) {
+            299 => Ok(()),
+            count => Err(format!("{count} are")),
+        },
+    );
+}
