@@ -1,6 +1,7 @@
 //! The clients of a [spike](super::spike). They do not wait for each other: a new one connects whenever all are busy.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,6 +42,30 @@ struct Page {
     may_be_gone: Cell<bool>,
     stores: Cell<u32>,
     is_edited: Cell<bool>,
+    /// For each router, the first version that it has refused since it last stored the page.
+    refused: RefCell<BTreeMap<usize, u32>>,
+}
+
+impl Page {
+    fn note_reply(&self, router: usize, reply: &str) {
+        if reply == "STORED" {
+            self.refused.borrow_mut().remove(&router);
+            self.may_be_gone.set(false);
+        } else if reply.contains("ERROR") {
+            self.refused
+                .borrow_mut()
+                .entry(router)
+                .or_insert(self.version.get());
+        }
+    }
+
+    /// A router cannot tell whether another router's value is older or newer than the one that it has refused.
+    fn may_seem_old(&self) -> bool {
+        self.refused
+            .borrow()
+            .values()
+            .any(|first| *first < self.version.get())
+    }
 }
 
 pub(super) struct Crowd {
@@ -48,7 +73,8 @@ pub(super) struct Crowd {
     stores: Option<Stores>,
     page_bytes: usize,
     pages: Vec<Page>,
-    idle: RefCell<Vec<Talk>>,
+    /// Each with the number of its router.
+    idle: RefCell<Vec<(usize, Talk)>>,
     gets: RefCell<Vec<Get>>,
 }
 
@@ -77,19 +103,19 @@ impl Crowd {
         Talk::with(&self.world, 0).await.ask(&sets, PAGES).await.0 == ["STORED"; PAGES]
     }
 
-    async fn connect(&self, number: usize) -> Talk {
-        let idle = self.idle.borrow_mut().pop();
+    async fn connect(&self, number: usize) -> (usize, Talk) {
+        let (idle, router) = (self.idle.borrow_mut().pop(), number % self.world.cluster.routers);
         match idle {
             Some(talk) => talk,
-            None => Talk::with(&self.world, number % self.world.cluster.routers).await,
+            None => (router, Talk::with(&self.world, router).await),
         }
     }
 
     async fn read(self: Rc<Self>, number: usize) {
         let (page, sent) = (&self.pages[number], elapsed());
-        let (oldest, was_gone, mut talk) = (
+        let (oldest, was_gone, (router, mut talk)) = (
             page.oldest.get(),
-            page.may_be_gone.get(),
+            page.may_be_gone.get() || page.may_seem_old(),
             self.connect(number).await,
         );
         let reply = talk.ask(&format!("get {PAGE}{number}~"), 1).await.0;
@@ -100,7 +126,7 @@ impl Crowd {
             sent,
             answered: elapsed(),
             is_hit: version.is_some(),
-            may_miss: was_gone || page.may_be_gone.get(),
+            may_miss: was_gone || page.may_be_gone.get() || page.may_seem_old(),
         });
         if let Some(version) = version.filter(|version| *version < oldest) {
             self.world.fail(
@@ -113,14 +139,11 @@ impl Crowd {
             sleep(DATABASE).await;
             match stores {
                 Stores::NoReply => drop(talk.ask(&self.set(number, " noreply"), 0).await),
-                Stores::Awaited if talk.ask(&self.set(number, ""), 1).await.0 == ["STORED"] => {
-                    page.may_be_gone.set(false)
-                }
-                Stores::Awaited => {}
+                Stores::Awaited => page.note_reply(router, &talk.ask(&self.set(number, ""), 1).await.0[0]),
             }
             page.stores.update(|count| count - 1);
         }
-        self.idle.borrow_mut().push(talk);
+        self.idle.borrow_mut().push((router, talk));
     }
 
     async fn edit(self: Rc<Self>, number: usize) {
@@ -135,15 +158,15 @@ impl Crowd {
             1 if self.world.cluster.extra != Extra::RowsAndRateLimit => format!("delete {PAGE}{number}~"),
             _ => self.set(number, ""),
         };
-        let mut talk = self.connect(number).await;
+        let (router, mut talk) = self.connect(number).await;
         talk.ask(&format!("get {PAGE}{number}~"), 1).await;
         let reply = talk.ask(&edit, 1).await.0;
         if !reply[0].contains("ERROR") {
             page.oldest.set(page.version.get());
         }
-        page.may_be_gone.set(reply != ["STORED"]);
+        page.note_reply(router, &reply[0]);
         page.is_edited.set(false);
-        self.idle.borrow_mut().push(talk);
+        self.idle.borrow_mut().push((router, talk));
     }
 
     /// Sends a get after each `pause`. Returns when it did.
@@ -175,7 +198,7 @@ impl Crowd {
 
     /// Describes a page whose last edit has not reached the cache, whatever its reply was.
     pub(super) async fn old_page(&self) -> Option<String> {
-        let mut talk = self.connect(0).await;
+        let (_, mut talk) = self.connect(0).await;
         for (number, page) in self
             .pages
             .iter()
