@@ -33,6 +33,8 @@ pub mod cluster;
 pub mod drive;
 pub mod report;
 
+mod model;
+
 pub mod runner;
 
 pub mod live;

@@ -8,7 +8,7 @@ use crate::exit::Exit;
 use crate::measure::outcome::{Outcome, ratio};
 use crate::number::count;
 use crate::report::compare::{Comparison, Group};
-use crate::report::{self, Artefacts, Verdict, kept, page};
+use crate::report::{self, Artefacts, Verdict, page, terminal_chart};
 use crate::scenario::{self, Overrides};
 
 const SCENARIO: &str = "builtin:demo";
@@ -58,7 +58,7 @@ fn both() -> Result<Exit, Exit> {
         });
     }
     let outcomes = [0, 1].map(|group: usize| &groups[group].runs[0]);
-    let [usual, ours] = outcomes.map(kept::lost);
+    let [usual, ours] = outcomes.map(terminal_chart::lost);
     let mut comparison = Comparison::of(&groups);
     "A server joins a warm cluster, and one leaves".clone_into(&mut comparison.title);
     let sentences = [("Adding", "join"), ("Removing", "leave")].map(|(change, phase)| {
@@ -77,7 +77,7 @@ fn both() -> Result<Exit, Exit> {
     report::write(&folder.report_html(), &page::comparison(&groups, &comparison)).map_err(failed)?;
     let printed = super::print(&format!(
         "\n{}{}{}\n\nYour own change: {command} resize --from 5 --to 3\nreport: {}\n",
-        kept::titled(&[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
+        terminal_chart::titled(&[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
         caption.unwrap_or_default(),
         sentences.join("\n"),
         folder.report_html().display()

@@ -7,10 +7,10 @@ use service::amount::time_text;
 
 use crate::cluster::{Behaviour, Cluster};
 use crate::exit::Exit;
+use crate::model::jitter;
 use crate::number::{count, whole_time};
 use crate::program;
 use crate::report::table::wrapped;
-use crate::runner::jitter_range;
 use crate::scenario::{Length, Loop, Mode, Overrides, Scenario, builtin, check_only, load};
 
 /// The arguments of `loadtest check`.
@@ -61,7 +61,7 @@ fn summary(scenario: &Scenario) -> String {
     };
     let _ = writeln!(out, "load       {pace}");
     let behaviour = Behaviour::of(scenario).ok();
-    if let Some(range) = behaviour.and_then(|behaviour| jitter_range(scenario, &behaviour)) {
+    if let Some(range) = behaviour.and_then(|behaviour| jitter::range(scenario, &behaviour)) {
         let _ = writeln!(out, "ttl        {}", wrapped(&range, 69).join("\n           "));
     }
     // An event with `count` stands there once for each server.

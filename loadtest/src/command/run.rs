@@ -17,9 +17,10 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::live::{Live, Show};
 use crate::measure::outcome::Outcome;
+use crate::model::scale::Purpose;
 use crate::report::compare::Group;
 use crate::report::{self, Artefacts, Verdict, end_card};
-use crate::runner::{self, Meter, Prepared, Purpose, RunError, Stage};
+use crate::runner::{self, Meter, Prepared, RunError, Stage};
 use crate::scenario::{self, Diagnostic, Length, Scenario, Source, threshold};
 use crate::{former, program};
 

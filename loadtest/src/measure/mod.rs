@@ -15,4 +15,3 @@ pub mod outcome;
 pub mod recorder;
 pub mod recovery;
 pub(crate) mod remedy;
-mod scale;

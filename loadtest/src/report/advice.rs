@@ -1,6 +1,6 @@
 //! Answers a report's question "What should I do?" from what the run measured.
 
-use super::costs::{self, TIMES_MAX, changes, long, times_words};
+use super::change::{self, TIMES_MAX, changes, long, times_words};
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
 use crate::measure::description::{ClusterFacts, Routing};
@@ -29,7 +29,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         }
         Verdict::WrongValues => return "Do not use this cluster. It mixes up or damages values. The first cases are listed below.".to_owned(),
         Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
-        _ if costs::unexpected_stale_reads(outcome) > 0 => {
+        _ if change::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);
             let hint = match ClusterFacts::parse(&outcome.cluster).routing == Routing::Direct && !changes(outcome).is_empty() {
                 true => " Without a router, a key can return to a server that still has its old value. Hearth's router deletes such values first.",
@@ -38,13 +38,13 @@ pub(super) fn advice(outcome: &Outcome) -> String {
             return format!("Find out why {reads} reads returned an outdated value.{hint} The first cases are listed below.");
         }
         Verdict::Failed => Some("Look at the failed expectations below."),
-        Verdict::Void if costs::is_only_a_sample(outcome) => Some("Judge the rest with real servers and a smaller site."),
+        Verdict::Void if change::is_only_a_sample(outcome) => Some("Judge the rest with real servers and a smaller site."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
         Verdict::Void => Some("Repeat the run on a machine that is less busy, or with less load."),
-        Verdict::Passed => costs::without_timeouts(outcome).map(|_| "Run it without --dry-run, to see which requests time out."),
+        Verdict::Passed => change::without_timeouts(outcome).map(|_| "Run it without --dry-run, to see which requests time out."),
     };
     let longer =
-        costs::is_unmeasured(outcome).then_some("Make the phases before and after the change longer.");
+        change::is_unmeasured(outcome).then_some("Make the phases before and after the change longer.");
     let shorter = outcome
         .hits_too_often
         .then_some("Record a longer trace, or make the run shorter. The reason is below.");
@@ -63,10 +63,10 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         .map(str::to_owned)
         .collect();
     advice.extend(
-        costs::down_from_start(outcome)
+        change::down_from_start(outcome)
             .map(|down| format!("Find out why {down}. Repeat the run when all servers of the pool answer.")),
     );
-    advice.extend(costs::unknown_misses(outcome).map(|misses| {
+    advice.extend(change::unknown_misses(outcome).map(|misses| {
         format!("Find out why {} reads missed keys that were stored. The run has seen no event and no eviction that explains them.", count(misses))
     }));
     advice.extend(improvement(outcome));
@@ -140,7 +140,7 @@ fn failures(outcome: &Outcome) -> Vec<String> {
             failed(after)
         ));
     }
-    if all > after && costs::down_from_start(outcome).is_none() {
+    if all > after && change::down_from_start(outcome).is_none() {
         let when = if first.is_some() { " before any change" } else { "" };
         advice.push(format!("Find out why {}{when}.", failed(all - after)));
     }
@@ -224,8 +224,8 @@ fn without_warmup_route(outcome: &Outcome) -> Option<String> {
 /// How many reads the database must answer after the changes, and for how long.
 fn needed(outcome: &Outcome) -> Option<String> {
     // The usual number of a cache that is still filling is far too high, so each multiple of it is too low.
-    let peak = costs::peak(outcome).filter(|_| Caveat::StillFilling.of(outcome).is_none())?;
-    let for_good = costs::for_good(outcome);
+    let peak = change::peak(outcome).filter(|_| Caveat::StillFilling.of(outcome).is_none())?;
+    let for_good = change::for_good(outcome);
     let more = |times: f64| format!("{:.0} % more requests", (times - 1.0) * 100.0);
     let at_first = match peak.times {
         times if times > TIMES_MAX => {
@@ -236,11 +236,11 @@ fn needed(outcome: &Outcome) -> Option<String> {
     };
     let Some(times) = for_good else {
         let is_negligible =
-            costs::all_extra_reads(outcome) < NEGLIGIBLE * outcome.measured.misses_during_changes();
+            change::all_extra_reads(outcome) < NEGLIGIBLE * outcome.measured.misses_during_changes();
         let matters = peak.is_clear() || (peak.times >= 1.01 && !is_negligible);
         return matters.then(|| format!("{at_first} {}", how_long(outcome)));
     };
-    let lasting = match costs::lasting(outcome) {
+    let lasting = match change::lasting(outcome) {
         Some([with, _]) if times > TIMES_MAX => {
             format!("{} of the reads that go to the cache", percent(Some(1.0 - with)))
         }
@@ -261,7 +261,7 @@ fn how_long(outcome: &Outcome) -> String {
     if costly.iter().all(|event| event.action == "expire") {
         return "while the keys expire".to_owned();
     }
-    let with_gets = |event: &&EventSummary| match costs::recovery(event) {
+    let with_gets = |event: &&EventSummary| match change::recovery(event) {
         back @ Recovery::After { gets, .. } if event.after.fell || event.after.effect.is_none() => {
             Some((gets, back))
         }

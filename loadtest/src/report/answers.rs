@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::advice::advice;
-use super::costs::{
+use super::change::{
     self, FAILED, RUN_ENDED, TIMES_MAX, changes, costliest, failed_share, lasting, long, times_words, what,
 };
 use super::table::wrapped;
@@ -118,7 +118,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     if let Some(filling) = Caveat::StillFilling.of(outcome) {
         news = format!("{filling} {news}");
     }
-    news += &match costs::unexpected_stale_reads(outcome) {
+    news += &match change::unexpected_stale_reads(outcome) {
         0 => String::new(),
         1 => "1 read returned an outdated value. ".to_owned(),
         reads => format!("{} reads returned an outdated value. ", count(reads)),
@@ -128,13 +128,13 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     } else if outcome.hits_too_often {
         news += "This replay hits more often than the recorded traffic would. ";
     }
-    news.extend(costs::without_timeouts(outcome).map(|caveat| format!("{caveat} ")));
-    news.extend(costs::down_from_start(outcome).map(|down| format!("{down}. ")));
+    news.extend(change::without_timeouts(outcome).map(|caveat| format!("{caveat} ")));
+    news.extend(change::down_from_start(outcome).map(|down| format!("{down}. ")));
     if failed > FAILED {
         news += &format!("{} of the requests failed. ", percent(Some(failed)));
     }
     let changes = changes(outcome);
-    let balance = costs::lost_hits(outcome);
+    let balance = change::lost_hits(outcome);
     let lost = if balance < 0.5 {
         "No".to_owned()
     } else {
@@ -145,7 +145,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         true => format!(" {} were gained.", whole(-balance)),
         false => String::new(),
     };
-    if balance < 0.5 && costs::deepest_fall(outcome).is_some() {
+    if balance < 0.5 && change::deepest_fall(outcome).is_some() {
         gained += " The hit rate fell for a while, and other hits made up for that.";
     }
     let cost = match (&changes[..], outcome.measured.measured_totals().hit_rate()) {
@@ -155,7 +155,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         ([event], _) => format!("{lost} {hits} lost when {}.{gained}", what(outcome, event)),
         (several, _) => format!("{lost} {hits} lost in {} changes.{gained}", several.len()),
     };
-    match costs::unknown_misses(outcome) {
+    match change::unknown_misses(outcome) {
         Some(misses) => format!(
             "{news}{cost} {} reads missed for an unknown reason.",
             count(misses)
@@ -178,7 +178,7 @@ fn failed_thresholds(outcome: &Outcome) -> String {
 
 fn why_void(outcome: &Outcome) -> &'static str {
     match () {
-        () if costs::is_only_a_sample(outcome) => "A sample cannot judge some expectations",
+        () if change::is_only_a_sample(outcome) => "A sample cannot judge some expectations",
         () if outcome.simulated => "Some expectations need real servers",
         () if outcome.generator.was_starved => "The machine was too busy",
         () if outcome.generator.late.is_some() => "The load generator was too slow",
@@ -234,11 +234,11 @@ fn course_of_hit_rate(outcome: &Outcome, seen: Seen) -> String {
             None => "Nothing was read from the cache.".to_owned(),
         };
     };
-    let fall = costs::deepest_fall(outcome);
+    let fall = change::deepest_fall(outcome);
     let changes = changes(outcome);
     let event = fall.unwrap_or(event);
     let (before, lowest, when) = (
-        percent(costs::baseline(event)),
+        percent(change::baseline(event)),
         percent(event.after.minimum),
         what(outcome, event),
     );
@@ -276,10 +276,10 @@ fn course_of_hit_rate(outcome: &Outcome, seen: Seen) -> String {
             percent(Some(without))
         );
     }
-    match (fall, long(outcome, costs::recovery(event))) {
+    match (fall, long(outcome, change::recovery(event))) {
         (None, _) => start,
         (Some(_), Some(long)) => format!("{start} It was back after {long}."),
-        (Some(_), None) => match costs::observed(outcome, event) {
+        (Some(_), None) => match change::observed(outcome, event) {
             (observed, RUN_ENDED) if seen == Seen::SoFar => {
                 format!("{start} After {observed}, it is not back yet.")
             }
@@ -310,20 +310,20 @@ fn database(outcome: &Outcome, seen: Seen) -> String {
 fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
     let Some(event) = costliest(outcome) else {
         let reads = count(outcome.measured.run.totals.backend_reads);
-        if let Some(down) = costs::down_from_start(outcome) {
+        if let Some(down) = change::down_from_start(outcome) {
             return format!("That is not known, because {down}. The database got {reads} requests in all.");
         }
-        let why = match costs::is_unmeasured(outcome) {
+        let why = match change::is_unmeasured(outcome) {
             true => "That is not known, because too few reads came before or after the change.",
-            false if outcome.unpredictable.is_none() && costs::unknown_misses(outcome).is_none() => {
+            false if outcome.unpredictable.is_none() && change::unknown_misses(outcome).is_none() => {
                 "No server changed."
             }
             false => "The run has seen no event.",
         };
         return format!("{why} The database got {reads} requests in all.");
     };
-    let (all, when) = (costs::all_extra_reads(outcome), what(outcome, event));
-    let peak = match costs::peak(outcome).filter(|peak| peak.is_clear()) {
+    let (all, when) = (change::all_extra_reads(outcome), what(outcome, event));
+    let peak = match change::peak(outcome).filter(|peak| peak.is_clear()) {
         Some(peak) if peak.times <= TIMES_MAX => {
             format!(
                 " At the worst moment, it got {} its usual number.",
@@ -354,9 +354,9 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
     }
     let by_reads = changes(outcome)
         .into_iter()
-        .max_by(|a, b| costs::extra_reads(a).total_cmp(&costs::extra_reads(b)));
+        .max_by(|a, b| change::extra_reads(a).total_cmp(&change::extra_reads(b)));
     let event = by_reads.unwrap_or(event);
-    let (most, when) = (costs::extra_reads(event), what(outcome, event));
+    let (most, when) = (change::extra_reads(event), what(outcome, event));
     let passing = event.after.effect.map_or(0.0, |effect| effect.passing.min(most));
     let saved = most - all;
     let (all, most) = (whole(all), whole(most));
@@ -382,13 +382,13 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
     };
     let duration = match long(outcome, within) {
         Some(long) => format!("90 % of {them} came within {long}."),
-        None if passing >= 1.0 && costs::for_good(outcome).is_some() => {
+        None if passing >= 1.0 && change::for_good(outcome).is_some() => {
             format!(
                 "{} of {them} were a passing cost. The others do not stop.",
                 whole(passing)
             )
         }
-        None => match costs::observed(outcome, event).1 {
+        None => match change::observed(outcome, event).1 {
             RUN_ENDED if seen == Seen::SoFar => "They have not stopped yet.".to_owned(),
             end => format!("They had not stopped when {end}."),
         },

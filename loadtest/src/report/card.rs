@@ -2,7 +2,7 @@
 //! HTML page.
 
 use super::answers::{self, answers, headline};
-use super::costs;
+use super::change;
 use super::expectations::Expectations;
 use super::notes::notes;
 use super::spans::of_changes;
@@ -75,8 +75,8 @@ fn changes(outcome: &Outcome) -> String {
     let more = match all.saturating_sub(CHANGES_MAX) {
         0 => String::new(),
         more => {
-            let others = costs::changes(outcome).into_iter().skip(CHANGES_MAX);
-            let reads = Unit::Count.text(others.map(costs::extra_reads).sum());
+            let others = change::changes(outcome).into_iter().skip(CHANGES_MAX);
+            let reads = Unit::Count.text(others.map(change::extra_reads).sum());
             format!("The report has {more} more of these changes, with {reads} extra database reads.\n")
         }
     };

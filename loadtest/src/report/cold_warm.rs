@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{costs, kept};
+use super::{change, terminal_chart};
 use crate::measure::outcome::{Outcome, ratio};
 use crate::number::{count, percent};
 
@@ -37,11 +37,11 @@ impl Cost {
     pub(crate) fn of(outcome: &Outcome) -> Self {
         let (run, after) = (&outcome.measured.run.totals, outcome.measured.measured_totals());
         let event = outcome.measured.events.first();
-        let balance = match costs::is_unmeasured(outcome) {
-            true => kept::lost(outcome) as f64,
-            false => costs::lost_hits(outcome),
+        let balance = match change::is_unmeasured(outcome) {
+            true => terminal_chart::lost(outcome) as f64,
+            false => change::lost_hits(outcome),
         };
-        let lasting = costs::lasting(outcome);
+        let lasting = change::lasting(outcome);
         Self {
             hits_lost: balance as u64,
             hits_gained: -balance as u64,
@@ -121,7 +121,7 @@ pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2], span: &str
         count(warm.database_reads_after),
         more.map_or_else(String::new, |more| match more {
             ..1.0 => format!(": cold has {:.0} % more", more * 100.0),
-            _ => format!(": cold has {} as many", costs::times_words(1.0 + more)),
+            _ => format!(": cold has {} as many", change::times_words(1.0 + more)),
         })
     ));
     if let (Some(with), Some(without)) = (warm.hit_rate_at_end, warm.hit_rate_at_end_unchanged) {

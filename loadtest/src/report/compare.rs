@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::advice::copying_for;
 use super::answers::{self, Answer, QUESTIONS, answers};
-use super::costs::{self, changes};
+use super::change::{self, changes};
 use super::notes::notes;
 use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
@@ -266,7 +266,7 @@ fn has_copies(run: &Outcome) -> bool {
 fn failure_notes(groups: &[Group]) -> String {
     let doubt = |group: &Group| {
         let mut verdicts = group.runs.iter().map(Verdict::of);
-        let stale: u64 = group.runs.iter().map(costs::unexpected_stale_reads).sum();
+        let stale: u64 = group.runs.iter().map(change::unexpected_stale_reads).sum();
         match verdicts.find(|verdict| *verdict != Verdict::Passed) {
             Some(verdict) => Some(format!(
                 "A run of “{}” ended with {}. ",
@@ -387,9 +387,9 @@ fn wave(outcome: &Outcome, metric: &Metric) -> f64 {
         // The burst after a change of servers is over when it is over.
         "passing_reads" if !has_expired => 0.0,
         "extra_reads" | "passing_reads" | "backend.reads" | "misses" | "misses.expired" => {
-            costs::wave(outcome)
+            change::wave(outcome)
         }
-        "hit_rate" => costs::wave(outcome) / gets,
+        "hit_rate" => change::wave(outcome) / gets,
         _ => 0.0,
     }
 }
@@ -888,7 +888,7 @@ impl Comparison {
             .iter()
             .filter(|group| is_copied && !has_copies(&group.runs[0]));
         others.find_map(|other| {
-            let [own, best] = [other, winner].map(|group| costs::all_extra_reads(&group.runs[0]));
+            let [own, best] = [other, winner].map(|group| change::all_extra_reads(&group.runs[0]));
             let copying = copying_for(&other.runs[0], own - best)?;
             Some(format!(
                 "Keep “{}”, and let Hearth's router copy the items to their new server, as it does by default. The \

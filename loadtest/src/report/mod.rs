@@ -3,20 +3,20 @@
 mod advice;
 mod answers;
 mod artefacts;
+pub(crate) mod calculated;
 mod card;
+pub(crate) mod change;
 mod ci;
 pub(crate) mod cold_warm;
 pub mod compare;
-mod costs;
 mod expectations;
 mod former;
-pub mod kept;
-mod large;
 mod notes;
-pub(crate) mod outlook;
 pub mod page;
 mod spans;
 pub mod table;
+pub(crate) mod terminal_chart;
+mod tiles;
 mod verdict;
 
 pub use self::artefacts::{ArtefactError, Artefacts, read, write};
@@ -24,3 +24,9 @@ pub use self::card::text as end_card;
 #[expect(deprecated, reason = "keeps the former path")]
 pub use self::former::headline;
 pub use self::verdict::Verdict;
+
+/// The chart for a terminal, under its name of earlier releases.
+#[doc(hidden)]
+pub mod kept {
+    pub use super::terminal_chart::{lost, points, text};
+}

@@ -20,7 +20,7 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let told = [
         Caveat::StillFilling.of(outcome),
         Caveat::UnlikeRecording.of(outcome),
-        super::costs::without_timeouts(outcome),
+        super::change::without_timeouts(outcome),
     ];
     let caveats = outcome
         .caveats

@@ -3,13 +3,13 @@
 use serde::Serialize;
 
 use super::answers::{Answer, answers, answers_so_far, headline};
+use super::change;
 use super::compare::{Comparison, Group, caveats, noise};
-use super::costs;
 use super::expectations::Expectations;
-use super::large::{self, Large};
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
 use super::table;
+use super::tiles::{self, Tile};
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
 use crate::measure::event::happened;
@@ -67,7 +67,7 @@ struct Data<'a> {
     /// The run's status label. `mood` selects its colour.
     state: &'static str,
     mood: &'static str,
-    large: Vec<Large>,
+    large: Vec<Tile>,
     /// Whether the headline limits what the large figures mean, and so stands above them.
     is_doubtful: bool,
     answers: Vec<Answer>,
@@ -85,9 +85,9 @@ struct Data<'a> {
 /// The label and the colour of a run's state. A run can meet its thresholds, and still have news that they do not cover.
 fn state(outcome: &Outcome) -> (&'static str, &'static str) {
     match Verdict::of(outcome) {
-        Verdict::Passed if costs::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
-        Verdict::Passed if costs::down_from_start(outcome).is_some() => ("A server was down", "bad"),
-        Verdict::Passed if costs::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
+        Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
+        Verdict::Passed if change::down_from_start(outcome).is_some() => ("A server was down", "bad"),
+        Verdict::Passed if change::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
         verdict @ Verdict::Passed => (verdict.state(), "good"),
         verdict @ (Verdict::Void | Verdict::Interrupted) => (verdict.state(), "warn"),
         verdict => (verdict.state(), "bad"),
@@ -105,7 +105,7 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
         headline: headline(outcome),
         state,
         mood,
-        large: large::of_run(outcome),
+        large: tiles::of_run(outcome),
         is_doubtful: is_doubtful(outcome),
         answers: answers(outcome),
         notes: notes(outcome),
@@ -144,7 +144,7 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         mood: "dim",
         answers: comparison.answers(groups),
         figures: comparison.table(),
-        large: large::of_groups(groups, comparison),
+        large: tiles::of_groups(groups, comparison),
         is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful)
             || Caveat::UnlikeRecording.begins(&comparison.sentence),
         notes: comparison.notes.iter().cloned().chain(further_notes).collect(),

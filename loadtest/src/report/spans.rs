@@ -1,6 +1,6 @@
 //! Builds a run's report tables: the effect of each change, and the whole run next to its phases.
 
-use super::costs::{self, changes};
+use super::change::{self, changes};
 use super::table::{Cell, Row, Table};
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::{EventSummary, Outcome, Recovery};
@@ -30,8 +30,8 @@ pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
     let value = metric.value(view)?;
     let is_recovery = metric.name.starts_with("recovery.");
     Some(match view.event {
-        Some(event) if metric.name == "extra_reads" => costs::extra_reads(event),
-        Some(event) if is_recovery && costs::recovery(event) == Recovery::Never => f64::INFINITY,
+        Some(event) if metric.name == "extra_reads" => change::extra_reads(event),
+        Some(event) if is_recovery && change::recovery(event) == Recovery::Never => f64::INFINITY,
         // If the hit rate did not fall, the recovery time is 0.
         Some(event) if is_recovery && !event.after.fell && event.after.extra_reads.is_some() => 0.0,
         Some(_) | None => value,
@@ -69,7 +69,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
         let cells = changes.iter().map(|event| {
             let mut cell = cell(metric, value(event), forecast(event).and_then(value));
             if metric.unit == Unit::Seconds && value(event) == Some(f64::INFINITY) {
-                cell.text = format!("not in {}", costs::observed(outcome, event).0);
+                cell.text = format!("not in {}", change::observed(outcome, event).0);
             }
             cell
         });
@@ -80,7 +80,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
     });
     Table {
         rows: rows.collect(),
-        columns: changes.iter().map(|event| costs::what(outcome, event)).collect(),
+        columns: changes.iter().map(|event| change::what(outcome, event)).collect(),
     }
 }
 

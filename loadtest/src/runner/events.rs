@@ -7,7 +7,6 @@ use protocol::Exptime;
 use rand::RngExt as _;
 
 use super::RunError;
-use super::jitter::client_jitter;
 use super::run::Run;
 use super::timeline::{Fired, Later, Step};
 use super::world::World;
@@ -17,6 +16,7 @@ use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::label::{Label, Restart, Target};
 use crate::measure::outcome::EventSummary;
+use crate::model::jitter::client_jitter;
 use crate::number::seconds;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
 use crate::workload::popularity::Shift;

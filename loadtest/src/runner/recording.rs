@@ -9,6 +9,7 @@ use crate::drive::lookaside::{Fate, Held, Script};
 use crate::forecast::{Key, habits};
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::Figures;
+use crate::model::item::NODE_OVERHEAD_BYTES;
 use crate::number::percent;
 use crate::record::Found;
 use crate::record::about::{About, Server};
@@ -18,8 +19,6 @@ use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::mix;
 use crate::workload::trace::Op;
 
-/// The bytes that an item takes in a cache-node beside its key and its value.
-const ITEM_OVERHEAD_BYTES: f64 = 24.0;
 /// Made-up items matter only if the recorded items take at least this share of the servers' memory.
 const FILLED_MIN: f64 = 0.3;
 /// The limits of the made-up items: their number, their bytes, and their number for each request. A recording that
@@ -77,7 +76,7 @@ pub(crate) fn memory_bytes(recorded: &Recorded, is_cache_node: bool) -> Option<f
     let (used, items) = (about.sum(|server| server.used), about.sum(|server| server.items));
     // memcached needs more memory for the same items.
     let factor = match is_cache_node && about.is_memcached() && used > 0.0 {
-        true => ((item_bytes(&recorded.trace.keys) + ITEM_OVERHEAD_BYTES) * items / used).clamp(0.3, 1.0),
+        true => ((item_bytes(&recorded.trace.keys) + NODE_OVERHEAD_BYTES) * items / used).clamp(0.3, 1.0),
         false => 1.0,
     };
     Some(memory * factor * about.share_of_keys())
@@ -202,7 +201,7 @@ impl Start {
             // Made-up items would evict the items of others.
             Nodes::Running(_) => 0.0,
         };
-        let room = servers * cluster.node.memory.0 as f64 / (self.item_bytes + ITEM_OVERHEAD_BYTES);
+        let room = servers * cluster.node.memory.0 as f64 / (self.item_bytes + NODE_OVERHEAD_BYTES);
         let named = self.held.len() as f64;
         let unread = self.unread.min(room - named);
         let most = UNREAD_MAX

@@ -455,7 +455,7 @@ impl<'a, W: World> Run<'a, W> {
         outcome.caveats.extend(left_out(self.scenario, self.behaviour));
         outcome
             .caveats
-            .extend(super::jitter::range(self.scenario, self.behaviour));
+            .extend(crate::model::jitter::range(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);
         outcome

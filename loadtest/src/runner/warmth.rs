@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::build::pace;
 use super::run::Run;
-use super::site::{Site, planned_rate};
 use super::world::World;
 use crate::drive::warm_plan::Plan;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Outcome, Row, ratio};
+use crate::model::site::{Site, planned_rate};
 use crate::number::{percent, whole_time};
 use crate::scenario::{Loop, Mode, PhaseKind, Scenario};
 use crate::workload::arrival::Nanos;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use cache_node::embedded::Jitter;
 
 use super::build::{pace, window_gets};
-use super::jitter::client_jitter;
 use super::{Prepared, Progress, RunError};
 use crate::cluster::proxy::Passage;
 use crate::cluster::{Behaviour, Memory};
@@ -18,6 +17,7 @@ use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Recorder;
+use crate::model::jitter::client_jitter;
 use crate::scenario::{Mode, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::stream;

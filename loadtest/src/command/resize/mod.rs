@@ -23,7 +23,7 @@ use crate::program;
 use crate::report::cold_warm::{Cost, of_hashes, sentences};
 use crate::report::compare::{Comparison, Group};
 use crate::report::table::wrapped;
-use crate::report::{self, Artefacts, Verdict, kept, outlook, page};
+use crate::report::{self, Artefacts, Verdict, calculated, page, terminal_chart};
 use crate::runner::Prepared;
 use crate::scenario::{Bytes, Scenario};
 use crate::workload::fit::Outlook;
@@ -198,11 +198,11 @@ fn of_site(args: &ResizeArgs, site: &Site<'_>) -> Result<Answer, Exit> {
     let hit_rate = 1.0 - numbers.miss_rate;
     answer
         .sentences
-        .push(outlook::first_moment(hit_rate, lost, numbers.reads));
+        .push(calculated::first_moment(hit_rate, lost, numbers.reads));
     let shrinking = args.from as f64 / args.to as f64;
     answer
         .sentences
-        .push(outlook::recovery(&outlook, &numbers, shrinking));
+        .push(calculated::recovery(&outlook, &numbers, shrinking));
     answer.notes.splice(0..0, site.assumptions());
     let ends = |range: &std::ops::RangeInclusive<f64>| [*range.start(), *range.end()];
     let (back, extra, level) = match &outlook {
@@ -352,7 +352,7 @@ impl Answer {
             .collect();
         Ok(super::print(&format!(
             "\n{first}{}{text}{end}",
-            kept::titled(cold_runs, *warm_run)
+            terminal_chart::titled(cold_runs, *warm_run)
         )))
     }
 }

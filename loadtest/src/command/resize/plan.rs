@@ -7,6 +7,7 @@ use cluster::HashKind;
 use super::ResizeArgs;
 use super::way::Way;
 use crate::measure::caveat::Caveat;
+use crate::model::item::OVERHEAD_BYTES_MAX;
 use crate::number::{bytes, count, percent, three_digits};
 use crate::program;
 use crate::record::about::About;
@@ -21,8 +22,6 @@ const PACKAGED_TRACE: &str = "builtin:twitter-c52";
 const PACKAGED_REQUESTS: u64 = 600_000;
 const REQUESTS_MAX: u64 = 5_000_000;
 const REQUESTS_MIN: u64 = 100;
-/// The bytes that an item may take beside its key and value, in either kind of server.
-const ITEM_OVERHEAD_BYTES: u64 = 64;
 /// The least default memory. memcached needs more, because each item size takes whole pages of 1 MiB.
 const NODE_BYTES_MIN: u64 = 16 << 20;
 const MEMCACHED_BYTES_MIN: u64 = 64 << 20;
@@ -350,7 +349,7 @@ fn item_bytes(trace: &Trace) -> u64 {
         longest[row.key as usize] = row.value_len.max(longest[row.key as usize]);
     }
     let item = |(key, value): (u32, u32)| {
-        trace.keys.text(key, &mut scratch).len() as u64 + u64::from(value) + ITEM_OVERHEAD_BYTES
+        trace.keys.text(key, &mut scratch).len() as u64 + u64::from(value) + OVERHEAD_BYTES_MAX
     };
     (0..).zip(longest).map(item).sum()
 }

@@ -5,8 +5,11 @@ use service::amount::time_text;
 
 use super::ResizeArgs;
 use super::way::Way;
+use crate::model::item::item_bytes;
+use crate::model::scale::Purpose;
+use crate::model::site::mean_life;
 use crate::number::{bytes, count, percent, short_count, whole};
-use crate::runner::{self, Meter, Prepared, Purpose, item_bytes, mean_life};
+use crate::runner::{self, Meter, Prepared};
 use crate::scenario::Scenario;
 use crate::workload::fit::{ALPHA, Cause, FULL, Fit, Numbers, Outlook};
 

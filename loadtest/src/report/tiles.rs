@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
+use super::change;
 use super::compare::{Comparison, Group};
-use super::costs;
 use super::verdict::Verdict;
 use crate::measure::outcome::Outcome;
 use crate::number::{count, percent, whole};
@@ -14,7 +14,7 @@ const RUNS_MAX: usize = 4;
 
 /// A figure with the words above, beside and below it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Large {
+pub(super) struct Tile {
     name: String,
     figure: String,
     unit: String,
@@ -23,18 +23,18 @@ pub(super) struct Large {
 
 /// The lowest hit rate after any change, and the hit rate before that change.
 fn fall(outcome: &Outcome) -> Option<(f64, Option<f64>)> {
-    let falls = costs::changes(outcome).into_iter();
-    let falls = falls.filter_map(|event| Some((event.after.minimum?, costs::baseline(event))));
+    let falls = change::changes(outcome).into_iter();
+    let falls = falls.filter_map(|event| Some((event.after.minimum?, change::baseline(event))));
     falls.min_by(|a, b| a.0.total_cmp(&b.0))
 }
 
 /// `None` unless servers have changed. Items that expire together cost no hits in all.
-fn lost_hits(outcome: &Outcome) -> Option<Large> {
-    costs::changes(outcome)
+fn lost_hits(outcome: &Outcome) -> Option<Tile> {
+    change::changes(outcome)
         .iter()
         .find(|event| event.action != "expire")?;
-    let lost = costs::lost_hits(outcome);
-    Some(Large {
+    let lost = change::lost_hits(outcome);
+    Some(Tile {
         figure: whole(lost.abs()),
         unit: match lost {
             ..0.0 => "hits gained",
@@ -42,20 +42,20 @@ fn lost_hits(outcome: &Outcome) -> Option<Large> {
             _ => "hits lost",
         }
         .to_owned(),
-        ..Large::default()
+        ..Tile::default()
     })
 }
 
-fn hit_rate(outcome: &Outcome) -> Large {
-    Large {
+fn hit_rate(outcome: &Outcome) -> Tile {
+    Tile {
         figure: percent(outcome.measured.measured_totals().hit_rate()),
         unit: "hit rate".to_owned(),
-        ..Large::default()
+        ..Tile::default()
     }
 }
 
 /// The cost of a run's changes, or else its hit rate. A run whose hits mean nothing has no large figures.
-pub(super) fn of_run(outcome: &Outcome) -> Vec<Large> {
+pub(super) fn of_run(outcome: &Outcome) -> Vec<Tile> {
     let has_hits = matches!(
         Verdict::of(outcome),
         Verdict::Passed | Verdict::Failed | Verdict::Void
@@ -64,38 +64,38 @@ pub(super) fn of_run(outcome: &Outcome) -> Vec<Large> {
         return Vec::new();
     }
     let second = match fall(outcome) {
-        Some((lowest, before)) => Large {
+        Some((lowest, before)) => Tile {
             figure: percent(Some(lowest)),
             unit: "lowest hit rate".to_owned(),
             detail: format!("{} before", percent(before)),
-            ..Large::default()
+            ..Tile::default()
         },
-        None => Large {
+        None => Tile {
             figure: count(outcome.measured.measured_totals().backend_reads),
             unit: "database reads".to_owned(),
-            ..Large::default()
+            ..Tile::default()
         },
     };
     vec![lost_hits(outcome).unwrap_or_else(|| hit_rate(outcome)), second]
 }
 
 /// One figure for each group: the hits that its changes lost, or else the figure that decides the comparison.
-pub(super) fn of_groups(groups: &[Group], comparison: &Comparison) -> Vec<Large> {
+pub(super) fn of_groups(groups: &[Group], comparison: &Comparison) -> Vec<Tile> {
     if groups.len() > RUNS_MAX {
         return Vec::new();
     }
     let runs = groups.iter().map(|group| &group.runs[0]);
-    let lost: Option<Vec<Large>> = runs.clone().map(lost_hits).collect();
+    let lost: Option<Vec<Tile>> = runs.clone().map(lost_hits).collect();
     let deciding = comparison.deciding_figures().map(|(title, figures)| {
-        let large = |figure| Large {
+        let large = |figure| Tile {
             figure,
             unit: lower_first(title),
-            ..Large::default()
+            ..Tile::default()
         };
         figures.into_iter().map(large).collect()
     });
     let figures = lost.or(deciding).unwrap_or_else(|| runs.map(hit_rate).collect());
-    let named = figures.into_iter().zip(groups).map(|(large, group)| Large {
+    let named = figures.into_iter().zip(groups).map(|(large, group)| Tile {
         name: group.name_of_first_run(),
         detail: fall(&group.runs[0]).map_or_else(String::new, |(lowest, before)| {
             format!(

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::costs::times_words;
+use super::change::times_words;
 use crate::number::{percent, whole};
 use crate::program;
 use crate::workload::fit::{Numbers, Outlook};

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cache_node::embedded::Jitter;
 use protocol::Exptime;
 
+use super::item::item_bytes;
 use super::jitter::client_jitter;
 use crate::cluster::Behaviour;
 use crate::scenario::{Action, Fill, Loop, Nodes, Scenario, Ttl};
@@ -12,14 +13,8 @@ use crate::workload::long_run::{Group, Life, NEVER, Rates, Traffic};
 use crate::workload::popularity::Popularity;
 
 /// The request rate that a closed loop is taken to have until it is measured.
-pub(super) const CLOSED_LOOP_RATE: f64 = 50_000.0;
-/// The bytes that an item takes beside its key and its value: in a cache-node, and in memcached.
-const NODE_OVERHEAD_BYTES: f64 = 24.0;
-const MEMCACHED_OVERHEAD_BYTES: f64 = 59.0;
-/// memcached rounds an item up to the next chunk size, on average by this factor.
-const CHUNK_FACTOR: f64 = 1.12;
-/// The share of a server's memory that holds items.
-const USABLE: f64 = 0.95;
+pub(crate) const CLOSED_LOOP_RATE: f64 = 50_000.0;
+
 /// Servers count as full if this share of their room would cost this share of the reads. Keys are not spread evenly.
 const FULL: (f64, f64) = (0.8, 1e-4);
 /// Servers that are only just full are planned as if they held this share of all items.
@@ -27,33 +22,17 @@ const NEARLY_ALL: f64 = 0.98;
 
 /// The traffic of a scenario, and its items.
 #[derive(Debug)]
-pub(super) struct Site {
-    pub(super) traffic: Traffic,
+pub(crate) struct Site {
+    pub(crate) traffic: Traffic,
     /// The time after which full servers evict an item without requests. `None` if evictions cost no hits, not even
     /// after servers have left.
-    pub(super) idle_limit: Option<f64>,
+    pub(crate) idle_limit: Option<f64>,
     /// The mean factor by which jitter changes a time to live.
-    pub(super) jitter_factor: f64,
-}
-
-/// The bytes that an item takes in a server of the scenario, beside its key and its value.
-pub(super) fn overhead_bytes(scenario: &Scenario) -> f64 {
-    match scenario.cluster.node.program {
-        Some(_) => MEMCACHED_OVERHEAD_BYTES,
-        None => NODE_OVERHEAD_BYTES,
-    }
-}
-
-/// The memory of an item whose key and value have `item_len` bytes. `is_cache_node` describes its server.
-pub(crate) fn item_bytes(item_len: f64, is_cache_node: bool) -> f64 {
-    match is_cache_node {
-        true => (item_len + NODE_OVERHEAD_BYTES) / USABLE,
-        false => (item_len + MEMCACHED_OVERHEAD_BYTES) * CHUNK_FACTOR / USABLE,
-    }
+    pub(crate) jitter_factor: f64,
 }
 
 /// The requests per second that a scenario is planned with.
-pub(super) fn planned_rate(scenario: &Scenario) -> f64 {
+pub(crate) fn planned_rate(scenario: &Scenario) -> f64 {
     match scenario.load.mode {
         Loop::Open => scenario.load.rate,
         Loop::Closed => CLOSED_LOOP_RATE,
@@ -61,7 +40,7 @@ pub(super) fn planned_rate(scenario: &Scenario) -> f64 {
 }
 
 /// The servers of a scenario: at the start, at the fewest, and at the most. `None` if it does not start them.
-pub(super) fn servers(scenario: &Scenario) -> Option<[f64; 3]> {
+pub(crate) fn servers(scenario: &Scenario) -> Option<[f64; 3]> {
     let Nodes::Started(first) = scenario.cluster.nodes else {
         return None;
     };
@@ -79,7 +58,7 @@ pub(super) fn servers(scenario: &Scenario) -> Option<[f64; 3]> {
 }
 
 /// The copies of each item among this many servers.
-pub(super) fn copies(scenario: &Scenario, servers: f64) -> f64 {
+pub(crate) fn copies(scenario: &Scenario, servers: f64) -> f64 {
     match scenario.cluster.replicated {
         true => servers,
         false => scenario.cluster.copies as f64,
@@ -114,7 +93,7 @@ fn lives(ttl: &Ttl, jitter: Jitter) -> Vec<Life> {
 
 impl Site {
     /// `item_len` is the mean length of a key with its value, and `rate` the requests per second.
-    pub(super) fn of(
+    pub(crate) fn of(
         scenario: &Scenario,
         behaviour: &Behaviour,
         popularity: &Popularity,
@@ -149,7 +128,7 @@ impl Site {
     }
 
     /// The items that a warm start stores, without their copies.
-    pub(super) fn items(&self) -> f64 {
+    pub(crate) fn items(&self) -> f64 {
         match self.idle_limit {
             Some(limit) => self.traffic.items(limit),
             None => self.traffic.items(NEVER) - self.traffic.lone_items(NEVER),
@@ -158,7 +137,7 @@ impl Site {
 
     /// The share of the reads that miss `seconds` after the cache was empty, and that a warm cache hits. Their items
     /// were stored longer ago.
-    pub(super) fn lacking(&self, seconds: f64) -> f64 {
+    pub(crate) fn lacking(&self, seconds: f64) -> f64 {
         let (traffic, limit) = (&self.traffic, self.idle_limit.unwrap_or(NEVER));
         let of_group = |group: &Group| {
             let older = traffic.idle(group.rates, seconds) - traffic.idle(group.rates, limit);
@@ -168,7 +147,7 @@ impl Site {
     }
 
     /// The share of the reads that miss in the long run.
-    pub(super) fn miss_rate(&self) -> f64 {
+    pub(crate) fn miss_rate(&self) -> f64 {
         self.traffic.miss_rate(self.idle_limit.unwrap_or(NEVER))
     }
 }

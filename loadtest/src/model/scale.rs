@@ -3,10 +3,11 @@
 //! A key of the sample gets as many requests as one of the site, and its item lives as long. So the sample has the
 //! site's hit rates at the site's times, and only counts need to be scaled back.
 
+use super::item;
 use super::site::{self, Site};
 use crate::cluster::{Behaviour, Cluster};
 use crate::measure::caveat::Caveat;
-use crate::measure::outcome::Outcome;
+use crate::measure::outcome::{EventSummary, Figures, MissCounts, Outcome, Recovery, Span};
 use crate::number::{count, percent, seconds, whole};
 use crate::scenario::{Action, Length, Loop, Offset, Scenario, UNSAMPLED_KEYS_MAX, UNSAMPLED_RATE_MAX};
 use crate::workload::keyspace::KeySpace;
@@ -49,9 +50,9 @@ pub(crate) enum Purpose {
 
 /// How a run differs in size from its site.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     /// The keys of the site that one key of the run stands for: a whole number, or one divided by a whole number.
-    pub(super) one_in: f64,
+    pub(crate) one_in: f64,
     /// The factor by which the memory of each item is changed.
     size_factor: f64,
     memory_bytes: u64,
@@ -59,7 +60,7 @@ pub(super) struct Sample {
 
 impl Sample {
     /// Returns `None` if the site runs as it is. `item_len` is the mean length of a key with its value.
-    pub(super) fn choose(
+    pub(crate) fn choose(
         scenario: &Scenario,
         popularity: &Popularity,
         item_len: f64,
@@ -74,7 +75,7 @@ impl Sample {
         let items = if is_warm { site.items() } else { 0.0 };
         let stores = seconds * (rate * scenario.workload.mix.set + site.traffic.lone_reads);
         let stored = items + stores + site.items().min(seconds * reads);
-        let item_bytes = site::item_bytes(item_len, scenario.cluster.node.program.is_none());
+        let item_bytes = item::item_bytes(item_len, scenario.cluster.node.program.is_none());
         let memory = behaviour.server.memory_limit_bytes as f64;
         let bytes = (stored * item_bytes * site::copies(scenario, servers)).min(servers * memory);
 
@@ -118,7 +119,7 @@ impl Sample {
         if one_in == 1.0 && bytes <= STRETCH * bytes_max {
             return None;
         }
-        let smallest = (VALUE_LEN_MIN + 2.0 * site::overhead_bytes(scenario)) / item_bytes;
+        let smallest = (VALUE_LEN_MIN + 2.0 * item::overhead_bytes(scenario)) / item_bytes;
         let wanted = (bytes_max * one_in / bytes).max(smallest).min(1.0);
         Some(Self::with_sizes(scenario, one_in, memory / one_in, wanted))
     }
@@ -146,10 +147,10 @@ impl Sample {
         clippy::cast_sign_loss,
         reason = "saturating"
     )]
-    pub(super) fn resize_values(&self, scenario: &Scenario, keys: &mut KeySpace) {
+    pub(crate) fn resize_values(&self, scenario: &Scenario, keys: &mut KeySpace) {
         let most = Behaviour::of(scenario).map_or(u64::MAX, |behaviour| behaviour.server.item_size_max_bytes);
         keys.resize_values(|key_len, value_len| {
-            let beside = f64::from(key_len) + site::overhead_bytes(scenario);
+            let beside = f64::from(key_len) + item::overhead_bytes(scenario);
             match u64::from(key_len + value_len) > most {
                 true => value_len,
                 false => ((f64::from(value_len) + beside) * self.size_factor - beside).round() as u32,
@@ -159,7 +160,7 @@ impl Sample {
 
     /// The scenario of the sample.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts")]
-    pub(super) fn of(&self, site: &Scenario) -> Scenario {
+    pub(crate) fn of(&self, site: &Scenario) -> Scenario {
         let mut sample = site.clone();
         let part = |count: &mut u64| *count = (*count as f64 / self.one_in).ceil() as u64;
         let node = &mut sample.cluster.node;
@@ -197,7 +198,7 @@ impl Sample {
     }
 
     /// Turns the outcome of the sample into that of its site, and says so.
-    pub(super) fn scale_back(&self, site: &Scenario, window_seconds: Option<f64>, outcome: &mut Outcome) {
+    pub(crate) fn scale_back(&self, site: &Scenario, window_seconds: Option<f64>, outcome: &mut Outcome) {
         outcome.scale(self.one_in, 1.0 / self.size_factor);
         outcome.cluster = Cluster::describe(&site.cluster);
         let mut text = match self.one_in {
@@ -236,4 +237,103 @@ fn planned_seconds(scenario: &Scenario, rate: f64) -> f64 {
         Length::TraceEnd => 0.0,
     });
     lengths.sum()
+}
+
+#[derive(Clone, Copy)]
+struct Factor(f64);
+
+impl Factor {
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts")]
+    fn counts<'a>(self, counts: impl IntoIterator<Item = &'a mut u64>) {
+        for count in counts {
+            *count = (*count as f64 * self.0).round() as u64;
+        }
+    }
+
+    fn amounts<'a>(self, amounts: impl IntoIterator<Item = &'a mut f64>) {
+        amounts.into_iter().for_each(|amount| *amount *= self.0);
+    }
+
+    fn reasons(self, of: &mut MissCounts) {
+        self.counts([&mut of.compulsory, &mut of.invalidated, &mut of.expired]);
+        self.counts([&mut of.node_cold, &mut of.remapped, &mut of.evicted]);
+    }
+
+    /// Wrong and outdated values stay as they were read.
+    fn span(self, span: &mut Span) {
+        let of = &mut span.totals;
+        self.counts([
+            &mut of.offered,
+            &mut of.done,
+            &mut of.gets,
+            &mut of.hits,
+            &mut of.misses,
+        ]);
+        self.counts([&mut of.sets, &mut of.deletes, &mut of.fills]);
+        self.counts([&mut of.backend_reads, &mut of.backend_failed]);
+        // A failure must not be rounded away.
+        for failed in [
+            &mut of.fill_errors,
+            &mut of.errors,
+            &mut of.timeouts,
+            &mut of.dropped,
+        ] {
+            let least = (*failed).min(1);
+            self.counts([&mut *failed]);
+            *failed = least.max(*failed);
+        }
+        self.reasons(&mut of.misses_by_reason);
+        self.amounts(&mut span.backend_peak);
+    }
+
+    fn event(self, event: &mut EventSummary) {
+        self.counts([&mut event.at_get]);
+        let after = &mut event.after;
+        self.amounts(after.excess_misses.iter_mut().chain(&mut after.extra_reads));
+        for recovery in [
+            &mut after.recovery,
+            &mut after.recovery_95,
+            &mut after.extra_reads_within,
+        ] {
+            if let Recovery::After { gets, .. } = recovery {
+                self.counts([gets]);
+            }
+        }
+        if let Some(effect) = &mut after.effect {
+            self.amounts([&mut effect.lost, &mut effect.spared, &mut effect.passing]);
+        }
+    }
+
+    fn figures(self, figures: &mut Figures) {
+        let spans = figures.phases.iter_mut().chain([&mut figures.run]);
+        spans.for_each(|span| self.span(span));
+        figures.events.iter_mut().for_each(|event| self.event(event));
+        self.counts(&mut figures.miss_limit);
+    }
+}
+
+impl Outcome {
+    /// Multiplies the counts by `factor`, and the size of each item by `size_factor`.
+    pub(crate) fn scale(&mut self, factor: f64, size_factor: f64) {
+        let by = Factor(factor);
+        let others = self.predicted.iter_mut().chain(&mut self.protected);
+        others
+            .chain([&mut self.measured])
+            .for_each(|figures| by.figures(figures));
+        for remedy in self.remedies.iter_mut().flatten() {
+            by.amounts([&mut remedy.before, &mut remedy.after]);
+        }
+        for row in self.series.iter_mut().chain(&mut self.windows) {
+            by.counts([&mut row.first_get, &mut row.offered, &mut row.done]);
+            by.counts([&mut row.hits, &mut row.misses, &mut row.failed]);
+            by.counts([&mut row.backend_reads, &mut row.backend_queue]);
+            by.reasons(&mut row.misses_by_reason);
+        }
+        for row in &mut self.nodes {
+            by.counts([&mut row.gets, &mut row.hits, &mut row.evictions, &mut row.items]);
+            Factor(factor * size_factor).counts([&mut row.bytes]);
+            // These belong to the processes of the sample.
+            (row.rss_bytes, row.cpu_seconds) = (None, None);
+        }
+    }
 }

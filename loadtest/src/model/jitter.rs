@@ -8,7 +8,7 @@ use crate::number::{count, three_digits};
 use crate::scenario::{Mode, Scenario};
 
 /// The scenario's jitter, if the client must add it because the run does not start cache-nodes.
-pub(super) fn client_jitter(scenario: &Scenario) -> Option<Jitter> {
+pub(crate) fn client_jitter(scenario: &Scenario) -> Option<Jitter> {
     let cluster = &scenario.cluster;
     let is_foreign = cluster.mode == Mode::Attach || cluster.node.program.is_some();
     let share = scenario.workload.ttl.as_ref()?.jitter.filter(|_| is_foreign)?;
