@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
+use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use service::internal::{USE_COMMAS, looks_like_server};
 use service::mistake::stray_word;
@@ -109,6 +110,18 @@ struct Cli {
     command: Command,
 }
 
+impl Cli {
+    fn read(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        let mut cli = Self::from_arg_matches(matches)?;
+        if let (Command::Run(run), Some((_, given))) = (&mut cli.command, matches.subcommand())
+            && given.value_source("scenario") != Some(ValueSource::CommandLine)
+        {
+            run.find_scenario_after_json();
+        }
+        Ok(cli)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
@@ -204,7 +217,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     let typed = args.get(1).cloned().unwrap_or_default();
     let matches = cli.try_get_matches_from_mut(args);
     let command = matches
-        .and_then(|matches| Cli::from_arg_matches(&matches))
+        .and_then(|matches| Cli::read(&matches))
         .map_or_else(|error| with_hint(error, &typed).exit(), |cli| cli.command);
     let exit = match command {
         Command::Operator(command) => return operator::run(&command),

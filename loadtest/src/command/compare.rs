@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::output::{self, Content};
 use super::refuse;
 use crate::exit::Exit;
 use crate::report::compare::{Comparison, Group, broken};
@@ -26,6 +27,11 @@ pub struct CompareArgs {
 /// Reads the runs, prints their comparison and applies the `--fail-on` checks.
 #[must_use]
 pub fn main(args: &CompareArgs) -> Exit {
+    if let Some(path) = &args.out
+        && let Err(exit) = output::check("--out", path, Content::Page, &[])
+    {
+        return exit;
+    }
     let group = |paths: &String| {
         // A comma can also be part of a folder's name.
         let all = match Path::new(paths).exists() {

@@ -11,6 +11,7 @@ pub mod completions;
 pub mod explain;
 pub mod forecast;
 mod observe;
+mod output;
 mod own_cluster;
 pub(crate) mod playground;
 pub mod record;

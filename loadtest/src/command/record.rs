@@ -1,13 +1,14 @@
 //! `loadtest record`: records the traffic of running servers as a trace, using memcached's `watch`. It reads
 //! no cached items.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::HashKind;
 use service::amount;
 
 use super::observe::{self, Limits, Observed};
+use super::output::{self, Content};
 use super::refuse;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
@@ -15,6 +16,8 @@ use crate::number::{count, percent, whole};
 use crate::program;
 use crate::record::copies::Copies;
 use crate::record::{Recording, trace};
+
+const USUAL_FILE: &str = "recording.csv";
 
 /// The arguments of `loadtest record`.
 #[derive(Debug, Clone, clap::Args)]
@@ -44,7 +47,7 @@ pub struct RecordArgs {
     #[arg(long, value_name = "N", default_value_t = 2_000_000)]
     pub rows: usize,
     /// File for the trace. It contains hashes of the keys, and no values. Example: --out monday.csv
-    #[arg(short, long, value_name = "FILE", default_value = "recording.csv")]
+    #[arg(short, long, value_name = "FILE", default_value = USUAL_FILE)]
     pub out: PathBuf,
     #[command(flatten)]
     pub access: AccessArgs,
@@ -58,6 +61,9 @@ fn share(text: &str) -> Result<f64, String> {
 /// Records the servers' traffic and writes it to a trace file.
 #[must_use]
 pub fn main(args: &RecordArgs) -> Exit {
+    if let Err(exit) = output::check("--out", &args.out, Content::Recording, &[]) {
+        return exit;
+    }
     let (nodes, fleet) = match resolve(args) {
         Ok(resolved) => resolved,
         Err(problem) => return refuse(&problem, Exit::BadInput),
@@ -86,6 +92,18 @@ fn resolve(args: &RecordArgs) -> Result<(Vec<Observed>, Vec<Observed>), String> 
     }
 }
 
+/// Renames the recording that an earlier command has written without `--out`. Its traffic cannot be recorded again.
+fn keep_earlier(out: &Path) -> Result<(), String> {
+    if out != Path::new(USUAL_FILE) || !out.is_file() {
+        return Ok(());
+    }
+    let mut names = (1..u32::MAX).map(|number| format!("recording-{number}.csv"));
+    let name = names.find(|name| !Path::new(name).exists()).unwrap_or_default();
+    std::fs::rename(out, &name).map_err(|error| format!("cannot rename {USUAL_FILE}: {error}"))?;
+    eprintln!("the earlier {USUAL_FILE} is now {name}");
+    Ok(())
+}
+
 async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Result<String, String> {
     let limits = Limits {
         length: args.length,
@@ -100,6 +118,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     taken.about.hash = hash.clone().unwrap_or_default();
     let (text, rows) = trace(&taken.recordings);
     let text = taken.copies.added_to(&taken.about.added_to(&text));
+    keep_earlier(&args.out)?;
     crate::report::write(&args.out, &text).map_err(|error| error.to_string())?;
     let sum = |of: fn(&Recording) -> u64| taken.recordings.iter().map(of).sum::<u64>();
     let (gets, hits) = (sum(|recording| recording.gets), sum(|recording| recording.hits));

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::output::{self, Content};
 use super::refuse;
 use crate::exit::Exit;
 use crate::report::{end_card, page, read, write};
@@ -31,6 +32,9 @@ pub fn main(args: &ReportArgs) -> Exit {
         args.run.with_file_name("")
     };
     let path = args.out.clone().unwrap_or_else(|| folder.join("report.html"));
+    if let Err(exit) = output::check("--out", &path, Content::Page, &[&args.run]) {
+        return exit;
+    }
     match write(&path, &page::report(&outcome)) {
         Ok(()) => super::print(&format!("{}report: {}\n", end_card(&outcome), path.display())),
         Err(error) => refuse(&error, Exit::RunError),

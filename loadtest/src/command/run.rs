@@ -11,6 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 
+use super::output::{self, Content};
 use super::{own_cluster, refuse};
 use crate::access::AccessArgs;
 use crate::cluster::Cluster;
@@ -45,6 +46,21 @@ pub(crate) struct RunCommand {
 }
 
 impl RunCommand {
+    /// For a command line without a scenario: in `run --json mine.toml`, the word after `--json` is the scenario.
+    pub(crate) fn find_scenario_after_json(&mut self) {
+        let is_scenario = |path: &&mut PathBuf| {
+            path.extension()
+                .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
+                || path.to_string_lossy().starts_with("builtin:")
+                || Content::Json.would_destroy(path)
+        };
+        if let Some(path) = self.args.former.json.as_mut().filter(is_scenario) {
+            self.args.scenario = std::mem::replace(path, STDOUT.into())
+                .to_string_lossy()
+                .into_owned();
+        }
+    }
+
     pub(crate) fn main(mut self) -> Exit {
         let setting = self.router.map(|router| {
             let router = router.trim().trim_start_matches("http://").trim_end_matches('/');
@@ -101,6 +117,32 @@ impl RunArgs {
         self.former.json.as_deref() == Some(Path::new(STDOUT))
     }
 
+    fn check_outputs(&self) -> Result<(), Exit> {
+        let flags = &self.former;
+        let inputs = Vec::from_iter(
+            [Path::new(&self.scenario)]
+                .into_iter()
+                .chain(flags.baseline.as_deref()),
+        );
+        for (option, path, content) in [
+            (
+                "--json",
+                flags.json.clone().filter(|_| !self.prints_json()),
+                Content::Json,
+            ),
+            ("--html", flags.html.clone(), Content::Page),
+            ("--junit", flags.junit.clone(), Content::Junit),
+            (
+                "--csv",
+                flags.csv.as_ref().map(|folder| folder.join("series.csv")),
+                Content::Series,
+            ),
+        ] {
+            path.map_or(Ok(()), |path| output::check(option, &path, content, &inputs))?;
+        }
+        Ok(())
+    }
+
     /// Prints a report for people. It gives way to JSON.
     fn print(&self, text: &str) -> Exit {
         if !self.prints_json() {
@@ -150,6 +192,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             load(&args.scenario, overrides).map_err(|diagnostic| tell(diagnostic, args, of_router))?;
         super::check_options(&args.scenario, &scenario).map(|()| scenario)
     };
+    args.check_outputs()?;
     let first = load(&args.overrides)?;
     super::warn_of_missing_units(&first);
     let of_real_runs = [

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use super::output::{self, Content};
 use crate::exit::Exit;
 use crate::number::{bytes, count, percent, seconds};
 use crate::program;
@@ -61,6 +62,11 @@ pub fn main(args: &TraceArgs) -> Exit {
         What::Stat(source) | What::Convert { source, .. } => (source, source.limit),
         What::Head { source, rows } => (source, Some(source.limit.unwrap_or(*rows).min(*rows))),
     };
+    if let What::Convert { out: Some(path), .. } = &args.what
+        && let Err(exit) = output::check("--out", path, Content::Trace, &[Path::new(&source.file)])
+    {
+        return exit;
+    }
     let (trace, missed) = match Trace::open_observed(Path::new(&source.file), limit, &mut |_| {}) {
         Ok(read) => read,
         Err(error) => {

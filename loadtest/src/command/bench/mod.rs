@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use self::drive::{LoadThreads, Work};
 use self::result::{BenchResult, Slice};
+use super::output::{self, Content};
 use crate::cluster::procfs;
 use crate::drive::load_generator::Plan;
 use crate::exit::Exit;
@@ -296,6 +297,11 @@ pub fn main(args: &BenchArgs) -> Exit {
         Ok(bench) => bench,
         Err(problem) => return refuse(&problem, Exit::BadInput),
     };
+    if let Some(path) = args.json.as_deref().filter(|path| *path != Path::new("-"))
+        && let Err(exit) = output::check("--json", path, Content::Json, &[])
+    {
+        return exit;
+    }
     let result = match measure(&bench) {
         Ok(result) => result,
         Err(error) => return refuse(&error, Exit::RunError),
