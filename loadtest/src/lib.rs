@@ -11,6 +11,7 @@ mod entry;
 pub mod exit;
 pub mod number;
 pub mod program;
+mod quantity;
 pub mod table;
 pub mod text;
 

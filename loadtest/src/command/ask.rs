@@ -6,6 +6,7 @@ use std::time::Duration;
 use service::admin::{Token, client};
 
 use crate::exit::Exit;
+use crate::quantity;
 use crate::{clock, program};
 
 /// How long one request to leave may last. A router whose machine is lost never closes the connection.
@@ -46,7 +47,7 @@ pub struct LeaveArgs {
     #[arg(long, value_name = "FILE")]
     pub admin_token: Option<PathBuf>,
     /// Longest time to wait
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = service::amount::time)]
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = quantity::time)]
     pub within: Duration,
 }
 

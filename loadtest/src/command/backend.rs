@@ -18,6 +18,7 @@ use crate::clock;
 use crate::drive::backing_store::{Answer, BackingStore};
 use crate::exit::Exit;
 use crate::program;
+use crate::quantity;
 use crate::scenario::{self, Overrides};
 use crate::workload::seed::stream;
 
@@ -37,7 +38,7 @@ pub struct BackendArgs {
     #[command(flatten)]
     pub overrides: Overrides,
     /// Length of every value, bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 200)]
+    #[arg(long, value_name = "BYTES", default_value_t = 200, value_parser = quantity::length::<usize, { 1 << 30 }>)]
     pub value_size: usize,
 }
 

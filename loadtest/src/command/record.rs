@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::HashKind;
-use service::amount;
 
 use super::observe::{self, Limits, Observed};
 use super::output::{self, Content};
@@ -14,6 +13,7 @@ use crate::access::AccessArgs;
 use crate::exit::Exit;
 use crate::number::{count, percent, whole};
 use crate::program;
+use crate::quantity;
 use crate::record::copies::Copies;
 use crate::record::{Recording, trace};
 
@@ -38,13 +38,13 @@ pub struct RecordArgs {
     #[arg(long, value_name = "NAME")]
     pub client: Option<HashKind>,
     /// Duration. Meanwhile, the servers need about 50 % more CPU time. Example: --for 5m
-    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "60s", value_parser = amount::time)]
+    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "60s", value_parser = quantity::time)]
     pub length: Duration,
     /// Share of the keys to record. `resize` and `forecast` then use that share of the memory. Example: --keep 0.1
     #[arg(long, value_name = "SHARE", default_value = "1", value_parser = share)]
     pub keep: f64,
     /// Stop after this number of requests. Each needs 40 bytes of memory. Example: --rows 500000
-    #[arg(long, value_name = "N", default_value_t = 2_000_000)]
+    #[arg(long, value_name = "N", default_value_t = 2_000_000, value_parser = quantity::any_count::<usize>)]
     pub rows: usize,
     /// File for the trace. It contains hashes of the keys, and no values. Example: --out monday.csv
     #[arg(short, long, value_name = "FILE", default_value = USUAL_FILE)]
@@ -54,7 +54,7 @@ pub struct RecordArgs {
 }
 
 fn share(text: &str) -> Result<f64, String> {
-    let share = text.parse().ok().filter(|share| *share > 0.0 && *share <= 1.0);
+    let share = quantity::share(text).filter(|share| *share > 0.0 && *share <= 1.0);
     share.ok_or_else(|| "expected a number above 0, at most 1".to_owned())
 }
 

@@ -7,6 +7,7 @@ use super::output::{self, Content};
 use crate::exit::Exit;
 use crate::number::{bytes, count, percent, seconds};
 use crate::program;
+use crate::quantity;
 use crate::workload::trace::{HEADER, Op, Row, Trace, write_row};
 
 /// Cache sizes for which the hit rate is printed, as fractions of the distinct keys.
@@ -31,7 +32,7 @@ pub enum What {
         #[command(flatten)]
         source: Source,
         /// How many
-        #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 10, value_parser = quantity::any_count::<u64>)]
         rows: u64,
     },
     /// Convert a trace to CSV with the columns time_s, key, size, op and ttl
@@ -51,7 +52,7 @@ pub struct Source {
     #[arg(value_name = "FILE")]
     pub file: String,
     /// Read so many rows at most
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = quantity::any_count::<u64>)]
     pub limit: Option<u64>,
 }
 

@@ -102,6 +102,7 @@ impl Node {
         match &self.value {
             Value::Integer(number) => Some(*number as f64),
             Value::Float(number) => Some(*number),
+            Value::String(text) => crate::quantity::number(text),
             _ => None,
         }
     }

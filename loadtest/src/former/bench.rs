@@ -181,7 +181,7 @@ impl BenchFlags {
         let fixed = self
             .value_size
             .as_deref()
-            .is_none_or(|size| size.trim_start_matches("fixed:").parse::<f64>().is_ok());
+            .is_none_or(|size| crate::quantity::bytes(size.trim_start_matches("fixed:")).is_some());
         let given = [
             ("--key-pattern (keys are drawn uniformly)", !uniform),
             ("--arrival (arrivals are Poisson)", !poisson),
@@ -232,7 +232,7 @@ fn numbers<const N: usize>(flag: &str, text: &str, between: char, form: &str) ->
 /// The text is neither a number nor a distribution.
 pub fn length(flag: &str, text: &str, max: u32) -> Result<u32, String> {
     let distribution =
-        Distribution::parse(text, |text| text.parse().ok()).map_err(|why| format!("{flag} {text}: {why}"))?;
+        Distribution::parse(text, crate::quantity::bytes).map_err(|why| format!("{flag} {text}: {why}"))?;
     if let Distribution::Fixed(length) = distribution {
         return Ok(rounded(length).min(max));
     }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ScenarioFlags {
     /// Short for `--set load.rate=N`
-    #[arg(long, value_name = "REQ/S", hide = true)]
+    #[arg(long, value_name = "REQ/S", value_parser = crate::quantity::rate, hide = true)]
     pub rate: Option<f64>,
     /// The length of every timed measuring phase
     #[arg(long, value_name = "TIME", hide = true)]

@@ -7,6 +7,7 @@ use service::amount;
 
 use super::metrics;
 use crate::document::{Entry, Node, Origin, Value};
+use crate::quantity;
 
 /// Applies `--duration` to every timed `measure` phase. Returns false if there is no such phase.
 pub fn set_duration(root: &mut Node, duration: &Node) -> bool {
@@ -148,7 +149,7 @@ fn table(origin: &Origin, entries: Vec<(&str, Value)>) -> Node {
 }
 
 fn time_of(node: Option<&Node>) -> Option<Duration> {
-    amount::time(node?.text()?).ok()
+    quantity::time(node?.text()?).ok()
 }
 
 fn translate_cluster(cluster: &mut Node, lost: &mut Lost) {
@@ -412,7 +413,7 @@ impl Timeline {
     /// because it may fall beyond the end of the phase.
     fn later(&self, moment: &str, after: Duration) -> String {
         let (phase, offset) = moment.split_once('+').unwrap_or((moment, "0s"));
-        let Ok(offset) = amount::time(offset) else {
+        let Ok(offset) = quantity::time(offset) else {
             return moment.to_owned();
         };
         let start = match phase.trim() {

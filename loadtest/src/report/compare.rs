@@ -18,6 +18,7 @@ use crate::measure::description::ClusterFacts;
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd};
 use crate::number::{count, three_digits, whole};
+use crate::quantity;
 use crate::text::lower_first as lower;
 
 /// The terminal width, in columns, that the comparison is formatted for.
@@ -495,18 +496,9 @@ impl Limit {
         let metric = name[phase.len()..].trim_start_matches('.');
         let metric = find(metric).or_else(|| former::metrics::find(metric));
         let change_text = change[1..].trim().replace('−', "-");
-        let units = [
-            ("pp", 0.01, false),
-            ("%", 0.01, true),
-            ("ms", 1e-3, false),
-            ("s", 1.0, false),
-            ("", 1.0, false),
-        ];
-        let read = units.iter().find_map(|(unit, size, is_relative)| {
-            let number: f64 = change_text.strip_suffix(unit)?.trim().parse().ok()?;
-            Some((number * size, *is_relative))
-        });
-        let (number, is_relative) = read.ok_or_else(form)?;
+        let sign = if change_text.starts_with('-') { -1.0 } else { 1.0 };
+        let size = quantity::of_metric(change_text.strip_prefix(['-', '+']).unwrap_or(&change_text));
+        let (number, is_relative) = (sign * size.ok_or_else(form)?, change_text.ends_with('%'));
         Ok(Self {
             phase: phase.to_owned(),
             metric: metric.ok_or_else(|| format!("--fail-on {text}: unknown metric `{name}`"))?,

@@ -19,6 +19,7 @@ use super::{
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
 use crate::former;
+use crate::quantity;
 
 /// The share of generated keys or values that may be too large. They are the tail of a distribution, and are cut.
 const OVERSIZED_MAX: f64 = 0.1;
@@ -587,9 +588,7 @@ fn moment(
             }
         },
     };
-    let requests = offset
-        .strip_suffix("requests")
-        .and_then(|count| count.trim().replace('_', "").parse::<f64>().ok());
+    let requests = offset.strip_suffix("requests").and_then(quantity::number);
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

@@ -14,6 +14,7 @@ use serde::{Deserialize, forward_to_deserialize_any};
 
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, TAGS, Value};
+use crate::quantity;
 
 /// Example values that error messages show for keys whose format is not obvious.
 const EXAMPLES: [(&str, &str); 23] = [
@@ -216,17 +217,6 @@ struct Place<'de> {
     key: &'de str,
 }
 
-/// Parses a number written as a string, such as `"100k"`, `"4_000"` or `"0.5"`.
-fn number(text: &str) -> Option<f64> {
-    let text = text.trim().replace('_', "");
-    let (digits, times) = match text.strip_suffix(['k', 'K']) {
-        Some(digits) => (digits, 1e3),
-        None => (text.as_str(), 1.0),
-    };
-    let number: f64 = digits.trim_end().parse().ok()?;
-    number.is_finite().then_some(number * times)
-}
-
 impl<'de> Place<'de> {
     fn with_location<T>(self, result: Result<T, Mistake>) -> Result<T, Mistake> {
         result.map_err(|mistake| mistake.at(&self.node.origin, self.key))
@@ -236,7 +226,7 @@ impl<'de> Place<'de> {
     fn visit_number<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         let read = match &self.node.value {
             Value::Float(number) => Some(*number),
-            Value::String(text) => number(text),
+            Value::String(text) => quantity::number(text),
             _ => None,
         };
         #[expect(
@@ -299,9 +289,10 @@ impl<'de> Deserializer<'de> for Place<'de> {
         let percent = self
             .node
             .text()
-            .and_then(|text| number(text.trim().strip_suffix('%')?));
+            .filter(|text| text.contains('%'))
+            .and_then(quantity::share);
         match percent {
-            Some(percent) => self.with_location(visitor.visit_f64(percent / 100.0)),
+            Some(percent) => self.with_location(visitor.visit_f64(percent)),
             None => self.visit_number(visitor),
         }
     }

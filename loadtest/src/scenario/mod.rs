@@ -19,6 +19,7 @@ use serde::Deserialize;
 
 pub use self::overrides::Overrides;
 pub use self::read::{check_only, from_text, load};
+pub(crate) use self::words::TIME_MAX;
 pub use self::words::{Bucket, Bytes, Latency, Size, Time, TtlShare};
 use self::words::{between, count, one, parsed, share, ttl, yes};
 pub use crate::document::{Diagnostic, Origin, Source};

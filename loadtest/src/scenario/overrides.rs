@@ -40,10 +40,7 @@ pub struct Overrides {
 }
 
 fn factor(text: &str) -> std::result::Result<f64, String> {
-    let factor = text
-        .parse()
-        .ok()
-        .filter(|factor| *factor > 0.0 && *factor <= 100.0);
+    let factor = crate::quantity::share(text).filter(|factor| *factor > 0.0 && *factor <= 100.0);
     factor.ok_or_else(|| "expected a number above 0 and up to 100".to_owned())
 }
 

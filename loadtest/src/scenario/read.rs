@@ -169,7 +169,7 @@ fn read_buckets(root: &mut Node) -> Result<()> {
         }
         buckets.push(Node {
             origin: file.origin.clone(),
-            value: Value::String(line.replace([',', ';'], ":")),
+            value: Value::String(line.replace(if line.contains([':', ';']) { ';' } else { ',' }, ":")),
         });
     }
     popularity.put("buckets", Value::Array(buckets));

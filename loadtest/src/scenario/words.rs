@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, de};
-use service::amount;
 
 use super::{NodeRef, Nodes, RouterSpec, Routers, Ttl};
+use crate::quantity;
 use crate::workload::sizes::Distribution;
 
 /// The longest duration that a scenario may specify.
-const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
+pub(crate) const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// A duration, such as `"30s"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -61,11 +61,13 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        amount::time(text)
+        quantity::time(text)
             .ok()
             .filter(|time| *time <= TIME_MAX)
             .map(Self)
-            .ok_or_else(|| "expected a time with its unit, like \"30s\", \"250ms\", \"5m\"".to_owned())
+            .ok_or_else(|| {
+                "expected a time with its unit, like \"30s\", \"250ms\", \"5m\", up to \"30d\"".to_owned()
+            })
     }
 }
 
@@ -73,7 +75,7 @@ impl FromStr for Bytes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = amount::bytes(text).ok().filter(|bytes| *bytes >= 1 << 20);
+        let bytes = quantity::size(text).filter(|bytes| *bytes >= 1 << 20);
         bytes
             .map(Self)
             .ok_or_else(|| "expected a size of 1MiB or more with its unit, like \"64MiB\"".to_owned())
@@ -84,7 +86,7 @@ impl FromStr for Size {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Distribution::parse(text, |text| text.parse().ok()).map(Self)
+        Distribution::parse(text, quantity::bytes).map(Self)
     }
 }
 
@@ -104,7 +106,7 @@ impl FromStr for TtlShare {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let read = text.split_once(':').and_then(|(ttl, share)| {
-            let (ttl, share) = (ttl.parse::<Time>().ok()?.0, share.parse().ok()?);
+            let (ttl, share) = (ttl.parse::<Time>().ok()?.0, quantity::share(share)?);
             (ttl >= Duration::from_secs(1) && (0.0..=1.0).contains(&share)).then_some(Self { ttl, share })
         });
         read.ok_or_else(|| "expected TTL:SHARE, like 12h:0.07".to_owned())
@@ -115,11 +117,14 @@ impl FromStr for Bucket {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let read = text.split_once([':', ',', ';']).and_then(|(keys, share)| {
-            let keys = keys.trim().replace('_', "").parse().ok()?;
-            let share = share.trim().parse().ok()?;
-            (keys > 0 && (0.0..1e15).contains(&share)).then_some(Self { keys, share })
-        });
+        let read = text
+            .split_once([':', ';'])
+            .or(text.split_once(','))
+            .and_then(|(keys, share)| {
+                let keys = quantity::any_count(keys).ok()?;
+                let share = quantity::share(share).filter(|_| !share.contains(','))?;
+                (keys > 0 && (0.0..1e15).contains(&share)).then_some(Self { keys, share })
+            });
         read.ok_or_else(|| "expected KEYS:SHARE, like 1000:0.7".to_owned())
     }
 }

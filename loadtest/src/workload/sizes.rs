@@ -65,7 +65,11 @@ impl Distribution {
             "fb_key" => return Ok(FB_KEY),
             number => ("fixed", number),
         });
-        let parts: Vec<&str> = rest.split(',').map(str::trim).collect();
+        let parts: Vec<&str> = match name {
+            // One number may have commas of its own. `100,900` is more likely a range that lacks its `uniform:`.
+            "fixed" if rest.find(',').is_none_or(|comma| comma < 3) => vec![rest.trim()],
+            _ => rest.split(',').map(str::trim).collect(),
+        };
         let amounts: Vec<f64> = parts.iter().map_while(|part| amount(part)).collect();
         let pure = parts.last().and_then(|part| part.parse::<f64>().ok());
         let read = match (name, &amounts[..], pure) {

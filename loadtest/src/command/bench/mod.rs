@@ -22,6 +22,7 @@ use crate::drive::load_generator::Plan;
 use crate::exit::Exit;
 use crate::former::bench::{BenchFlags, Sweep, length};
 use crate::program;
+use crate::quantity;
 
 /// Key limit. The benchmark keeps a 4-byte version per key in memory.
 const KEYS_MAX: u64 = 100_000_000;
@@ -39,46 +40,46 @@ pub struct BenchArgs {
     #[arg(short = 'T', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
     /// Connections per thread. Example: --clients 100
-    #[arg(short, long, alias = "connections", value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(short, long, alias = "connections", value_name = "N", default_value_t = 50, value_parser = quantity::count::<u16, 1, 65_535>)]
     clients: u16,
     /// Requests that are sent together. The next ones follow after all replies. Example: --pipeline 16
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = quantity::count::<u16, 1, 10_000>)]
     pipeline: u16,
     /// Number of sets to number of gets. Example: --ratio 1:1
     #[arg(long, value_name = "SET:GET", default_value = "1:10", value_parser = set_share)]
     ratio: SetShare,
     /// Keys per get. Example: --multi-key-get 50
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = quantity::count::<u16, 1, 1_000>)]
     multi_key_get: u16,
     /// Length of keys. Shorter ones are filled with zeros. Example: --key-size 32
     #[arg(short = 'K', long, alias = "keysize", value_name = "BYTES", default_value = "0", value_parser = key_len)]
     key_size: u32,
     /// Length of values. Example: --data-size 100 [default: 32]
-    #[arg(short, long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(..=1 << 27))]
+    #[arg(short, long, value_name = "BYTES", value_parser = quantity::length::<u32, { 1 << 27 }>)]
     data_size: Option<u32>,
     /// Beginning of every key. Example: --key-prefix test:
     #[arg(long, value_name = "TEXT", default_value = "bench-")]
     key_prefix: String,
     /// Highest key number. All keys are equally popular. Example: --key-maximum 1000000
-    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(..KEYS_MAX))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = quantity::count::<u64, 0, { KEYS_MAX - 1 }>)]
     key_maximum: u64,
     /// Requests per second of all connections together. Example: --qps 10000 [default: as many as possible]
-    #[arg(short, long, alias = "rate", value_name = "N")]
+    #[arg(short, long, alias = "rate", value_name = "N", value_parser = quantity::rate)]
     qps: Option<f64>,
     /// Requests per connection, instead of --test-time. Example: --requests 5000
     #[arg(short = 'n', long, value_name = "N", conflicts_with = "qps")]
     requests: Option<String>,
     /// Duration for each server, in seconds. Example: --test-time 30
-    #[arg(long, alias = "time", value_name = "SECONDS", default_value_t = 10.0)]
+    #[arg(long, alias = "time", value_name = "SECONDS", default_value_t = 10.0, value_parser = quantity::seconds)]
     test_time: f64,
     /// Rounds for each server. Servers take turns. Example: --rounds 20 [default: as many as fit into the time, at least 13]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Duration of a round, in seconds. Example: --slice 1
-    #[arg(long, value_name = "SECONDS", default_value_t = 0.5)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.5, value_parser = quantity::seconds)]
     slice: f64,
     /// Longest wait for a reply, in seconds. Example: --timeout 10
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = quantity::seconds)]
     timeout: f64,
     /// Seed of the random numbers. Example: --seed 7
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -223,7 +224,7 @@ impl BenchArgs {
         ) {
             (Some("allkeys"), _) => Some(keys.div_ceil((threads * connections) as u64)),
             (Some(text), _) => Some(
-                text.parse()
+                quantity::any_count(text)
                     .map_err(|_no_number| format!("--requests {text}: expected a number, or allkeys"))?,
             ),
             (None, Some(queries)) => Some(queries.div_ceil((threads * connections) as u64)),

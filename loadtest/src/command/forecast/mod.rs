@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use cluster::HashKind;
-use service::amount;
 
 use self::change::Planned;
 use super::observe;
 use super::refuse;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
+use crate::quantity;
 use crate::record::file::Recorded;
 
 /// The arguments of `loadtest forecast`.
@@ -50,10 +50,10 @@ pub struct ForecastArgs {
     #[arg(long, value_name = "2x", group = "change", value_parser = times)]
     pub memory: Option<f64>,
     /// Requests to observe. More requests give a better forecast. Example: --requests 1000000
-    #[arg(long, value_name = "N", default_value_t = 400_000)]
+    #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = quantity::any_count::<usize>)]
     pub requests: usize,
     /// Longest time to observe. Example: --for 10m [default: 1m, and 4m for a change]
-    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = amount::time)]
+    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = quantity::time)]
     #[arg(default_value_ifs = ["remove", "add", "restart", "memory"].map(|change| (change, ArgPredicate::IsPresent, "4m")))]
     pub length: Duration,
     /// Use this recording of `loadtest record` instead of observing the servers. Example: --recording recording.csv
@@ -64,7 +64,7 @@ pub struct ForecastArgs {
 }
 
 fn times(text: &str) -> Result<f64, String> {
-    let factor = text.strip_suffix('x').unwrap_or(text).parse().ok();
+    let factor = quantity::share(text.trim_end_matches(['x', '×']));
     factor
         .filter(|factor| (0.1..=10.0).contains(factor))
         .ok_or_else(|| "expected 0.1x to 10x, like 2x".to_owned())

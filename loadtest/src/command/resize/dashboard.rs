@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use service::amount;
-
 use crate::number::count;
-use crate::scenario::{KEYS_MAX, Time};
+use crate::quantity;
+use crate::scenario::{KEYS_MAX, TIME_MAX};
 
 const HEADING: &str = "Your own numbers, in place of a trace";
 const RATE_MAX: u64 = 50_000_000;
@@ -31,32 +30,9 @@ pub(super) struct DashboardArgs {
     pub(super) ttl: Option<Duration>,
 }
 
-/// Reads a decimal number. A comma groups the digits if three follow each one. Otherwise it is the decimal point.
-fn decimal(text: &str) -> Option<f64> {
-    let text = text.trim().replace(['_', ' ', '\'', '\u{a0}', '\u{202f}'], "");
-    let is_grouped_by = |mark| {
-        let whole = if mark == ',' {
-            text.split('.').next()
-        } else {
-            Some(text.as_str())
-        };
-        whole.is_some_and(|whole| whole.split(mark).skip(1).all(|group| group.len() == 3))
-    };
-    let plain = match () {
-        () if text.matches('.').count() > 1 && is_grouped_by('.') => text.replace('.', ""),
-        () if is_grouped_by(',') && !text.starts_with("0,") => text.replace(',', ""),
-        () => text.replace(',', "."),
-    };
-    plain.parse().ok().filter(|number: &f64| number.is_finite())
-}
-
 fn number(text: &str, most: u64) -> Result<f64, String> {
-    let lower = text.trim().trim_end_matches("/s").to_lowercase();
-    let units = [("k", 1e3), ("m", 1e6), ("g", 1e9), ("b", 1e9), ("", 1.0)];
-    let read = units
-        .iter()
-        .find_map(|(unit, size)| Some(decimal(lower.strip_suffix(unit)?)? * size));
-    read.filter(|number| (1.0..=most as f64).contains(number))
+    quantity::number(text)
+        .filter(|number| (1.0..=most as f64).contains(number))
         .ok_or_else(|| {
             format!(
                 "expected a number from 1 to {}, such as 20000 or 3.5M",
@@ -67,21 +43,16 @@ fn number(text: &str, most: u64) -> Result<f64, String> {
 
 /// Reads `95%`, `95` or `0.95`.
 fn share(text: &str) -> Result<f64, String> {
-    let text = text.trim();
-    let read = decimal(&text.trim_end_matches('%').replace(',', "."));
-    let read = read.map(|number| {
-        if text.ends_with('%') || number > 1.0 {
-            number / 100.0
-        } else {
-            number
-        }
+    let read = quantity::share(text).map(|share| match share > 1.0 && !text.contains('%') {
+        true => share / 100.0,
+        false => share,
     });
     read.filter(|share| (0.0..=1.0).contains(share))
         .ok_or_else(|| "expected a share from 0% to 100%, such as 95%".to_owned())
 }
 
 fn value_size(text: &str) -> Result<u64, String> {
-    let bytes = text.trim().parse().or_else(|_no_number| amount::bytes(text))?;
+    let bytes = quantity::length::<u64, { u64::MAX }>(text)?;
     (bytes <= VALUE_LEN_MAX)
         .then_some(bytes)
         .ok_or_else(|| "expected at most 1 MiB, the usual limit of an item".to_owned())
@@ -89,14 +60,10 @@ fn value_size(text: &str) -> Result<u64, String> {
 
 /// A time to live of 0 means that items do not expire, as in memcached.
 fn ttl(text: &str) -> Result<Duration, String> {
-    let text = text.trim().to_lowercase();
-    let text = match (text.strip_suffix('d').and_then(decimal), decimal(&text)) {
-        (Some(days), _) => format!("{}h", days * 24.0),
-        (_, Some(seconds)) => format!("{seconds}s"),
-        (None, None) => text,
-    };
-    let time = text.parse::<Time>().ok().map(|time| time.0);
-    time.filter(|time| time.is_zero() || time.as_secs() >= 1)
+    let time = quantity::seconds(text)
+        .ok()
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    time.filter(|time| time.is_zero() || (Duration::from_secs(1)..=TIME_MAX).contains(time))
         .ok_or_else(|| "expected a time from 1s to 30d, such as 5m or 1h".to_owned())
 }
 

@@ -20,6 +20,7 @@ use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Outcome, Recovery, ratio};
 use crate::number::seconds;
 use crate::program;
+use crate::quantity;
 use crate::report::cold_warm::{Cost, of_hashes, sentences};
 use crate::report::compare::{Comparison, Group};
 use crate::report::table::wrapped;
@@ -100,9 +101,9 @@ impl ResizeArgs {
 }
 
 fn memory(text: &str) -> Result<Bytes, String> {
-    match text.trim().parse::<u64>() {
-        Ok(mebibytes) => format!("{mebibytes}MiB").parse(),
-        Err(_) => text.parse(),
+    match quantity::decimal(text).filter(|number| number.fract() == 0.0) {
+        Some(mebibytes) => format!("{mebibytes}MiB").parse(),
+        None => text.parse(),
     }
 }
 

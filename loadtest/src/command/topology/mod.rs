@@ -15,6 +15,7 @@ use cluster::{HashKind, Placement, Server, Topology};
 use crate::exit::Exit;
 use crate::number::{count, percent};
 use crate::program;
+use crate::quantity;
 use judge::{Finding, Shape};
 use probe::{NodeSeen, Seen};
 
@@ -34,7 +35,7 @@ pub struct TopologyArgs {
     )]
     pub nodes: Vec<String>,
     /// Number of keys to test with, 10 to 100,000. More keys give more exact shares. Example: --keys 5000
-    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..=100_000))]
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = quantity::count::<u32, 10, 100_000>)]
     pub keys: u32,
     /// Also check that each key is on the server that this hash selects. The order and names of --nodes matter. Example: --hash ketama
     #[arg(long, value_name = "NAME")]
@@ -43,7 +44,7 @@ pub struct TopologyArgs {
     #[arg(long, value_enum, value_name = "SHAPE")]
     pub expect: Option<Expect>,
     /// Longest wait for a connection or a reply, in milliseconds. Example: --timeout 3000
-    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=60_000))]
+    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = milliseconds)]
     pub timeout: u32,
     /// Print JSON
     #[arg(long)]
@@ -243,4 +244,11 @@ fn json(seen: &Seen, finding: &Finding) -> serde_json::Value {
         "copies": finding.copies, "hash_agreement": finding.hash_agreement,
         "router": {"address": seen.router_address.to_string(), "version": seen.router_version}, "nodes": nodes,
     })
+}
+
+/// Reads a time of up to a minute. A number alone means milliseconds.
+fn milliseconds(text: &str) -> Result<u32, String> {
+    let text =
+        quantity::time(text).map_or_else(|_no_unit| text.to_owned(), |time| time.as_millis().to_string());
+    quantity::count::<u32, 1, 60_000>(&text).map_err(|why| why + " milliseconds")
 }

@@ -23,21 +23,12 @@ use crate::measure::caveat::Caveat;
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
 use crate::program;
+use crate::quantity;
 
 /// Deeper parentheses than this are refused, so that no text can exhaust the stack.
 const DEPTH_MAX: usize = 32;
 const COMPARISONS: [&str; 6] = ["<=", ">=", "==", "!=", "<", ">"];
 const WORDS: [&str; 8] = ["and", "never", "true", "false", "abs", "min", "max", "predicted"];
-/// Unit suffixes that a number in an expression may have, each with its multiplier. Times convert to seconds.
-const UNITS: [(&str, f64); 7] = [
-    ("ms", 1e-3),
-    ("us", 1e-6),
-    ("s", 1.0),
-    ("m", 60.0),
-    ("pp", 0.01),
-    ("%", 0.01),
-    ("k", 1e3),
-];
 
 /// A parse error in a threshold expression. `span` is a byte range in the expression's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -428,30 +419,40 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self, word: &str) -> Result<Term, Mistake> {
-        let digits = word
-            .find(|c: char| !(c.is_ascii_digit() || matches!(c, '.' | '_')))
-            .unwrap_or(word.len());
-        let (number, unit) = word.split_at(digits);
-        let factor = UNITS
-            .iter()
-            .find(|(name, _)| *name == unit)
-            .map(|(_, factor)| *factor);
-        let factor = factor.or(unit.is_empty().then_some(1.0));
-        match (number.replace('_', "").parse::<f64>(), factor) {
-            (Ok(number), Some(factor)) => {
-                self.at += word.len();
-                let written = if unit.is_empty() {
-                    Written::Bare
-                } else {
-                    Written::Explicit
-                };
-                Ok(Term::Number(number * factor, written))
+        let rest = self.rest();
+        let is_of_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '%');
+        // Inside parentheses, a comma separates the values of a function.
+        let mut length = match self.depth {
+            1 => rest.find(|c| !is_of_word(c) && c != ',').unwrap_or(rest.len()),
+            _ => word.len(),
+        };
+        if rest[length..]
+            .strip_prefix("/s")
+            .is_some_and(|after| !after.starts_with(is_of_word))
+        {
+            length += "/s".len();
+        }
+        let word = &rest[..length];
+        let unit = word.trim_start_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '_' | ','));
+        let digits = quantity::decimal(&word[..length - unit.len()]);
+        let number = quantity::of_metric(word);
+        match (number, digits) {
+            (Some(number), _) => {
+                self.at += length;
+                Ok(Term::Number(
+                    number,
+                    if unit.is_empty() {
+                        Written::Bare
+                    } else {
+                        Written::Explicit
+                    },
+                ))
             }
-            (Err(_), _) => Err(self.mistake("not a number", "expected digits, like 0.75")),
-            (_, None) => {
-                let units = UNITS.map(|(name, _)| name);
-                Err(self.mistake(format!("unknown unit `{unit}`"), one_of(unit, &units)))
-            }
+            (None, None) => Err(self.mistake("not a number", "expected digits, like 0.75")),
+            (None, Some(_)) => Err(self.mistake(
+                format!("unknown unit `{unit}`"),
+                one_of(unit, &["ms", "us", "s", "m", "h", "pp", "%", "k", "M"]),
+            )),
         }
     }
 
