@@ -126,10 +126,10 @@ impl Cli {
 enum Command {
     #[command(flatten)]
     Operator(operator::Command),
-    /// Start a memcached server. See `cache-node --help`
+    /// Start a memcached server. See `loadtest help cache-node`
     #[command(name = "cache-node", disable_help_flag = true)]
     CacheNode(ServiceArgs),
-    /// Start a proxy in front of memcached servers. See `router --help`
+    /// Start a proxy in front of memcached servers. See `loadtest help router`
     #[command(disable_help_flag = true)]
     Router(ServiceArgs),
     /// Add and remove a server, with and without Hearth, and compare the hits (2 minutes)
@@ -203,6 +203,13 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         } else {
             return command::both_ways::main().into();
         }
+    }
+    if args[1] == "help" {
+        args.remove(1);
+        args.retain(|arg| arg != "help" && arg != "version");
+        args.push("--help".into());
+    } else if args[1] == "version" {
+        args[1] = "--version".into();
     }
     // Keys and prefixes must reach the operator's commands exactly as they were typed.
     let (args, notes) = match args[1].to_str().is_some_and(operator::Command::has_subcommand) {

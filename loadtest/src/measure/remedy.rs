@@ -16,7 +16,7 @@ impl RemedyKind {
         match self {
             Self::CopyItems => "Let Hearth's router copy the items to their new server.",
             Self::SecondCopy => {
-                "Keep two copies of each item (`router --copies 2`), so that another server can answer."
+                "Keep two copies of each item (`hearth router --copies 2`), so that another server can answer."
             }
         }
     }

@@ -52,7 +52,7 @@ pub(crate) fn range(scenario: &Scenario, behaviour: &Behaviour) -> Option<String
         JitterMode::Early => format!("Jitter makes each time to live up to {share} % shorter: {ranges}."),
         JitterMode::Symmetric => format!(
             "Jitter makes each time to live shorter or longer, by ±{share} %: {ranges}. That range is twice as wide as \
-             that of `cache-node --ttl-jitter {share}%`, which only shortens."
+             that of `hearth cache-node --ttl-jitter {share}%`, which only shortens."
         ),
     })
 }

@@ -304,7 +304,7 @@ fn by_events(outcome: &Outcome) -> Vec<String> {
             _ if event.is_outage_of_router() => {
                 " Run a second router, and let clients switch to it. Copies of the items do not help here."
             }
-            true => " With two copies of each item (`router --copies 2`), another server can answer. With `--persist DIR`, a cache-node keeps its items over a clean restart.",
+            true => " With two copies of each item (`hearth router --copies 2`), another server can answer. With `--persist DIR`, a cache-node keeps its items over a clean restart.",
             false => "",
         };
         format!("Find out why {}.{help}", happened(event))

@@ -343,7 +343,7 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
         workload: prepared.describe.clone(),
         search_end: scenario.search.map(|search| search.to),
         environment: format!(
-            "loadtest {}, {cpus} × {}; {}",
+            "hearth {}, {cpus} × {}; {}",
             service::internal::version(),
             model.trim_start_matches([' ', '\t', ':']),
             command.join(" ")

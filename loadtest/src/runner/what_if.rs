@@ -389,7 +389,7 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
             .node
             .args
             .extend(share.into_iter().chain([EARLY_JITTER.to_owned()]));
-        let advice = "Shorten each time to live by a random 0 to 30 % (`cache-node --ttl-jitter 30%`), so that items \
+        let advice = "Shorten each time to live by a random 0 to 30 % (`hearth cache-node --ttl-jitter 30%`), so that items \
                       do not expire together.";
         return Some((advice, Aim::Peak, other));
     }
