@@ -18,10 +18,11 @@ use crate::clock;
 use crate::former;
 use crate::measure::metrics::{METRICS, View};
 use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::number::{count, percent, seconds, short_count, whole};
 use crate::report::page;
 use crate::report::table::wrapped;
-use crate::runner::{Observer, Progress};
+use crate::runner::{Observer, Progress, Snapshot};
 
 /// The live page's data is kept up to date for this long after the last HTTP request.
 const ATTENTION: Duration = Duration::from_secs(5);
@@ -61,7 +62,7 @@ pub struct Live {
 #[derive(Default)]
 struct Page {
     /// The latest snapshot of the run.
-    outcome: Mutex<Option<Arc<Outcome>>>,
+    outcome: Mutex<Option<Arc<RunResult>>>,
     /// Time of the last HTTP request, in Unix milliseconds.
     asked_ms: AtomicU64,
 }
@@ -134,7 +135,7 @@ impl Live {
 }
 
 impl Page {
-    fn latest_snapshot(&self) -> Option<Arc<Outcome>> {
+    fn latest_snapshot(&self) -> Option<Arc<RunResult>> {
         let now = u64::try_from(clock::unix_now().as_millis()).unwrap_or(u64::MAX);
         self.asked_ms.store(now, Ordering::Relaxed);
         self.outcome.lock().ok()?.clone()
@@ -143,7 +144,7 @@ impl Page {
 
 fn json(page: &Page) -> ([(axum::http::HeaderName, &'static str); 1], String) {
     let outcome = page.latest_snapshot();
-    let text = outcome.map_or_else(|| "null".to_owned(), |outcome| page::json_so_far(&outcome));
+    let text = outcome.map_or_else(|| "null".to_owned(), |outcome| page::live_json(&outcome));
     ([(CONTENT_TYPE, "application/json")], text)
 }
 
@@ -174,7 +175,7 @@ fn metrics(page: &Page) -> String {
             }
         }
     }
-    out + &former::prometheus::text(&outcome)
+    out + &former::prometheus::of_result(&outcome)
 }
 
 impl Observer for Live {
@@ -236,6 +237,10 @@ impl Observer for Live {
     }
 
     fn outcome(&self, so_far: Outcome) {
+        self.snapshot(Snapshot(former::sentences::read(&so_far)));
+    }
+
+    fn snapshot(&self, Snapshot(so_far): Snapshot) {
         if let Some(mut outcome) = self.page.as_ref().and_then(|page| page.outcome.lock().ok()) {
             *outcome = Some(Arc::new(so_far));
         }

@@ -255,11 +255,7 @@ impl Cluster {
             Nodes::Started(count) => (*count, Some(spec.node.memory.0)),
             Nodes::Running(nodes) => (nodes.len(), None),
         };
-        let routing = match &spec.router {
-            None => Routing::Direct,
-            Some(_) if spec.replicated => Routing::Replicated,
-            Some(_) => Routing::Sharded,
-        };
+        let routing = Self::facts(spec).routing;
         ClusterDescription {
             servers,
             memory_bytes,
@@ -271,6 +267,25 @@ impl Cluster {
             is_embedded: spec.mode == Mode::Embedded,
         }
         .to_string()
+    }
+
+    pub(crate) fn facts(spec: &ClusterSpec) -> description::ClusterFacts {
+        let routing = match &spec.router {
+            None => Routing::Direct,
+            Some(_) if spec.replicated => Routing::Replicated,
+            Some(_) => Routing::Sharded,
+        };
+        let servers = match &spec.nodes {
+            Nodes::Started(count) => *count,
+            Nodes::Running(nodes) => nodes.len(),
+        };
+        let is_known = !spec.has_only_router();
+        description::ClusterFacts {
+            routing,
+            has_copies: spec.has_copies(),
+            servers: is_known.then_some(servers),
+            hash: is_known.then(|| spec.hash.to_string()),
+        }
     }
 }
 

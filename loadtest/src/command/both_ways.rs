@@ -5,9 +5,10 @@ use std::path::Path;
 
 use super::{refuse, run};
 use crate::exit::Exit;
-use crate::measure::outcome::{Outcome, ratio};
+use crate::measure::outcome::ratio;
+use crate::measure::result::RunResult;
 use crate::number::count;
-use crate::report::compare::{Comparison, Group};
+use crate::report::compare::{Comparison, Runs};
 use crate::report::{self, Artefacts, Verdict, page, terminal_chart};
 use crate::scenario::{self, Overrides};
 
@@ -49,17 +50,17 @@ fn both() -> Result<Exit, Exit> {
         let outcome = run::in_one_line(&scenario, None, folder.folder())?;
         let exit = Verdict::of(&outcome).exit();
         if exit != Exit::Pass {
-            eprint!("{}", report::end_card(&outcome));
+            eprint!("{}", report::card::text(&outcome));
             return Err(exit);
         }
-        groups.push(Group {
+        groups.push(Runs {
             name: name.to_owned(),
             runs: vec![outcome],
         });
     }
     let outcomes = [0, 1].map(|group: usize| &groups[group].runs[0]);
-    let [usual, ours] = outcomes.map(terminal_chart::lost);
-    let mut comparison = Comparison::of(&groups);
+    let [usual, ours] = outcomes.map(|run| terminal_chart::lost(run));
+    let mut comparison = Comparison::of_runs(&groups);
     "A server joins a warm cluster, and one leaves".clone_into(&mut comparison.title);
     let sentences = [("Adding", "join"), ("Removing", "leave")].map(|(change, phase)| {
         let [usual, ours] = outcomes.map(|outcome| count(lost_in(outcome, phase)));
@@ -74,7 +75,7 @@ fn both() -> Result<Exit, Exit> {
     ));
     let [usual_windows, our_windows] = outcomes.map(windows_after_join);
     let caption = caption(&usual_windows, &our_windows);
-    report::write(&folder.report_html(), &page::comparison(&groups, &comparison)).map_err(failed)?;
+    report::write(&folder.report_html(), &page::of_comparison(&groups, &comparison)).map_err(failed)?;
     let printed = super::print(&format!(
         "\n{}{}{}\n\nYour own change: {command} resize --from 5 --to 3\nreport: {}\n",
         terminal_chart::titled(&[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
@@ -89,13 +90,13 @@ fn both() -> Result<Exit, Exit> {
 }
 
 /// The hits that moved keys cost in a phase.
-fn lost_in(outcome: &Outcome, phase: &str) -> u64 {
+fn lost_in(outcome: &RunResult, phase: &str) -> u64 {
     let phases = outcome.measured.phases.iter().filter(|span| span.name == phase);
     phases.map(|span| span.totals.misses_by_reason.of_changes()).sum()
 }
 
 /// Hits and misses of each whole window of gets after the server has joined.
-fn windows_after_join(outcome: &Outcome) -> Vec<(u64, u64)> {
+fn windows_after_join(outcome: &RunResult) -> Vec<(u64, u64)> {
     let join = outcome.measured.events.first().map_or(0, |event| event.at_get);
     let after = outcome.windows.iter().filter(|row| row.first_get >= join);
     let whole = outcome.windows.iter().map(|row| row.done).max().unwrap_or(0);

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use super::output::{self, Content};
 use super::refuse;
 use crate::exit::Exit;
-use crate::report::compare::{Comparison, Group, broken};
+use crate::report::compare::{Comparison, Runs, violations};
 use crate::report::table::wrapped;
-use crate::report::{page, read, write};
+use crate::report::{page, read_result, write};
 
 /// The arguments of `loadtest compare`.
 #[derive(Debug, Clone, clap::Args)]
@@ -38,8 +38,8 @@ pub fn main(args: &CompareArgs) -> Exit {
             true => vec![paths.as_str()],
             false => paths.split(',').collect(),
         };
-        let runs = all.iter().map(|path| read(Path::new(path)));
-        Ok(Group {
+        let runs = all.iter().map(|path| read_result(Path::new(path)));
+        Ok(Runs {
             name: Path::new(all[0])
                 .file_name()
                 .map_or_else(|| paths.clone(), |name| name.to_string_lossy().into_owned()),
@@ -50,11 +50,17 @@ pub fn main(args: &CompareArgs) -> Exit {
         .runs
         .iter()
         .map(group)
-        .collect::<Result<Vec<Group>, crate::report::ArtefactError>>();
+        .collect::<Result<Vec<Runs>, crate::report::ArtefactError>>();
     match groups {
         Ok(mut groups) => {
             shorten(&mut groups);
-            conclude(&groups, &[], &args.fail_on, args.out.as_deref(), super::print)
+            conclude(
+                &groups,
+                &Comparison::of_runs(&groups),
+                &args.fail_on,
+                args.out.as_deref(),
+                super::print,
+            )
         }
         Err(error) => refuse(&error, Exit::BadInput),
     }
@@ -62,7 +68,7 @@ pub fn main(args: &CompareArgs) -> Exit {
 
 /// Shortens run names such as `hearth-20261224T121817Z` to `hearth` or `hearth 12:18:17`, as long as the
 /// names stay unique.
-fn shorten(groups: &mut [Group]) {
+fn shorten(groups: &mut [Runs]) {
     let forms: [fn(&str, &str) -> String; 2] = [
         |name, _| name.to_owned(),
         |name, time| format!("{name} {}:{}:{}", &time[9..11], &time[11..13], &time[13..15]),
@@ -86,23 +92,18 @@ fn shorten(groups: &mut [Group]) {
     }
 }
 
-/// Prints the comparison table, writes the HTML page and applies the `--fail-on` checks. `longer` has the same
-/// groups simulated over whole periods of expiry, or is empty.
+/// Prints the comparison table, writes the HTML page and applies the `--fail-on` checks.
 pub(super) fn conclude(
-    groups: &[Group],
-    longer: &[Group],
+    groups: &[Runs],
+    comparison: &Comparison,
     fail_on: &[String],
     out: Option<&Path>,
     print: impl Fn(&str) -> Exit,
 ) -> Exit {
-    let mut comparison = Comparison::of(groups);
-    if !longer.is_empty() {
-        comparison.correct_by(groups, longer);
-    }
-    let mut text = comparison.text(groups);
+    let mut text = comparison.text_of_runs(groups);
     let worse: Result<Vec<_>, String> = fail_on
         .iter()
-        .map(|wanted| broken(groups, &comparison, wanted))
+        .map(|wanted| violations(groups, comparison, wanted))
         .collect();
     let worse = match worse {
         Ok(worse) => worse.concat(),
@@ -112,7 +113,7 @@ pub(super) fn conclude(
         text += &format!("FAILED  {}\n", wrapped(told, 72).join("\n        "));
     }
     if let Some(path) = out {
-        let page = page::comparison(groups, &comparison);
+        let page = page::of_comparison(groups, comparison);
         if let Err(error) = write(path, &page) {
             return refuse(&error, Exit::RunError);
         }
@@ -126,7 +127,8 @@ pub(super) fn conclude(
 
 #[cfg(test)]
 mod tests {
-    use super::{Comparison, Group, shorten};
+    use super::{Comparison, Runs, shorten};
+    use crate::report::compare::Group;
     use crate::report::end_card;
     use crate::runner::{prepare, simulate};
     use crate::scenario::{Overrides, from_text};
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn runs_are_called_by_their_scenario_if_that_tells_them_apart() {
         let names = |names: [&str; 2]| {
-            let mut groups = names.map(|name| Group {
+            let mut groups = names.map(|name| Runs {
                 name: name.to_owned(),
                 runs: Vec::new(),
             });

@@ -17,10 +17,10 @@ use crate::access::AccessArgs;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::live::{Live, Show};
-use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::model::scale::Purpose;
-use crate::report::compare::Group;
-use crate::report::{self, Artefacts, Verdict, end_card};
+use crate::report::compare::{Comparison, Runs};
+use crate::report::{self, Artefacts, Verdict, card};
 use crate::runner::{self, Meter, Prepared, RunError, Stage};
 use crate::scenario::{self, Diagnostic, Length, Scenario, Source, threshold};
 use crate::{former, program};
@@ -222,6 +222,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             })
             .collect::<Result<_, _>>()?,
     };
+    let paths = Vec::from_iter(vary.iter().map(|(path, _): &(String, _)| path.trim().to_owned()));
     let cases = combinations(&joined(vary));
     if cases.len() > COMBINATIONS_MAX {
         return Err(refuse(
@@ -259,7 +260,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             Exit::BadInput,
         ));
     }
-    let mut finished: Vec<Group> = Vec::new();
+    let mut finished: Vec<Runs> = Vec::new();
     let mut worst = Exit::Pass;
     for (name, scenarios) in &groups {
         let mut runs = Vec::new();
@@ -280,7 +281,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         } else {
             name.clone()
         };
-        finished.push(Group { name, runs });
+        finished.push(Runs { name, runs });
     }
     write_json(args, &finished)?;
     if !single {
@@ -292,13 +293,20 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         let longer = finished
             .iter()
             .zip(longer.unwrap_or_default())
-            .map(|(group, run)| Group {
+            .map(|(group, run)| Runs {
                 name: group.name.clone(),
                 runs: vec![run],
             });
+        let (longer, mut comparison) = (Vec::from_iter(longer), Comparison::of_runs(&finished));
+        if !longer.is_empty() {
+            comparison.correct_by(&finished, &longer);
+        }
+        if let Some(advice) = nothing_varies(&paths, &without_effect, &finished) {
+            comparison.advice = Some(advice);
+        }
         match super::compare::conclude(
             &finished,
-            &Vec::from_iter(longer),
+            &comparison,
             &args.former.fail_on,
             page.as_deref(),
             |text| args.print(text),
@@ -308,12 +316,12 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         }
     }
     if let (Some(baseline), [group], false) = (&args.former.baseline, &finished[..], args.dry_run) {
-        let before = report::read(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
+        let before = report::read_result(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
         let name = baseline
             .file_name()
             .map_or_else(String::new, |name| name.to_string_lossy().into_owned());
         let groups = [
-            Group {
+            Runs {
                 name,
                 runs: vec![before],
             },
@@ -322,7 +330,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         let page = args.out.join("comparison.html");
         worst = worst.max(super::compare::conclude(
             &groups,
-            &[],
+            &Comparison::of_runs(&groups),
             &args.former.fail_on,
             Some(&page),
             |text| args.print(text),
@@ -331,8 +339,28 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
     Ok(worst)
 }
 
+/// The advice for runs that do not test the settings at `paths`. Such runs cannot show that the choice is free.
+fn nothing_varies(paths: &[String], without_effect: &[String], groups: &[Runs]) -> Option<String> {
+    let [first, others @ ..] = groups else { return None };
+    // Each entry begins with the path of a setting or of its table.
+    let is_varied = |entry: &&String| {
+        let idle = entry.split(' ').next().unwrap_or_default();
+        paths
+            .iter()
+            .any(|path| path == idle || path.starts_with(&format!("{idle}.")))
+    };
+    let is_same = |other: &Runs| other.runs[0].simulated && other.runs[0].measured == first.runs[0].measured;
+    match without_effect.iter().find(is_varied) {
+  _ if others.is_empty() => None,
+  Some(setting) => Some(format!("Vary another setting. This one has no effect here: {setting}.")),
+  None => others.iter().all(is_same).then(|| format!(
+            "Do not choose by these runs. All their figures are equal, so nothing in this simulation depends on \
+             {}. Add an event that does, or leave out --dry-run.", paths.join(" or "))),
+ }
+}
+
 /// Carries out `--json`. A real run has copied its `run.json` to a file already.
-fn write_json(args: &RunArgs, groups: &[Group]) -> Result<(), Exit> {
+fn write_json(args: &RunArgs, groups: &[Runs]) -> Result<(), Exit> {
     let Some(path) = args
         .former
         .json
@@ -362,7 +390,7 @@ fn write_json(args: &RunArgs, groups: &[Group]) -> Result<(), Exit> {
     report::write(path, &text).map_err(|error| refuse(&error, Exit::RunError))
 }
 
-fn scenarios_name(runs: &[Outcome]) -> String {
+fn scenarios_name(runs: &[RunResult]) -> String {
     runs.first().map_or_else(String::new, |run| run.scenario.clone())
 }
 
@@ -409,32 +437,32 @@ fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
 }
 
 /// Runs a scenario, writes its report and prints a summary. Errors are already printed when it returns.
-fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
+fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<RunResult, Exit> {
     if args.dry_run {
         let outcome = simulate(scenario)?;
-        return match args.print(&end_card(&outcome)) {
+        return match args.print(&card::text(&outcome)) {
             Exit::Pass => Ok(outcome),
             failed => Err(failed),
         };
     }
     let live = Live::new(args.view, &scenario.name);
     let (outcome, report) = one(scenario, None, &args.out, live, args)?;
-    match args.print(&format!("{}report: {}\n", end_card(&outcome), report.display())) {
+    match args.print(&format!("{}report: {}\n", card::text(&outcome), report.display())) {
         Exit::Pass => Ok(outcome),
         failed => Err(failed),
     }
 }
 
 /// Simulates a scenario and judges its thresholds.
-pub(super) fn simulate(scenario: &Scenario) -> Result<Outcome, Exit> {
+pub(super) fn simulate(scenario: &Scenario) -> Result<RunResult, Exit> {
     simulate_prepared(scenario, runner::prepare(scenario).map_err(report_run_error)?)
 }
 
 /// Like [`simulate`], with keys that were prepared before.
-pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<Outcome, Exit> {
+pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<RunResult, Exit> {
     prepared.meter = Some(Meter::new().into());
-    let mut outcome = runner::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
-    outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
+    let mut outcome = runner::dry_run(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
+    threshold::judge_run(&scenario.thresholds, &mut outcome);
     Ok(outcome)
 }
 
@@ -452,7 +480,7 @@ pub(super) fn in_one_line(
     scenario: &Scenario,
     prepared: Option<Prepared>,
     root: &Path,
-) -> Result<Outcome, Exit> {
+) -> Result<RunResult, Exit> {
     let args = RunArgs {
         scenario: String::new(),
         overrides: scenario::Overrides::default(),
@@ -485,7 +513,7 @@ fn one(
     root: &Path,
     mut live: Live,
     args: &RunArgs,
-) -> Result<(Outcome, PathBuf), Exit> {
+) -> Result<(RunResult, PathBuf), Exit> {
     if scenario.cluster.mode != scenario::Mode::Attach && args.access != AccessArgs::default() {
         let why = "TLS and --login are for a running cluster: set `mode = \"attach\"` in [cluster]";
         return Err(refuse(&why, Exit::BadInput));
@@ -537,7 +565,7 @@ fn one(
             let mut outcome = runner::run_prepared(scenario, prepared, &stage).await?;
             // Drop the live view to clear the terminal before printing.
             drop(stage.observer);
-            outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
+            threshold::judge_run(&scenario.thresholds, &mut outcome);
             if let Some(cluster) = stage.kept.and_then(RefCell::into_inner) {
                 print_addresses(&cluster);
                 let mut interrupt = interrupt;
@@ -553,7 +581,7 @@ fn one(
             outcome.environment += &format!("; {label}");
         }
         let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
-        artefacts.write(&outcome).map_err(failed)?;
+        artefacts.write_result(&outcome).map_err(failed)?;
         for (name, copy) in args.former.copies() {
             if copy != Path::new(STDOUT) {
                 artefacts.copy(name, &copy).map_err(failed)?;

@@ -8,3 +8,4 @@ pub mod kept_run;
 pub mod metrics;
 pub mod prometheus;
 pub mod scenario;
+pub(crate) mod sentences;

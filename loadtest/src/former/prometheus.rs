@@ -3,8 +3,9 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::measure::event::happened;
+use crate::measure::event::clause;
 use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 
 struct Page(String);
 
@@ -40,6 +41,10 @@ impl Page {
 /// Renders the old Prometheus metrics for the run so far.
 #[must_use]
 pub fn text(outcome: &Outcome) -> String {
+    of_result(&super::sentences::read(outcome))
+}
+
+pub(crate) fn of_result(outcome: &RunResult) -> String {
     let mut page = Page(String::new());
     page.family("loadtest_info", "gauge", "Always 1; what is run is in the labels");
     let seed = outcome.seed.to_string();
@@ -177,7 +182,7 @@ fn by_phase(page: &mut Page, outcome: &Outcome) {
     }
 }
 
-fn cluster(page: &mut Page, outcome: &Outcome) {
+fn cluster(page: &mut Page, outcome: &RunResult) {
     let second = outcome.nodes.last().map_or(0.0, |row| row.t);
     page.family("loadtest_node_up", "gauge", "1: the node answers");
     #[expect(clippy::float_cmp, reason = "rows of one second have the same time")]
@@ -187,13 +192,9 @@ fn cluster(page: &mut Page, outcome: &Outcome) {
     }
     let name = "loadtest_event_timestamp_seconds";
     page.family(name, "gauge", "When an event was carried out, Unix time");
-    for event in &outcome.measured.events {
-        let node = event
-            .label
-            .split(' ')
-            .find(|word| word.starts_with("node") && word.len() > 4)
-            .unwrap_or_default();
-        let text = happened(event);
+    for (event, facts) in outcome.events() {
+        let node = facts.label.servers().first().map_or("", String::as_str);
+        let text = clause(&event.action, &facts.label);
         let labels = [
             ("action", event.action.as_str()),
             ("node", node),

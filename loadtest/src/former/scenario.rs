@@ -164,7 +164,10 @@ fn translate_cluster(cluster: &mut Node, lost: &mut Lost) {
         let nodes = nodes.map_or(4.0, |nodes| nodes.number().unwrap_or(nodes.items().len() as f64));
         let copies = replicas.number().unwrap_or(1.0);
         cluster.put("replicated", Value::Boolean(copies > 1.0 && copies >= nodes));
-        lost.unless("cluster.replicas", copies <= 1.0 || copies >= nodes);
+        lost.unless(
+            "cluster.replicas (write cluster.copies)",
+            copies <= 1.0 || copies >= nodes,
+        );
     }
     match cluster.get("router").map(|router| &router.value) {
         Some(Value::Boolean(true)) => cluster.put("router", Value::Table(Vec::new())),

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use super::outcome::{After, Effect, Recovery};
+use crate::workload::long_run;
 
 /// The noise limit for a difference in hits between two runs, as a multiple of the square root of the misses
 /// from evictions and expiry.
@@ -25,7 +26,7 @@ const BURST: (f64, f64) = (0.2, 4.0);
 /// The extra database reads after a change count as over once this fraction of them has occurred.
 const MOST: f64 = 0.9;
 /// The hit rate is back once the extra misses are at most this share of the usual ones, or this share of the gets.
-const BACK: (f64, f64) = (0.1, 0.0005);
+const BACK: (f64, f64) = (long_run::BACK, 0.0005);
 /// To show that, the run must go on for this many gets, and for this share of the gets until then.
 const STAYS_BACK: (u64, f64) = (2_000, 0.15);
 /// With fewer answers, a group of gets has no hit rate of its own.

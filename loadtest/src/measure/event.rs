@@ -3,20 +3,22 @@
 
 use super::label::{Label, Restart, Target};
 use super::outcome::EventSummary;
+use super::result::RunResult;
 
 /// A clause names at most this many kinds of overlapping events.
 const NAMED_MAX: usize = 3;
 
-/// Describes `event`, which is one of `events`, together with the later events that share its price.
-pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -> String {
-    let later = events
-        .iter()
-        .skip_while(|other| !std::ptr::eq(*other, event))
-        .skip(1);
-    let later = later.filter(|other| other.is_change() && !other.is_announcement());
-    let mut all = vec![(event.action.as_str(), event.typed_label())];
-    for other in later.take_while(|other| other.shares_price()) {
-        let label = other.typed_label();
+/// Describes `event`, which is one of the run's events, together with the later events that share its price.
+pub(crate) fn happened_together(run: &RunResult, event: &EventSummary) -> String {
+    let mut events = run.events().skip_while(|(other, _)| !std::ptr::eq(*other, event));
+    let mut all = Vec::from_iter(
+        events
+            .next()
+            .map(|(_, facts)| (event.action.as_str(), facts.label.clone())),
+    );
+    let later = events.filter(|(other, facts)| other.is_change() && !facts.label.is_announcement());
+    for (other, facts) in later.take_while(|(other, _)| other.shares_price()) {
+        let label = facts.label.clone();
         let alike = all.iter_mut().find(|(action, one)| {
             *action == other.action && one.restart() == label.restart() && !one.servers().is_empty()
         });
@@ -38,9 +40,10 @@ pub(crate) fn happened_together(events: &[EventSummary], event: &EventSummary) -
     }
 }
 
+/// Describes an event whose label is known only as text.
 #[must_use]
 pub fn happened(event: &EventSummary) -> String {
-    clause(&event.action, &event.typed_label())
+    clause(&event.action, &event.label_from_text())
 }
 
 /// Describes an event with this action and this label.

@@ -1,15 +1,17 @@
-//! What an event has acted on. `run.json` and [`EventSummary`](super::outcome::EventSummary) hold this only as a
-//! text, such as `add node node5`. This file writes that text and reads it back.
+//! What an event has acted on, and its text, such as `add node node5`.
 
 use std::fmt;
 
-const ROUTER: &str = "the router";
-const ZONE: &str = "zone ";
-const HASH: &str = "hash ";
-const IS_BACK: &str = " is back";
+use serde::{Deserialize, Serialize};
+
+pub(crate) const ROUTER: &str = "the router";
+pub(crate) const ZONE: &str = "zone ";
+pub(crate) const HASH: &str = "hash ";
+pub(crate) const IS_BACK: &str = " is back";
 
 /// The label of an event.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Label {
     /// `action` is a name such as `stop_node`. `restart` is set if stopped servers come back.
     Action {
@@ -26,7 +28,8 @@ pub(crate) enum Label {
 }
 
 /// The part of the cluster that an event has hit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Target {
     /// The names of the servers. Empty if the event names none.
     Servers(Vec<String>),
@@ -35,14 +38,15 @@ pub(crate) enum Target {
 }
 
 /// How a stopped server comes back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Restart {
     Empty,
     WithItems,
 }
 
 impl Restart {
-    const fn suffix(self) -> &'static str {
+    pub(crate) const fn suffix(self) -> &'static str {
         match self {
             Self::Empty => " (back empty)",
             Self::WithItems => " (back with items)",
@@ -67,36 +71,13 @@ impl Label {
         }
     }
 
-    /// Reads the stored label of an event with this action. Text of any other form stays text.
-    pub(crate) fn parse(action: &str, text: &str) -> Self {
-        let label = match action {
-            "load" | "seen" => None,
-            "set_hash" => text.strip_prefix(HASH).map(|name| Self::Hash(name.to_owned())),
-            "mark" => text.strip_suffix(IS_BACK).map(|name| match name {
-                ROUTER => Self::Back(Target::Router),
-                name => Self::Back(Target::server(name)),
-            }),
-            _ => Self::parse_action(action, text),
-        };
-        label.unwrap_or_else(|| Self::Text(text.to_owned()))
+    pub(crate) fn is_outage_of_router(&self) -> bool {
+        *self == Self::new("outage", Target::Router)
     }
 
-    fn parse_action(action: &str, text: &str) -> Option<Self> {
-        let (text, restart) = [Restart::Empty, Restart::WithItems]
-            .into_iter()
-            .find_map(|restart| Some((text.strip_suffix(restart.suffix())?, Some(restart))))
-            .unwrap_or((text, None));
-        let names = text.strip_prefix(&action.replace('_', " "))?.trim_start();
-        let target = match (action, names.strip_prefix(ZONE)) {
-            ("stop_node", Some(zone)) => Target::Zone(zone.to_owned()),
-            ("outage", _) if names == ROUTER => Target::Router,
-            _ => Target::Servers(names.split_whitespace().map(str::to_owned).collect()),
-        };
-        Some(Self::Action {
-            action: action.to_owned(),
-            target,
-            restart,
-        })
+    /// Whether the event only announces a rolling restart. Each server's stop follows as an event of its own.
+    pub(crate) fn is_announcement(&self) -> bool {
+        *self == Self::new("stop_node", Target::NONE)
     }
 
     pub(crate) fn target(&self) -> Option<&Target> {
@@ -165,49 +146,6 @@ impl fmt::Display for Label {
             Self::Hash(name) => write!(f, "{HASH}{name}"),
             Self::Back(target) => write!(f, "{target}{IS_BACK}"),
             Self::Text(text) => f.write_str(text),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Label, Restart, Target};
-
-    #[test]
-    fn a_label_keeps_its_stored_text_and_is_read_back() {
-        let two = || Target::Servers(vec!["a".to_owned(), "b".to_owned()]);
-        let stop = |target, restart| {
-            let mut label = Label::new("stop_node", target);
-            label.set_restart(restart);
-            label
-        };
-        let words = |text: &str| Label::Text(text.to_owned());
-        for (action, label, text) in [
-            ("flush", Label::new("flush", Target::NONE), "flush"),
-            ("add_node", Label::new("add_node", two()), "add node a b"),
-            (
-                "outage",
-                Label::new("outage", Target::Router),
-                "outage the router",
-            ),
-            (
-                "stop_node",
-                stop(two(), Restart::WithItems),
-                "stop node a b (back with items)",
-            ),
-            (
-                "stop_node",
-                stop(Target::Zone("b".to_owned()), Restart::Empty),
-                "stop node zone b (back empty)",
-            ),
-            ("set_hash", Label::Hash("modulo".to_owned()), "hash modulo"),
-            ("mark", Label::Back(Target::server("a")), "a is back"),
-            ("mark", Label::Back(Target::Router), "the router is back"),
-            ("mark", words("mark  the deploy"), "mark  the deploy"),
-            ("stop_node", words("kill the third"), "kill the third"),
-        ] {
-            assert_eq!(label.to_string(), text);
-            assert_eq!(Label::parse(action, text), label);
         }
     }
 }

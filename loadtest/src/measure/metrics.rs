@@ -45,6 +45,21 @@ pub enum Better {
     Neither,
 }
 
+/// How the figure of a sample becomes that of its site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scaling {
+    /// The sample has the site's figure. That holds for shares, factors, times and flags.
+    Same,
+    /// Each request counts for all that it stands for. That holds for counts.
+    Multiplied,
+    /// The count stays as it was read, so the site has at least as many.
+    AsSeen,
+    /// The figure needs a certain number of reads, which a small sample does not have.
+    IfEnoughReads,
+    /// The figure depends on the load of the servers.
+    Unknown,
+}
+
 #[derive(Debug)]
 pub struct Metric {
     /// The metric's identifier in expressions and JSON, such as `first_1k`.
@@ -59,6 +74,7 @@ pub struct Metric {
     pub of_time: bool,
     /// Whether the metric describes a single event rather than a phase or the whole run.
     pub of_change: bool,
+    scaling: Option<Scaling>,
     read: fn(&View<'_>) -> Option<f64>,
 }
 
@@ -151,6 +167,20 @@ impl Metric {
         (self.of_time && self.unit == Seconds) || matches!(self.name, "capacity" | "lag.p99")
     }
 
+    pub(crate) fn scaling(&self) -> Scaling {
+        let successor = || Some(find(self.help.trim_matches('`'))?.scaling());
+        self.scaling.or_else(successor).unwrap_or(match self.unit {
+            _ if self.needs_real_servers() => Scaling::Unknown,
+            Count => Scaling::Multiplied,
+            Share | Factor | Seconds | Flag => Scaling::Same,
+        })
+    }
+
+    const fn scales(mut self, scaling: Scaling) -> Self {
+        self.scaling = Some(scaling);
+        self
+    }
+
     const fn better(mut self, better: Better) -> Self {
         self.better = better;
         self
@@ -184,6 +214,7 @@ pub const fn metric(
         better: Better::Neither,
         of_time: false,
         of_change: false,
+        scaling: None,
         read,
     }
 }
@@ -272,12 +303,15 @@ pub static METRICS: &[Metric] = &[
         .of_change()
         .better(Higher),
     metric("first_1k", "Hit rate in the first 1,000 requests after the change", Share, "Hit rate of the first 1,000 reads after the event", |v| v.event?.first_1k)
+        .scales(Scaling::IfEnoughReads)
         .of_change()
         .better(Higher),
     metric("first_5k", "Hit rate in the first 5,000 requests after the change", Share, "Hit rate of the first 5,000 reads after the event", |v| v.event?.first_5k)
+        .scales(Scaling::IfEnoughReads)
         .of_change()
         .better(Higher),
     metric("first_20k", "Hit rate in the first 20,000 requests after the change", Share, "Hit rate of the first 20,000 reads after the event", |v| v.event?.first_20k)
+        .scales(Scaling::IfEnoughReads)
         .of_change()
         .better(Higher),
     metric("peak", "Misses at the worst moment, compared with before", Factor, "Misses in the worst window, divided by the misses in a window before the event", |v| {
@@ -353,14 +387,17 @@ pub static METRICS: &[Metric] = &[
     metric("mismatches", "Wrong values", Count, "Hits with a damaged value, another key's value, or a value that was never stored", |v| {
         count(v.span.totals.mismatches)
     })
+    .scales(Scaling::AsSeen)
     .better(Lower),
     metric("stale_reads", "Outdated values", Count, "Hits with an old value, although the newer write was acknowledged before the read was sent", |v| {
         count(v.span.totals.stale_reads)
     })
+    .scales(Scaling::AsSeen)
     .better(Lower),
     metric("lost_deletes", "Deleted values that came back", Count, "Outdated values of keys that had been deleted", |v| {
         count(v.span.totals.lost_deletes)
     })
+    .scales(Scaling::AsSeen)
     .better(Lower),
     metric("metastable", "The overload outlasted its cause", Flag, "The database stayed overloaded after the event that caused it was over", |v| {
         Some(f64::from(v.figures.metastable))

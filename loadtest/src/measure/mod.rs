@@ -15,3 +15,4 @@ pub mod outcome;
 pub mod recorder;
 pub mod recovery;
 pub(crate) mod remedy;
+pub(crate) mod result;

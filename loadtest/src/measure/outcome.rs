@@ -1,13 +1,10 @@
-//! Defines `Outcome`, which holds all results of a run and is the schema of `run.json`.
+//! Defines `Outcome`, which holds the figures of a run as `run.json` has them.
 //!
-//! Reports are built from it alone. Hit rates and shares are fractions from 0 to 1, times are seconds since
+//! Hit rates and shares are fractions from 0 to 1, times are seconds since
 //! the start of the run, and latencies are microseconds. A value that was not measured is `None`, never zero.
 //! "Never recovered" is a separate value.
 
 use serde::{Deserialize, Serialize};
-
-use super::description::is_replay;
-use super::label::{Label, Target};
 
 /// The version of the `run.json` schema. Increment it when a field is changed or removed, but not when one is
 /// added.
@@ -71,13 +68,6 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Returns whether the workload replays a trace. A replay usually runs as fast as the servers reply, so
-    /// its times depend on the machine.
-    #[must_use]
-    pub fn is_replay(&self) -> bool {
-        is_replay(&self.workload)
-    }
-
     /// Takes back the reason "evicted" if no server has evicted anything. The reason of those misses is then unknown.
     pub(crate) fn doubt_evictions(&mut self) {
         if self.nodes.iter().all(|row| row.evictions == 0) {
@@ -100,11 +90,6 @@ impl Outcome {
         let rows = self.series.iter_mut().chain(&mut self.windows);
         let of_spans = spans.map(|span| &mut span.totals.misses_by_reason);
         of_spans.chain(rows.map(|row| &mut row.misses_by_reason))
-    }
-
-    /// Whether durations depend on the speed of the machine. Reports then count reads instead of seconds.
-    pub(crate) fn counts_reads(&self) -> bool {
-        self.unpaced || self.is_replay()
     }
 }
 
@@ -381,22 +366,9 @@ impl EventSummary {
         is_change(&self.action)
     }
 
-    pub(crate) fn typed_label(&self) -> Label {
-        Label::parse(&self.action, &self.label)
-    }
-
-    pub(crate) fn is_outage_of_router(&self) -> bool {
-        self.typed_label() == Label::new("outage", Target::Router)
-    }
-
-    /// Whether the event only announces a rolling restart. Each server's stop follows as an event of its own.
-    pub(crate) fn is_announcement(&self) -> bool {
-        self.typed_label() == Label::new("stop_node", Target::NONE)
-    }
-
     /// Whether the event overlaps the change before it, which then has the figures of both.
     pub(crate) fn shares_price(&self) -> bool {
-        self.is_change() && !self.is_announcement() && self.baseline.is_none()
+        self.is_change() && self.baseline.is_none()
     }
 }
 

@@ -4,9 +4,8 @@
 //! is about six times the misses.
 
 use super::outcome::{After, Recovery, ratio};
+use crate::workload::long_run::BACK;
 
-/// A window has recovered if its misses are at most this multiple of the baseline, plus noise.
-const BACK: f64 = 1.1;
 /// The allowance for random noise, in standard deviations.
 const CHANCE: f64 = 2.0;
 /// Number of consecutive recovered windows required.
@@ -63,7 +62,7 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
     };
     let back = |point: &Point| {
         let expected = point.expected(baseline);
-        point.misses as f64 <= BACK * expected + CHANCE * (expected + 1.0).sqrt()
+        point.misses as f64 <= (1.0 + BACK) * expected + CHANCE * (expected + 1.0).sqrt()
     };
     let nearly = |point: &Point| point.hit_rate().is_none_or(|rate| rate >= NEARLY * baseline);
     let enough = |from: &[Point]| {

@@ -1,14 +1,20 @@
-//! The remedies that a report weighs against each other. `run.json` and [`Remedy`] hold a remedy only as its advice.
-//! This file writes that advice and reads it back.
+//! The remedies that a run simulates, and their advice.
 
-use super::outcome::Remedy;
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum RemedyKind {
-    /// The router copies the items when servers change.
     CopyItems,
-    /// The pool holds each item twice.
     SecondCopy,
+    Persist,
+    Leases,
+    MoreMemory,
+    Jitter,
+    LongerLife,
+    /// A remedy of a stored run that is known only by its advice.
+    #[serde(other)]
+    Other,
 }
 
 impl RemedyKind {
@@ -18,34 +24,21 @@ impl RemedyKind {
             Self::SecondCopy => {
                 "Keep two copies of each item (`hearth router --copies 2`), so that another server can answer."
             }
-        }
-    }
-
-    /// Looks for a few words only, because a stored run may have other words around them.
-    pub(crate) fn matches(self, remedy: &Remedy) -> bool {
-        remedy.advice.contains(match self {
-            Self::CopyItems => "router copy",
-            Self::SecondCopy => "--copies 2",
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Remedy, RemedyKind};
-
-    #[test]
-    fn each_remedy_is_read_back_as_itself_only() {
-        let all = [RemedyKind::CopyItems, RemedyKind::SecondCopy];
-        for kind in all {
-            let remedy = Remedy {
-                advice: kind.advice().to_owned(),
-                ..Remedy::default()
-            };
-            assert_eq!(
-                Vec::from_iter(all.into_iter().filter(|one| one.matches(&remedy))),
-                [kind]
-            );
+            Self::Persist => {
+                "Start the servers with `--persist DIR`, so that they keep their items over a clean restart."
+            }
+            Self::Leases => "Use leases, so that one client reads the database while the others wait.",
+            Self::MoreMemory => {
+                "Give the servers twice the memory, because they evict items that are read again."
+            }
+            Self::Jitter => {
+                "Shorten each time to live by a random 0 to 30 % (`hearth cache-node --ttl-jitter 30%`), so \
+                 that items do not expire together."
+            }
+            Self::LongerLife => {
+                "Store items for twice as long, because they expire before they are read again."
+            }
+            Self::Other => "",
         }
     }
 }

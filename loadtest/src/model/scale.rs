@@ -8,6 +8,7 @@ use super::site::{self, Site};
 use crate::cluster::{Behaviour, Cluster};
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{EventSummary, Figures, MissCounts, Outcome, Recovery, Span};
+use crate::measure::result::{RunResult, Scale};
 use crate::number::{count, percent, seconds, whole};
 use crate::scenario::{Action, Length, Loop, Offset, Scenario, UNSAMPLED_KEYS_MAX, UNSAMPLED_RATE_MAX};
 use crate::workload::keyspace::KeySpace;
@@ -198,8 +199,12 @@ impl Sample {
     }
 
     /// Turns the outcome of the sample into that of its site, and says so.
-    pub(crate) fn scale_back(&self, site: &Scenario, window_seconds: Option<f64>, outcome: &mut Outcome) {
+    pub(crate) fn scale_back(&self, site: &Scenario, window_seconds: Option<f64>, outcome: &mut RunResult) {
         outcome.scale(self.one_in, 1.0 / self.size_factor);
+        outcome.facts.scale = Some(Scale {
+            one_in: self.one_in,
+            size_factor: self.size_factor,
+        });
         outcome.cluster = Cluster::describe(&site.cluster);
         let mut text = match self.one_in {
             1.0 => String::new(),
@@ -207,7 +212,11 @@ impl Sample {
                 "The run repeats the site {} times with other keys, to see enough reads. Counts are those of one site.",
                 whole(1.0 / self.one_in)
             ),
-            one_in => Caveat::sample(one_in),
+            one_in => format!(
+                "{} of the keys, with that share of the requests and of the memory. Counts are scaled back to \
+                 the whole site.",
+                whole(one_in)
+            ),
         };
         if self.size_factor != 1.0 && !outcome.simulated {
             let size = percent(Some(self.size_factor));
@@ -220,11 +229,14 @@ impl Sample {
                 count(outcome.windows.iter().map(|row| row.done).max().unwrap_or(0))
             );
         }
-        outcome
-            .caveats
-            .extend((!text.is_empty()).then(|| text.trim().to_owned()));
+        let kind = if self.one_in > 1.0 {
+            Caveat::Sample
+        } else {
+            Caveat::Other
+        };
+        outcome.add_caveats((!text.is_empty()).then(|| kind.with(text.trim())));
         if !outcome.simulated {
-            outcome.generator.set_resized();
+            outcome.generator.late = Some("the run did not have the size of the site".to_owned());
         }
     }
 }

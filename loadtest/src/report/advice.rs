@@ -3,10 +3,11 @@
 use super::change::{self, TIMES_MAX, changes, long, times_words};
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
-use crate::measure::description::{ClusterFacts, Routing};
-use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ratio};
+use crate::measure::description::Routing;
+use crate::measure::event::clause;
+use crate::measure::outcome::{EventSummary, Recovery, Remedy, ratio};
 use crate::measure::remedy::RemedyKind;
+use crate::measure::result::RunResult;
 use crate::number::{count, percent, whole};
 
 /// The report gives advice if evictions or expiry make more than this fraction of reads miss.
@@ -18,7 +19,7 @@ const FEW: f64 = 20.0;
 /// A second copy takes twice the memory. It must save this many times the reads that the router's copying saves.
 const SECOND_COPY_SAVES: f64 = 1.25;
 
-pub(super) fn advice(outcome: &Outcome) -> String {
+pub(super) fn advice(outcome: &RunResult) -> String {
     let totals = &outcome.measured.run.totals;
     let first = match Verdict::of(outcome) {
         Verdict::Interrupted => return "Repeat the run, and let it finish.".to_owned(),
@@ -31,7 +32,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
         Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
         _ if change::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);
-            let hint = match ClusterFacts::parse(&outcome.cluster).routing == Routing::Direct && !changes(outcome).is_empty() {
+            let hint = match outcome.facts.cluster.routing == Routing::Direct && !changes(outcome).is_empty() {
                 true => " Without a router, a key can return to a server that still has its old value. Hearth's router deletes such values first.",
                 false => "",
             };
@@ -48,11 +49,10 @@ pub(super) fn advice(outcome: &Outcome) -> String {
     let shorter = outcome
         .hits_too_often
         .then_some("Record a longer trace, or make the run shorter. The reason is below.");
-    let unlike = Caveat::UnlikeRecording
-        .of(outcome)
+    let unlike = outcome.caveat(Caveat::UnlikeRecording)
         .map(|_| "Give the run the same kind and number of servers as you recorded, with the same memory. If it has them, record for longer.");
-    let filling = Caveat::StillFilling
-        .of(outcome)
+    let filling = outcome
+        .caveat(Caveat::StillFilling)
         .map(|_| "Repeat the run with a warm cache, as the first lines say. A warm cache has more to lose.");
     let mut advice: Vec<String> = first
         .into_iter()
@@ -71,7 +71,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
     }));
     advice.extend(improvement(outcome));
     advice.extend(failures(outcome));
-    if advice.is_empty() && Caveat::CutShort.of(outcome).is_some() {
+    if advice.is_empty() && outcome.caveat(Caveat::CutShort).is_some() {
         "Make the run longer, so that all items expire in it.".to_owned()
     } else if advice.is_empty() {
         all_clear(outcome).to_owned()
@@ -80,7 +80,7 @@ pub(super) fn advice(outcome: &Outcome) -> String {
     }
 }
 
-fn all_clear(outcome: &Outcome) -> &'static str {
+fn all_clear(outcome: &RunResult) -> &'static str {
     let is_planned = |event: &&EventSummary| {
         let planned = [
             "add_node",
@@ -108,7 +108,7 @@ fn all_clear(outcome: &Outcome) -> &'static str {
 }
 
 /// Advice on failed requests. Those before the first change have another cause than those after it.
-fn failures(outcome: &Outcome) -> Vec<String> {
+fn failures(outcome: &RunResult) -> Vec<String> {
     let all = outcome.measured.run.totals.failed();
     let failed = |number: u64| {
         format!(
@@ -117,20 +117,24 @@ fn failures(outcome: &Outcome) -> Vec<String> {
             if number == 1 { "request" } else { "requests" }
         )
     };
-    let mut events = outcome
-        .measured
-        .events
-        .iter()
-        .filter(|event| event.action != "mark" && event.action != "down");
-    let first = events.next();
-    let rows = outcome.series.iter();
+    let events = outcome
+        .events()
+        .filter(|(event, _)| event.action != "mark" && event.action != "down");
     // A run notices an outage only after the first requests have failed.
-    let began = first.map(|event| event.at_seconds - f64::from(event.action == "outage"));
-    let later = rows.filter(|row| began.is_some_and(|began| row.t + row.seconds > began));
-    let after = later.map(|row| row.failed).sum::<u64>().min(all);
+    let starts = Vec::from_iter(
+        events.map(|(event, facts)| facts.began_seconds - f64::from(event.action == "outage")),
+    );
+    let first = starts.iter().copied().reduce(f64::min);
+    let after = first.map_or(0, |began| {
+        let earlier = outcome
+            .series
+            .iter()
+            .filter(|row| row.t + row.seconds <= began + 1e-6);
+        all.saturating_sub(earlier.map(|row| row.failed).sum())
+    });
     let mut advice = Vec::new();
     if after > 0 {
-        let which = if events.next().is_some() {
+        let which = if starts.len() > 1 {
             "first change"
         } else {
             "change"
@@ -151,7 +155,7 @@ fn failures(outcome: &Outcome) -> Vec<String> {
 }
 
 /// Advice for a cache that stays cold because its database stays overloaded.
-fn protection(outcome: &Outcome) -> String {
+fn protection(outcome: &RunResult) -> String {
     const CAUSE: &str =
         "The database stayed overloaded after the cause was gone, so the cache could not fill again.";
     const PROTECT: &str = "Start the routers with `--protect-database error`. Clients must not read the database after that error.";
@@ -172,19 +176,19 @@ fn protection(outcome: &Outcome) -> String {
 }
 
 /// Advice on reducing database load, if the run suggests any.
-fn improvement(outcome: &Outcome) -> Vec<String> {
+fn improvement(outcome: &RunResult) -> Vec<String> {
     if outcome.measured.metastable {
         return vec![protection(outcome)];
     }
     let mut advice: Vec<String> = match &outcome.remedies {
-        Some(remedies) => {
-            let is_needless = |one: &Remedy| {
-                RemedyKind::SecondCopy.matches(one) && copying_for(outcome, one.before - one.after).is_some()
+        Some(_) => {
+            let is_needless = |kind, one: &Remedy| {
+                kind == RemedyKind::SecondCopy && copying_for(outcome, one.before - one.after).is_some()
             };
-            remedies
-                .iter()
-                .filter(|one| !is_needless(one))
-                .map(remedy)
+            outcome
+                .remedies()
+                .filter(|(kind, one)| !is_needless(*kind, one))
+                .map(|(_, one)| remedy(one))
                 .collect()
         }
         None => by_events(outcome)
@@ -204,15 +208,15 @@ fn improvement(outcome: &Outcome) -> Vec<String> {
 }
 
 /// The remedy that lets the router copy the items, if it saves about as many database reads as a second copy does.
-pub(super) fn copying_for(outcome: &Outcome, second_copy_saves: f64) -> Option<&Remedy> {
-    let mut remedies = outcome.remedies.iter().flatten();
-    remedies.find(|one| {
-        RemedyKind::CopyItems.matches(one) && second_copy_saves < SECOND_COPY_SAVES * (one.before - one.after)
-    })
+pub(super) fn copying_for(outcome: &RunResult, second_copy_saves: f64) -> Option<&Remedy> {
+    let (_, copying) = outcome
+        .remedies()
+        .find(|(kind, _)| *kind == RemedyKind::CopyItems)?;
+    (second_copy_saves < SECOND_COPY_SAVES * (copying.before - copying.after)).then_some(copying)
 }
 
 /// Advice for a change with `WarmUpRoute` that has lost hits.
-fn without_warmup_route(outcome: &Outcome) -> Option<String> {
+fn without_warmup_route(outcome: &RunResult) -> Option<String> {
     let is_costly = |event: &EventSummary| event.action == "warmup_route" && event.cost() >= 1.0;
     changes(outcome).into_iter().any(is_costly).then(|| {
         "Replace servers with `hearth replace`, so that the router copies all their items. This run used mcrouter's \
@@ -222,9 +226,9 @@ fn without_warmup_route(outcome: &Outcome) -> Option<String> {
 }
 
 /// How many reads the database must answer after the changes, and for how long.
-fn needed(outcome: &Outcome) -> Option<String> {
+fn needed(outcome: &RunResult) -> Option<String> {
     // The usual number of a cache that is still filling is far too high, so each multiple of it is too low.
-    let peak = change::peak(outcome).filter(|_| Caveat::StillFilling.of(outcome).is_none())?;
+    let peak = change::peak(outcome).filter(|_| outcome.caveat(Caveat::StillFilling).is_none())?;
     let for_good = change::for_good(outcome);
     let more = |times: f64| format!("{:.0} % more requests", (times - 1.0) * 100.0);
     let at_first = match peak.times {
@@ -254,7 +258,7 @@ fn needed(outcome: &Outcome) -> Option<String> {
 }
 
 /// How long the database's load stays high. The slowest recovery counts.
-fn how_long(outcome: &Outcome) -> String {
+fn how_long(outcome: &RunResult) -> String {
     let mut costly = changes(outcome);
     costly.retain(|event| event.cost() >= 1.0);
     // These items expire long after their event, so the time since the event says nothing.
@@ -291,23 +295,24 @@ fn remedy(remedy: &Remedy) -> String {
 }
 
 /// Advice on the costly events of a cluster that cannot be simulated.
-fn by_events(outcome: &Outcome) -> Vec<String> {
+fn by_events(outcome: &RunResult) -> Vec<String> {
     let totals = &outcome.measured.run.totals;
     let is_many =
         |misses: u64| misses as f64 > (NEGLIGIBLE * outcome.measured.misses_during_changes()).max(FEW);
     let first_outage = |of_router: bool| {
-        let mut events = outcome.measured.events.iter();
-        events.find(|event| event.action == "outage" && event.is_outage_of_router() == of_router)
+        outcome
+            .events()
+            .find(|(event, facts)| event.action == "outage" && facts.label.is_outage_of_router() == of_router)
     };
-    let outages = [true, false].into_iter().filter_map(first_outage).map(|event| {
+    let outages = [true, false].into_iter().filter_map(first_outage).map(|(event, facts)| {
         let help = match is_many(totals.misses_by_reason.node_cold) {
-            _ if event.is_outage_of_router() => {
+            _ if facts.label.is_outage_of_router() => {
                 " Run a second router, and let clients switch to it. Copies of the items do not help here."
             }
             true => " With two copies of each item (`hearth router --copies 2`), another server can answer. With `--persist DIR`, a cache-node keeps its items over a clean restart.",
             false => "",
         };
-        format!("Find out why {}.{help}", happened(event))
+        format!("Find out why {}.{help}", clause(&event.action, &facts.label))
     });
     // After evictions, a warm change looks like a cold one.
     let was_cold = is_many(totals.misses_by_reason.remapped) && totals.misses_by_reason.evicted == 0;
@@ -316,7 +321,7 @@ fn by_events(outcome: &Outcome) -> Vec<String> {
 }
 
 /// Returns advice based on why reads missed, such as eviction or expiry, for a run that cannot be simulated.
-fn by_reasons(outcome: &Outcome) -> Option<String> {
+fn by_reasons(outcome: &RunResult) -> Option<String> {
     let totals = outcome.measured.measured_totals();
     let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);
     let (evicted, expired) = (

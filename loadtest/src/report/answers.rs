@@ -4,12 +4,14 @@ use serde::Serialize;
 
 use super::advice::advice;
 use super::change::{
-    self, FAILED, RUN_ENDED, TIMES_MAX, changes, costliest, failed_share, lasting, long, times_words, what,
+    self, Dip, FAILED, Hits, RUN_ENDED, TIMES_MAX, changes, costliest, failed_share, lasting, long,
+    times_words, what,
 };
 use super::table::wrapped;
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
-use crate::measure::outcome::{Outcome, Recovery, ThresholdEnd};
+use crate::measure::outcome::{Recovery, ThresholdEnd};
+use crate::measure::result::RunResult;
 use crate::number::{count, percent, seconds, whole};
 
 /// One of a report's opening questions, with its answer in a few sentences.
@@ -64,7 +66,7 @@ enum Seen {
 
 /// Answers the report's three opening questions, in the order of [`QUESTIONS`].
 #[must_use]
-pub(super) fn answers(outcome: &Outcome) -> Vec<Answer> {
+pub(super) fn answers(outcome: &RunResult) -> Vec<Answer> {
     paired([
         hit_rate(outcome, Seen::Whole),
         database(outcome, Seen::Whole),
@@ -73,7 +75,7 @@ pub(super) fn answers(outcome: &Outcome) -> Vec<Answer> {
 }
 
 /// Answers the questions for a run that goes on.
-pub(super) fn answers_so_far(outcome: &Outcome) -> Vec<Answer> {
+pub(super) fn answers_so_far(outcome: &RunResult) -> Vec<Answer> {
     let advice = "Wait for the end of the run. Its report has the exact cost, and the advice.".to_owned();
     paired([
         hit_rate(outcome, Seen::SoFar),
@@ -90,7 +92,7 @@ fn paired(texts: [String; 3]) -> Vec<Answer> {
 
 /// The report's first sentence: the cost of the change, unless there is a failure to report first.
 #[must_use]
-pub(super) fn headline(outcome: &Outcome) -> String {
+pub(super) fn headline(outcome: &RunResult) -> String {
     let totals = &outcome.measured.run.totals;
     let failed = failed_share(outcome);
     let mut news = match Verdict::of(outcome) {
@@ -115,7 +117,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         Verdict::Void => format!("{}, so the run is INVALID. ", why_void(outcome)),
         Verdict::Passed => String::new(),
     };
-    if let Some(filling) = Caveat::StillFilling.of(outcome) {
+    if let Some(filling) = outcome.caveat(Caveat::StillFilling) {
         news = format!("{filling} {news}");
     }
     news += &match change::unexpected_stale_reads(outcome) {
@@ -123,7 +125,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         1 => "1 read returned an outdated value. ".to_owned(),
         reads => format!("{} reads returned an outdated value. ", count(reads)),
     };
-    if let Some(difference) = Caveat::UnlikeRecording.of(outcome) {
+    if let Some(difference) = outcome.caveat(Caveat::UnlikeRecording) {
         news += &format!("{difference} ");
     } else if outcome.hits_too_often {
         news += "This replay hits more often than the recorded traffic would. ";
@@ -135,25 +137,17 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     }
     let changes = changes(outcome);
     let balance = change::lost_hits(outcome);
-    let lost = if balance < 0.5 {
-        "No".to_owned()
-    } else {
-        whole(balance)
-    };
-    let hits = if lost == "1" { "hit was" } else { "hits were" };
-    let mut gained = match balance <= -1.0 {
-        true => format!(" {} were gained.", whole(-balance)),
-        false => String::new(),
-    };
+    let mut more = String::new();
     if balance < 0.5 && change::deepest_fall(outcome).is_some() {
-        gained += " The hit rate fell for a while, and other hits made up for that.";
+        more += " The hit rate fell for a while, and other hits made up for that.";
     }
+    more.extend(change::lateness(outcome).map(|late| format!(" {late}")));
     let cost = match (&changes[..], outcome.measured.measured_totals().hit_rate()) {
         _ if !outcome.probes.is_empty() || outcome.search_end.is_some() => capacity(outcome),
         ([], Some(rate)) => format!("{} of the reads were hits.", percent(Some(rate))),
         ([], None) => "Nothing was read.".to_owned(),
-        ([event], _) => format!("{lost} {hits} lost when {}.{gained}", what(outcome, event)),
-        (several, _) => format!("{lost} {hits} lost in {} changes.{gained}", several.len()),
+        ([event], _) => Hits(balance).sentence(&format!("when {}", what(outcome, event))) + &more,
+        (several, _) => Hits(balance).sentence(&format!("in {} changes", several.len())) + &more,
     };
     match change::unknown_misses(outcome) {
         Some(misses) => format!(
@@ -164,7 +158,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     }
 }
 
-fn failed_thresholds(outcome: &Outcome) -> String {
+fn failed_thresholds(outcome: &RunResult) -> String {
     let failed = outcome
         .thresholds
         .iter()
@@ -176,7 +170,7 @@ fn failed_thresholds(outcome: &Outcome) -> String {
     )
 }
 
-fn why_void(outcome: &Outcome) -> &'static str {
+fn why_void(outcome: &RunResult) -> &'static str {
     match () {
         () if change::is_only_a_sample(outcome) => "A sample cannot judge some expectations",
         () if outcome.simulated => "Some expectations need real servers",
@@ -186,7 +180,7 @@ fn why_void(outcome: &Outcome) -> &'static str {
     }
 }
 
-fn capacity(outcome: &Outcome) -> String {
+fn capacity(outcome: &RunResult) -> String {
     if outcome.simulated {
         return "A capacity cannot be simulated. Run the search without --dry-run.".to_owned();
     }
@@ -215,7 +209,7 @@ fn capacity(outcome: &Outcome) -> String {
     }
 }
 
-fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
+fn hit_rate(outcome: &RunResult, seen: Seen) -> String {
     let course = course_of_hit_rate(outcome, seen);
     match failed_share(outcome) > FAILED {
         true => format!("{course} A read that failed counts as no hit."),
@@ -223,7 +217,7 @@ fn hit_rate(outcome: &Outcome, seen: Seen) -> String {
     }
 }
 
-fn course_of_hit_rate(outcome: &Outcome, seen: Seen) -> String {
+fn course_of_hit_rate(outcome: &RunResult, seen: Seen) -> String {
     let Some(event) = costliest(outcome) else {
         let when = match outcome.measured.measured_phases().count() {
             0 => "over the whole run",
@@ -256,17 +250,21 @@ fn course_of_hit_rate(outcome: &Outcome, seen: Seen) -> String {
                 what(outcome, changes[0])
             )
         }
-        (None, 1) if event.cost() >= 1.0 || event.after.fell => {
+        (None, 1) if matches!(Dip::of(outcome), Dip::Fell { .. }) => {
             format!("It was {before} before {when}, and at least {lowest} after.")
         }
         (None, 1) => format!("It stayed at {before} when {when}."),
-        (None, _) => {
-            let lowest = changes.iter().filter_map(|event| event.after.minimum);
+        (None, _) if let Dip::Fell { before, lowest } = Dip::of(outcome) => {
             format!(
-                "It was {} or higher after all changes.",
-                percent(lowest.reduce(f64::min))
+                "It fell only slightly, from {} to {}.",
+                percent(Some(before)),
+                percent(Some(lowest))
             )
         }
+        (None, _) => format!(
+            "It was {} before, and no change made it dip.",
+            percent(changes[0].baseline)
+        ),
     };
     if let Some([with, without]) = lasting {
         let which = if changes.len() == 1 { "change" } else { "changes" };
@@ -288,7 +286,7 @@ fn course_of_hit_rate(outcome: &Outcome, seen: Seen) -> String {
     }
 }
 
-fn database(outcome: &Outcome, seen: Seen) -> String {
+fn database(outcome: &RunResult, seen: Seen) -> String {
     let simulated = outcome.predicted.as_ref().unwrap_or(&outcome.measured);
     let mut text = extra_reads(outcome, seen);
     match outcome.measured.run.totals.reads_after_failures() {
@@ -307,7 +305,7 @@ fn database(outcome: &Outcome, seen: Seen) -> String {
     text
 }
 
-fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
+fn extra_reads(outcome: &RunResult, seen: Seen) -> String {
     let Some(event) = costliest(outcome) else {
         let reads = count(outcome.measured.run.totals.backend_reads);
         if let Some(down) = change::down_from_start(outcome) {
@@ -398,7 +396,7 @@ fn extra_reads(outcome: &Outcome, seen: Seen) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{answers, headline};
+    use crate::former::sentences;
     use crate::measure::outcome::{
         After, Effect, EventSummary, Outcome, Probe, Recovery, Row, Span, ThresholdEnd, ThresholdResult,
         Totals,
@@ -422,8 +420,12 @@ mod tests {
         outcome
     }
 
+    fn headline(outcome: &Outcome) -> String {
+        super::headline(&sentences::read(outcome))
+    }
+
     fn texts(outcome: &Outcome) -> Vec<String> {
-        let answers = answers(outcome).into_iter();
+        let answers = super::answers(&sentences::read(outcome)).into_iter();
         answers.map(|answer| answer.parts[0].1.clone()).collect()
     }
 

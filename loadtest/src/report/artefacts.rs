@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use super::{card, ci, page};
 use crate::clock;
-use crate::former::kept_run;
+use crate::former::{kept_run, sentences};
 use crate::measure::outcome::{Outcome, Row, SCHEMA_VERSION};
+use crate::measure::result::{Facts, RunResult};
 
 /// Maximum number of characters of the scenario's name in a run folder's name.
 const SLUG_CHARS_MAX: usize = 60;
@@ -95,10 +96,14 @@ impl Artefacts {
     /// # Errors
     /// A file could not be written. Files written before it are kept.
     pub fn write(&self, outcome: &Outcome) -> Result<(), ArtefactError> {
+        self.write_result(&sentences::read(outcome))
+    }
+
+    pub(crate) fn write_result(&self, outcome: &RunResult) -> Result<(), ArtefactError> {
         let json = serde_json::to_string(outcome).expect("plain numbers and text always serialise");
         self.put("run.json", &(json + "\n"))?;
         self.put("summary.txt", &card::text(outcome))?;
-        self.put("report.html", &page::report(outcome))?;
+        self.put("report.html", &page::of_result(outcome))?;
         self.put("summary.md", &ci::markdown(outcome))?;
         self.put("junit.xml", &ci::junit(outcome))?;
         self.put("series.csv", &series(&outcome.series))
@@ -163,6 +168,10 @@ pub fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
 /// # Errors
 /// The file is missing, damaged or has an unsupported schema version.
 pub fn read(path: &Path) -> Result<Outcome, ArtefactError> {
+    read_result(path).map(|result| result.outcome)
+}
+
+pub(crate) fn read_result(path: &Path) -> Result<RunResult, ArtefactError> {
     let path = if path.is_dir() {
         path.join("run.json")
     } else {
@@ -173,8 +182,8 @@ pub fn read(path: &Path) -> Result<Outcome, ArtefactError> {
         Err(source) => return Err(ArtefactError::Read { path, source }),
     };
     let read = serde_json::from_str::<serde_json::Value>(&text).and_then(|run| match run["schema"].as_u64() {
-        Some(kept_run::SCHEMA) => kept_run::read(&run).map(Ok),
-        Some(schema) if schema == u64::from(SCHEMA_VERSION) => serde_json::from_str(&text).map(Ok),
+        Some(kept_run::SCHEMA) => kept_run::read(&run).map(|outcome| Ok(sentences::read(&outcome))),
+        Some(schema) if schema == u64::from(SCHEMA_VERSION) => serde_json::from_str(&text).map(|outcome| Ok(with_facts(outcome, &run))),
         Some(schema) => Ok(Err(format!(
             "a newer program wrote it: its schema is {schema}, and this program reads up to {SCHEMA_VERSION}"
         ))),
@@ -190,6 +199,14 @@ pub fn read(path: &Path) -> Result<Outcome, ArtefactError> {
         ),
     };
     Err(ArtefactError::NotARun { path, why })
+}
+
+/// Earlier builds wrote no `facts`. Their sentences then take that place.
+fn with_facts(outcome: Outcome, run: &serde_json::Value) -> RunResult {
+    match serde_json::from_value::<Facts>(run["facts"].clone()) {
+        Ok(facts) if facts.belong_to(&outcome) => RunResult { outcome, facts },
+        _ => sentences::read(&outcome),
+    }
 }
 
 /// Converts a scenario's name to a form that is safe in a folder name.

@@ -9,7 +9,8 @@ use super::spans::of_changes;
 use super::table::wrapped;
 use super::verdict::Verdict;
 use crate::measure::metrics::Unit;
-use crate::measure::outcome::{Outcome, ThresholdEnd};
+use crate::measure::outcome::ThresholdEnd;
+use crate::measure::result::RunResult;
 use crate::number::{count, percent, seconds};
 
 const WIDTH: usize = 80;
@@ -20,7 +21,7 @@ const CHANGES_MAX: usize = 4;
 
 /// Formats the terminal summary of a run, without the line with the HTML report's path.
 #[must_use]
-pub fn text(outcome: &Outcome) -> String {
+pub(crate) fn text(outcome: &RunResult) -> String {
     let simulated = if outcome.simulated { "Simulated: " } else { "" };
     let mut out = lines(&format!("{simulated}{}", headline(outcome)), "");
     out += &answers::text(&answers(outcome), WIDTH);
@@ -39,7 +40,7 @@ pub fn text(outcome: &Outcome) -> String {
 
 /// Lists the thresholds that failed or were not judged. Passed ones are omitted, just as the HTML page
 /// collapses them.
-fn expectations(outcome: &Outcome) -> String {
+fn expectations(outcome: &RunResult) -> String {
     let Expectations { title, rows } = Expectations::of(outcome);
     let mut out = String::new();
     for row in rows {
@@ -59,7 +60,7 @@ fn expectations(outcome: &Outcome) -> String {
 }
 
 /// Formats a table with the main metrics of the first few cluster changes.
-fn changes(outcome: &Outcome) -> String {
+fn changes(outcome: &RunResult) -> String {
     let mut table = of_changes(outcome);
     let all = table.columns.len();
     // A single cluster change needs no table, because the summary text already contains its figures.
@@ -84,7 +85,7 @@ fn changes(outcome: &Outcome) -> String {
 }
 
 /// Formats the summary's last line: the verdict word that scripts match on, followed by the run's totals.
-fn facts(outcome: &Outcome) -> String {
+fn facts(outcome: &RunResult) -> String {
     let totals = &outcome.measured.run.totals;
     let latency = &outcome.measured.run.latency;
     let mut facts = vec![
@@ -129,8 +130,8 @@ fn lines(text: &str, indent: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::text;
     use crate::measure::outcome::{After, EventSummary, Figures, Outcome, Recovery, ThresholdResult};
+    use crate::report::end_card;
 
     #[test]
     fn the_card_begins_with_a_sentence_and_fits_a_terminal() {
@@ -167,7 +168,7 @@ mod tests {
                 }],
                 ..Outcome::default()
             };
-            let card = text(&outcome);
+            let card = end_card(&outcome);
             assert!(card.starts_with("1 of 1 expectations failed. "), "{card}");
             assert!(
                 card.contains("What happened to the hit rate?\n  It fell"),

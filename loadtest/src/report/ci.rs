@@ -7,12 +7,13 @@ use super::expectations::Expectations;
 use super::notes::notes;
 use super::spans::{of_changes, of_phases};
 use super::verdict::Verdict;
-use crate::measure::outcome::{Outcome, ThresholdEnd};
+use crate::measure::outcome::ThresholdEnd;
+use crate::measure::result::RunResult;
 
 /// Formats a run's report as GitHub-flavoured Markdown: the summary, the threshold results, and the metrics
 /// of each change and of the whole run.
 #[must_use]
-pub(super) fn markdown(outcome: &Outcome) -> String {
+pub(super) fn markdown(outcome: &RunResult) -> String {
     let mut out = format!(
         "### {}: {}\n\n{}\n\n",
         outcome.scenario,
@@ -56,7 +57,7 @@ pub(super) fn markdown(outcome: &Outcome) -> String {
 }
 
 #[must_use]
-pub(super) fn junit(outcome: &Outcome) -> String {
+pub(super) fn junit(outcome: &RunResult) -> String {
     let sound = !matches!(
         Verdict::of(outcome),
         Verdict::Interrupted | Verdict::Broken | Verdict::WrongValues | Verdict::Unanswered

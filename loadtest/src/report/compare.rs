@@ -13,8 +13,10 @@ use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
 use crate::former;
+use crate::former::sentences;
 use crate::measure::caveat::Caveat;
-use crate::measure::description::ClusterFacts;
+use crate::measure::result::RunResult;
+
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd};
 use crate::number::{count, three_digits, whole};
@@ -68,7 +70,22 @@ pub struct Group {
     pub runs: Vec<Outcome>,
 }
 
-impl Group {
+/// A [`Group`] with the typed results of its runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Runs {
+    pub(crate) name: String,
+    pub(crate) runs: Vec<RunResult>,
+}
+
+impl Runs {
+    pub(super) fn from_sentences(groups: &[Group]) -> Vec<Self> {
+        let typed = |group: &Group| Self {
+            name: group.name.clone(),
+            runs: group.runs.iter().map(sentences::read).collect(),
+        };
+        groups.iter().map(typed).collect()
+    }
+
     /// Returns the group's label for answers and charts, which show only the first of its repeated runs.
     pub(super) fn name_of_first_run(&self) -> String {
         match self.runs.len() {
@@ -104,6 +121,8 @@ pub struct Comparison {
     pub advice: Option<String>,
     /// What the reader must know about the runs, beside their own caveats.
     pub(crate) notes: Vec<String>,
+    /// Whether `sentence` begins with a warning that no run has.
+    pub(crate) has_warning: bool,
     names: Vec<String>,
     rows: Vec<Row>,
     /// The latencies that repeated runs have measured, or that a threshold has judged differently.
@@ -174,7 +193,7 @@ impl Change {
 }
 
 /// Returns a note that explains how the comparison tells real differences from noise.
-pub(super) fn noise(groups: &[Group]) -> String {
+pub(super) fn noise(groups: &[Runs]) -> String {
     let mut notes = vec!["Hit rates leave out the warm-up.".to_owned()];
     if groups.len() > 1 {
         notes.push("“Better” and “worse” mean that a difference is larger than the noise.".to_owned());
@@ -197,7 +216,7 @@ pub(super) fn noise(groups: &[Group]) -> String {
 
 /// Collects the texts that `of` finds in the runs. Each names its groups, unless all have it. Of repeated runs whose
 /// texts differ only in their figures, the first one speaks for all.
-fn gathered(groups: &[Group], of: impl Fn(&Outcome) -> Vec<String>) -> Vec<String> {
+fn gathered(groups: &[Runs], of: impl Fn(&RunResult) -> Vec<String>) -> Vec<String> {
     let mut all: Vec<(String, Vec<&str>)> = Vec::new();
     for group in groups {
         let mut kinds = Vec::new();
@@ -229,12 +248,12 @@ fn listed(names: &[&str], word: &str) -> String {
 }
 
 /// The caveats of a run that put its figures in doubt.
-fn grave(run: &Outcome) -> Vec<String> {
+fn grave(run: &RunResult) -> Vec<String> {
     let of_simulation = |caveat: &Caveat| matches!(caveat, Caveat::NoTimeouts | Caveat::NoDelay);
     let caveats = GRAVE
         .iter()
         .filter(|caveat| run.simulated || !of_simulation(caveat));
-    let texts = caveats.filter_map(|caveat| caveat.of(run));
+    let texts = caveats.filter_map(|caveat| run.caveat(*caveat));
     let too_often = run
         .hits_too_often
         .then_some("The replay hits more often than the recorded traffic would.");
@@ -242,7 +261,7 @@ fn grave(run: &Outcome) -> Vec<String> {
 }
 
 /// The notes of the runs that [`warnings`] does not have.
-pub(super) fn caveats(groups: &[Group]) -> Vec<String> {
+pub(super) fn caveats(groups: &[Runs]) -> Vec<String> {
     gathered(groups, |run| {
         let (mut notes, grave) = (notes(run), grave(run));
         notes.retain(|note| !grave.contains(note));
@@ -251,22 +270,28 @@ pub(super) fn caveats(groups: &[Group]) -> Vec<String> {
 }
 
 /// The grave caveats of the runs, with a space after each.
-fn warnings(groups: &[Group]) -> String {
+fn warnings(groups: &[Runs]) -> String {
     gathered(groups, grave)
         .into_iter()
         .map(|text| text + " ")
         .collect()
 }
 
+/// Says which runs were late, with a space before each sentence.
+pub(crate) fn lateness(groups: &[Runs]) -> String {
+    let late = gathered(groups, |run| Vec::from_iter(change::lateness(run)));
+    late.iter().flat_map(|text| [" ", text]).collect()
+}
+
 /// Whether the servers of a run hold each key more than once.
-fn has_copies(run: &Outcome) -> bool {
-    ClusterFacts::parse(&run.cluster).has_copies
+fn has_copies(run: &RunResult) -> bool {
+    run.facts.cluster.has_copies
 }
 
 /// Names the groups that have a run that did not pass or read outdated values, with a space after each sentence.
-fn failure_notes(groups: &[Group]) -> String {
-    let doubt = |group: &Group| {
-        let mut verdicts = group.runs.iter().map(Verdict::of);
+fn failure_notes(groups: &[Runs]) -> String {
+    let doubt = |group: &Runs| {
+        let mut verdicts = group.runs.iter().map(|run| Verdict::of(run));
         let stale: u64 = group.runs.iter().map(change::unexpected_stale_reads).sum();
         match verdicts.find(|verdict| *verdict != Verdict::Passed) {
             Some(verdict) => Some(format!(
@@ -286,14 +311,14 @@ fn failure_notes(groups: &[Group]) -> String {
 }
 
 /// Returns a run's figure for a phase, or for all phases if `phase` is empty.
-fn read(outcome: &Outcome, phase: &str, metric: &Metric) -> Option<f64> {
+fn read(outcome: &RunResult, phase: &str, metric: &Metric) -> Option<f64> {
     let mut events = changes(outcome);
     events.retain(|event| phase.is_empty() || event.phase == phase);
     if metric.of_change && events.len() > 1 {
         // Several changes have the sum of their extra reads, and the worst of other figures.
         let mut values = events
             .iter()
-            .map(|event| value(metric, &View::of_event(outcome, event)));
+            .map(|event| value(outcome, metric, &View::of_event(outcome, event)));
         return match metric.better {
             _ if metric.name == "extra_reads" => values.sum(),
             _ if phase.is_empty() => None,
@@ -312,14 +337,14 @@ fn read(outcome: &Outcome, phase: &str, metric: &Metric) -> Option<f64> {
         }
         // The database's busiest second of a whole run is its first one, when the cache is empty.
         ("", "backend.peak") => phases
-            .filter_map(|phase| value(metric, &View::of(outcome, &phase.name, false)?))
+            .filter_map(|phase| value(outcome, metric, &View::of(outcome, &phase.name, false)?))
             .reduce(f64::max),
-        _ => value(metric, &View::of(outcome, phase, false)?),
+        _ => value(outcome, metric, &View::of(outcome, phase, false)?),
     }
 }
 
-fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
-    let read = |outcome: &Outcome| read(outcome, phase, metric);
+fn figure(group: &Runs, phase: &str, metric: &Metric) -> Option<Figure> {
+    let read = |outcome: &RunResult| read(outcome, phase, metric);
     let values: Vec<f64> = group.runs.iter().map(read).collect::<Option<_>>()?;
     let n = values.len() as f64;
     let mean = values.iter().sum::<f64>() / n;
@@ -343,7 +368,7 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
         within: student.map(|student| student * (variance / n).sqrt()),
         wave: wave(first, metric),
         has_one_draw: !metric.of_time
-            && (group.runs.iter().all(Outcome::is_replay)
+            && (group.runs.iter().all(|run| run.facts.is_replay)
                 || group
                     .runs
                     .iter()
@@ -352,12 +377,16 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
 }
 
 /// A number that differs between runs with another seed, another hash or another number of servers.
-fn placement(run: &Outcome) -> u64 {
-    xxh3_64_with_seed(ClusterFacts::parse(&run.cluster).placement.as_bytes(), run.seed)
+fn placement(run: &RunResult) -> u64 {
+    let cluster = &run.facts.cluster;
+    xxh3_64_with_seed(
+        format!("{:?} {:?}", cluster.servers, cluster.hash).as_bytes(),
+        run.seed,
+    )
 }
 
 /// The part of a figure that depends on which keys a stopped server had. 0 if no server was away.
-fn placement_noise(run: &Outcome, phase: &str, metric: &Metric, figure: f64) -> f64 {
+fn placement_noise(run: &RunResult, phase: &str, metric: &Metric, figure: f64) -> f64 {
     let is_meant = |name: &str| phase.is_empty() || name == phase;
     let mut outages = changes(run);
     outages.retain(|event| matches!(event.action.as_str(), "stop_node" | "network" | "outage"));
@@ -377,7 +406,7 @@ fn placement_noise(run: &Outcome, phase: &str, metric: &Metric, figure: f64) -> 
 }
 
 /// The part of a total that the largest wave of expiry makes up. 0 for a figure that is no total.
-fn wave(outcome: &Outcome, metric: &Metric) -> f64 {
+fn wave(outcome: &RunResult, metric: &Metric) -> f64 {
     let gets = outcome.measured.measured_totals().gets.max(1) as f64;
     let has_expired = outcome
         .measured
@@ -412,7 +441,7 @@ fn is_of_database(metric: &Metric) -> bool {
 }
 
 /// The latencies on which a verdict may rest. Those of single runs differ by more than any fixed noise.
-fn backed_latencies(groups: &[Group]) -> Vec<&'static str> {
+fn backed_latencies(groups: &[Runs]) -> Vec<&'static str> {
     let is_repeated = groups.iter().all(|group| group.runs.len() > 1);
     let thresholds = groups
         .iter()
@@ -515,6 +544,14 @@ impl Limit {
 /// # Errors
 /// `wanted` cannot be parsed.
 pub fn broken(groups: &[Group], comparison: &Comparison, wanted: &str) -> Result<Vec<String>, String> {
+    violations(&Runs::from_sentences(groups), comparison, wanted)
+}
+
+pub(crate) fn violations(
+    groups: &[Runs],
+    comparison: &Comparison,
+    wanted: &str,
+) -> Result<Vec<String>, String> {
     if !wanted.contains(['<', '>']) {
         return Ok(comparison.worse(wanted));
     }
@@ -525,7 +562,7 @@ pub fn broken(groups: &[Group], comparison: &Comparison, wanted: &str) -> Result
     let phases: Vec<&str> = phases.iter().map(|phase| phase.name.as_str()).collect();
     let limit = Limit::parse(wanted, &phases)?;
     let unit = limit.metric.unit;
-    let judge = |group: &Group| {
+    let judge = |group: &Runs| {
         // A metric missing from either group counts as a violation.
         let figures =
             figure(baseline, &limit.phase, limit.metric).zip(figure(group, &limit.phase, limit.metric));
@@ -565,6 +602,10 @@ impl Comparison {
     /// must have the same phases.
     #[must_use]
     pub fn of(groups: &[Group]) -> Self {
+        Self::of_runs(&Runs::from_sentences(groups))
+    }
+
+    pub(crate) fn of_runs(groups: &[Runs]) -> Self {
         let first = groups
             .first()
             .and_then(|group| group.runs.first())
@@ -603,20 +644,21 @@ impl Comparison {
             sentence: String::new(),
             advice: None,
             notes: Vec::new(),
+            has_warning: false,
             names: groups.iter().map(|group| group.name.clone()).collect(),
             rows: rows.collect(),
             backed: backed_latencies(groups),
         };
-        let sentences = (1..groups.len()).map(|group| comparison.sentence_of(group));
+        let sentences = (1..groups.len()).map(|group| comparison.sentence_of(groups, group));
         let sentence = match groups {
             [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
         let first_words = failure_notes(groups) + &warnings(groups);
-        comparison.sentence = format!("{first_words}{sentence}");
+        comparison.sentence = format!("{first_words}{sentence}{}", lateness(groups));
         let mut runs = groups.iter().flat_map(|group| &group.runs);
         if groups.len() > 1
-            && runs.any(|run| Caveat::CutShort.of(run).is_some())
+            && runs.any(|run| run.caveat(Caveat::CutShort).is_some())
             && comparison.is_about_hits()
         {
             comparison.sentence = first_words + "The runs ended before all items had expired.";
@@ -627,8 +669,8 @@ impl Comparison {
     }
 
     /// Takes the verdict from longer simulations of the same groups, if it differs or the runs have none.
-    pub(crate) fn correct_by(&mut self, groups: &[Group], longer: &[Group]) {
-        let other = Self::of(longer);
+    pub(crate) fn correct_by(&mut self, groups: &[Runs], longer: &[Runs]) {
+        let other = Self::of_runs(longer);
         let best = |comparison: &Self| {
             let (_, mut best) = comparison.best()?;
             best.sort_unstable();
@@ -694,7 +736,7 @@ impl Comparison {
         rows.into_iter()
     }
 
-    fn sentence_of(&self, group: usize) -> String {
+    fn sentence_of(&self, groups: &[Runs], group: usize) -> String {
         let name = &self.names[group];
         let differences = self.deciding_rows().filter_map(|row| {
             let (before, now) = (row.cells[0]?, row.cells[group]?);
@@ -708,7 +750,23 @@ impl Comparison {
                 )
             })
         });
-        let differences: Vec<_> = differences.collect();
+        let mut differences: Vec<_> = differences.collect();
+        // The tiles and the answers have the dip of the change. The worst window of all would be a second lowest rate.
+        let repeats_dip = |row: &Row, group: usize| match change::Dip::of(&groups[group].runs[0]) {
+            change::Dip::Fell { lowest, .. } => {
+                row.cells[group].is_some_and(|cell| Unit::Share.text(cell.mean) == Unit::Share.text(lowest))
+            }
+            change::Dip::Level { .. } => false,
+            change::Dip::Unknown => true,
+        };
+        if differences
+            .iter()
+            .any(|(row, ..)| row.metric.name != "hit_rate.min")
+        {
+            differences.retain(|(row, ..)| {
+                row.metric.name != "hit_rate.min" || (repeats_dip(row, 0) && repeats_dip(row, group))
+            });
+        }
         let Some(((first, verdict, figures), others)) = differences.split_first() else {
             let is_judged = |&(row, _, before, now): &(&Row, Change, Figure, Figure)| {
                 matches!(self.judged(row, before, now), Change::Better | Change::Worse)
@@ -756,6 +814,10 @@ impl Comparison {
     /// reader is when the output ends.
     #[must_use]
     pub fn text(&self, groups: &[Group]) -> String {
+        self.text_of_runs(&Runs::from_sentences(groups))
+    }
+
+    pub(crate) fn text_of_runs(&self, groups: &[Runs]) -> String {
         let table = self.table();
         let quiet = table.rows.iter().filter(|row| row.is_quiet).count();
         let sentence = wrapped(&self.sentence, WIDTH).join("\n");
@@ -795,7 +857,7 @@ impl Comparison {
     /// Summarizes the hit rate, the extra database reads and the advice for the first run of each group. With
     /// several groups, the advice says which to choose.
     #[must_use]
-    pub(super) fn answers(&self, groups: &[Group]) -> Vec<Answer> {
+    pub(super) fn answers(&self, groups: &[Runs]) -> Vec<Answer> {
         let mut all = QUESTIONS.map(|question| Answer {
             question,
             parts: Vec::new(),
@@ -849,7 +911,7 @@ impl Comparison {
     }
 
     /// Which of the groups to prefer.
-    fn better_one(&self, groups: &[Group]) -> String {
+    fn better_one(&self, groups: &[Runs]) -> String {
         if let Some((row, best)) = self.best() {
             let copying = self.is_about_hits().then(|| Self::copying_instead(groups, &best));
             return copying.flatten().unwrap_or_else(|| {
@@ -873,7 +935,7 @@ impl Comparison {
     }
 
     /// Advises the router's copying if the best groups have only won because a second copy made up for it.
-    fn copying_instead(groups: &[Group], best: &[usize]) -> Option<String> {
+    fn copying_instead(groups: &[Runs], best: &[usize]) -> Option<String> {
         let is_copied = best.iter().all(|best| has_copies(&groups[*best].runs[0]));
         let winner = &groups[best[0]];
         let mut others = groups
@@ -1266,7 +1328,7 @@ mod tests {
         let mut groups = [group("a", &[9_000; 3]), group("b", &[8_000; 3])];
         for (at, run) in groups[1].runs.iter_mut().enumerate().skip(1) {
             run.caveats = vec![
-                Caveat::UnlikeRecording.with(&format!(" by {at} %.")),
+                Caveat::UnlikeRecording.with(&format!(" by {at} %.")).text,
                 format!("A note {at}."),
             ];
         }

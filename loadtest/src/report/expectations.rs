@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
+use crate::measure::outcome::{ThresholdEnd, ThresholdResult};
+use crate::measure::result::RunResult;
 
 /// The results of all thresholds of a run, with a summary heading.
 #[derive(Debug, Serialize)]
@@ -23,8 +24,8 @@ pub(super) struct Expectation<'a> {
 }
 
 impl<'a> Expectations<'a> {
-    pub(super) fn of(outcome: &'a Outcome) -> Self {
-        let row = |threshold: &'a ThresholdResult| Expectation {
+    pub(super) fn of(outcome: &'a RunResult) -> Self {
+        let row = |(threshold, result): (&'a ThresholdResult, &String)| Expectation {
             words: if threshold.words.is_empty() {
                 &threshold.expr
             } else {
@@ -33,9 +34,14 @@ impl<'a> Expectations<'a> {
             why: &threshold.why,
             expr: &threshold.expr,
             end: threshold.end,
-            result: measured(&threshold.detail),
+            result: result.clone(),
         };
-        let rows: Vec<_> = outcome.thresholds.iter().map(row).collect();
+        let rows: Vec<_> = outcome
+            .thresholds
+            .iter()
+            .zip(&outcome.facts.thresholds)
+            .map(row)
+            .collect();
         let held = rows.iter().filter(|row| row.end == ThresholdEnd::Held).count();
         let title = match rows.len() {
             1 if held == 1 => "The expectation was met".to_owned(),
@@ -44,49 +50,5 @@ impl<'a> Expectations<'a> {
             all => format!("{held} of {all} expectations were met"),
         };
         Self { title, rows }
-    }
-}
-
-/// Rewrites `81.8 % > 90.0 %` as measured and expected values, so that a failed threshold does not read as a
-/// false statement.
-fn measured(detail: &str) -> String {
-    if let Some((why, comparison)) = detail.split_once(": ") {
-        return format!("{why}: {}", measured(comparison));
-    }
-    let comparison = |text: &str| {
-        let operators = [
-            (" < ", "below "),
-            (" <= ", "at most "),
-            (" > ", "above "),
-            (" >= ", "at least "),
-            (" == ", ""),
-            (" != ", "anything but "),
-        ];
-        let words = operators.iter().find_map(|(operator, words)| {
-            let (value, limit) = text.split_once(operator)?;
-            Some(format!("measured {value}, expected {words}{limit}"))
-        });
-        words.unwrap_or_else(|| text.to_owned())
-    };
-    let parts: Vec<String> = detail.split(" and ").map(comparison).collect();
-    parts.join(" and ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::measured;
-
-    #[test]
-    fn a_failed_comparison_is_not_shown_as_a_fact() {
-        assert_eq!(
-            measured("81.8 % > 90.0 %"),
-            "measured 81.8 %, expected above 90.0 %"
-        );
-        assert_eq!(
-            measured("too busy: 3 < 1"),
-            "too busy: measured 3, expected below 1"
-        );
-        assert_eq!(measured("3 == 0"), "measured 3, expected 0");
-        assert_eq!(measured("not measured: Hit rate"), "not measured: Hit rate");
     }
 }

@@ -1,10 +1,10 @@
-//! The report of a run: text for the terminal, a page, `run.json`, and files for a CI job. All are made from an `Outcome` alone.
+//! The report of a run: text for the terminal, a page, `run.json`, and files for a CI job. All are made from its result alone.
 
 mod advice;
 mod answers;
 mod artefacts;
 pub(crate) mod calculated;
-mod card;
+pub(crate) mod card;
 pub(crate) mod change;
 mod ci;
 pub(crate) mod cold_warm;
@@ -19,14 +19,9 @@ pub(crate) mod terminal_chart;
 mod tiles;
 mod verdict;
 
+pub(crate) use self::artefacts::read_result;
 pub use self::artefacts::{ArtefactError, Artefacts, read, write};
-pub use self::card::text as end_card;
 #[expect(deprecated, reason = "keeps the former path")]
 pub use self::former::headline;
+pub use self::former::{end_card, kept};
 pub use self::verdict::Verdict;
-
-/// The chart for a terminal, under its name of earlier releases.
-#[doc(hidden)]
-pub mod kept {
-    pub use super::terminal_chart::{lost, points, text};
-}

@@ -1,12 +1,12 @@
 //! Notes in a report that explain how the results were measured and what is missing from them.
 
 use crate::measure::caveat::Caveat;
-use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::program;
 
 /// Returns notes that explain why latencies or the forecast are missing from the report.
 #[must_use]
-pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
+pub(super) fn notes(outcome: &RunResult) -> Vec<String> {
     let late = outcome.generator.late.as_ref().filter(|_| !outcome.simulated);
     let late = late.map(|why| format!("There are no latencies: {why}."));
     // A running cluster has no simulation, but the run counts the price of most of its events.
@@ -18,8 +18,8 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let notes = late.into_iter().chain(estimate);
     // The headline has these.
     let told = [
-        Caveat::StillFilling.of(outcome),
-        Caveat::UnlikeRecording.of(outcome),
+        outcome.caveat(Caveat::StillFilling),
+        outcome.caveat(Caveat::UnlikeRecording),
         super::change::without_timeouts(outcome),
     ];
     let caveats = outcome
@@ -31,7 +31,7 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
 
 /// Returns short texts on how the run was set up: scenario, cluster, workload, machine and seed.
 #[must_use]
-pub(super) fn method(outcome: &Outcome) -> Vec<String> {
+pub(super) fn method(outcome: &RunResult) -> Vec<String> {
     let again = format!(
         "Seed {}. The same seed repeats the same requests: `{} run … --seed {}`.",
         outcome.seed,

@@ -6,8 +6,8 @@ const rateOf = (row) => (readsOf(row) ? row.hits / readsOf(row) : null);
 const unknownOf = (row) => Object.values(row.misses_by_reason).reduce((left, known) => left - known, row.misses);
 /* A run has one count for the keys of a server that is away, has restarted or was flushed. The state of the servers and the
    last event tell which it is in a row. */
-const lossIn = (row, { measured: { events }, nodes }) => {
-  const hasLeft = ({ node }) => events.some(({ action, label }) => action === "warmup_route" || (action === "remove_node" && label.split(/,? /).includes(node)));
+const lossIn = (row, { measured: { events }, nodes, facts }) => {
+  const hasLeft = ({ node }) => events.some(({ action }, i) => action === "warmup_route" || (action === "remove_node" && facts.events[i].label.action?.target.servers?.includes(node)));
   const isAway = nodes.some((sample) => !sample.up && sample.t >= row.t && sample.t < row.t + Math.max(1, row.seconds) && !hasLeft(sample));
   const last = events.findLast(({ action, at_seconds: at }) => at < row.t + row.seconds && ["flush", "network", "stop_node", "replace_node", "seen"].includes(action));
   return isAway || last?.action === "network" ? "unavailable" : last?.action === "flush" ? "invalidated" : "node_cold";

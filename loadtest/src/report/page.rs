@@ -4,16 +4,18 @@ use serde::Serialize;
 
 use super::answers::{Answer, answers, answers_so_far, headline};
 use super::change;
-use super::compare::{Comparison, Group, caveats, noise};
+use super::compare::{Comparison, Group, Runs, caveats, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
 use super::table;
 use super::tiles::{self, Tile};
 use super::verdict::Verdict;
+use crate::former::sentences;
 use crate::measure::caveat::Caveat;
-use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Outcome};
+use crate::measure::event::clause;
+use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::text::lower_first;
 
 #[expect(deprecated, reason = "keeps the former paths")]
@@ -38,16 +40,20 @@ const PAGE: charts::Page<'_> = charts::Page {
 #[derive(Debug, Serialize)]
 struct Series<'a> {
     name: String,
-    outcome: &'a Outcome,
+    outcome: &'a RunResult,
     /// The chart label of each event, or `None` if the event is not marked.
     marks: Vec<Option<String>>,
 }
 
 impl<'a> Series<'a> {
-    fn new(name: String, outcome: &'a Outcome) -> Self {
+    fn new(name: String, outcome: &'a RunResult) -> Self {
         // Do not mark a rolling restart itself, because each server's stop follows as its own event.
-        let mark = |event: &EventSummary| (!event.is_announcement()).then(|| happened(event));
-        let marks = outcome.measured.events.iter().map(mark).collect();
+        let marks = outcome
+            .events()
+            .map(|(event, facts)| {
+                (!facts.label.is_announcement()).then(|| clause(&event.action, &facts.label))
+            })
+            .collect();
         Self { name, outcome, marks }
     }
 }
@@ -83,7 +89,7 @@ struct Data<'a> {
 }
 
 /// The label and the colour of a run's state. A run can meet its thresholds, and still have news that they do not cover.
-fn state(outcome: &Outcome) -> (&'static str, &'static str) {
+fn state(outcome: &RunResult) -> (&'static str, &'static str) {
     match Verdict::of(outcome) {
         Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
         Verdict::Passed if change::down_from_start(outcome).is_some() => ("A server was down", "bad"),
@@ -94,11 +100,11 @@ fn state(outcome: &Outcome) -> (&'static str, &'static str) {
     }
 }
 
-fn is_doubtful(outcome: &Outcome) -> bool {
-    state(outcome).1 != "good" || Caveat::UnlikeRecording.of(outcome).is_some()
+fn is_doubtful(outcome: &RunResult) -> bool {
+    state(outcome).1 != "good" || outcome.caveat(Caveat::UnlikeRecording).is_some()
 }
 
-fn of_run(outcome: &Outcome) -> Data<'_> {
+fn of_run(outcome: &RunResult) -> Data<'_> {
     let (state, mood) = state(outcome);
     Data {
         title: outcome.scenario.clone(),
@@ -114,7 +120,7 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
         expectations: Expectations::of(outcome),
         compared: None,
         method: method(outcome),
-        is_replay: outcome.is_replay(),
+        is_replay: outcome.facts.is_replay,
         runs: vec![Series::new(String::new(), outcome)],
     }
 }
@@ -122,6 +128,10 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
 /// Renders a run's report as an HTML page.
 #[must_use]
 pub fn report(outcome: &Outcome) -> String {
+    of_result(&sentences::read(outcome))
+}
+
+pub(crate) fn of_result(outcome: &RunResult) -> String {
     PAGE.html(&of_run(outcome))
 }
 
@@ -131,6 +141,10 @@ pub fn report(outcome: &Outcome) -> String {
 /// There is no group, or a group has no run.
 #[must_use]
 pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
+    of_comparison(&Runs::from_sentences(groups), comparison)
+}
+
+pub(crate) fn of_comparison(groups: &[Runs], comparison: &Comparison) -> String {
     let runs = groups
         .iter()
         .map(|group| Series::new(group.name_of_first_run(), &group.runs[0]));
@@ -145,8 +159,7 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         answers: comparison.answers(groups),
         figures: comparison.table(),
         large: tiles::of_groups(groups, comparison),
-        is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful)
-            || Caveat::UnlikeRecording.begins(&comparison.sentence),
+        is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful) || comparison.has_warning,
         notes: comparison.notes.iter().cloned().chain(further_notes).collect(),
         compared: Some(Compared {
             heading: comparison.heading(),
@@ -159,11 +172,13 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
 }
 
 /// The report of the first run, with the curves of all runs. A comparison replaces its headline and figures.
-fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Comparison>) -> String {
-    let series = runs.iter().map(|&(name, run)| Series::new(name.to_owned(), run));
+fn of_named_runs(runs: &[(&str, RunResult)], comparison: Option<&Comparison>) -> String {
+    let series = runs
+        .iter()
+        .map(|(name, run)| Series::new((*name).to_owned(), run));
     let mut data = Data {
         runs: series.collect(),
-        ..of_run(runs[0].1)
+        ..of_run(&runs[0].1)
     };
     if let Some(comparison) = comparison {
         data = Data {
@@ -195,6 +210,10 @@ pub fn live() -> String {
 /// Returns the results so far as JSON, which the [`live`] page polls.
 #[must_use]
 pub fn json_so_far(outcome: &Outcome) -> String {
+    live_json(&sentences::read(outcome))
+}
+
+pub(crate) fn live_json(outcome: &RunResult) -> String {
     let data = Data {
         state: "Running",
         mood: "warn",
@@ -255,14 +274,17 @@ mod former {
     #[deprecated(note = "use `page::report` or `page::comparison`")]
     #[must_use]
     pub fn of_runs(runs: &[Run<'_>], comparison: Option<&Comparison>) -> String {
-        let runs: Vec<_> = runs.iter().map(|run| (run.name, run.outcome)).collect();
+        let runs: Vec<_> = runs
+            .iter()
+            .map(|run| (run.name, super::sentences::read(run.outcome)))
+            .collect();
         of_named_runs(&runs, comparison)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Series, report};
+    use super::{Series, report, sentences};
     use crate::measure::outcome::{EventSummary, Outcome, ThresholdEnd, ThresholdResult};
 
     #[test]
@@ -273,7 +295,7 @@ mod tests {
             label: label.to_owned(),
             ..EventSummary::default()
         }));
-        let marks = Series::new(String::new(), &outcome).marks;
+        let marks = Series::new(String::new(), &sentences::read(&outcome)).marks;
         assert_eq!(marks, [None, Some("node1 stopped".to_owned())]);
     }
 
@@ -298,7 +320,11 @@ mod tests {
                 end: ThresholdEnd::Held,
                 ..ThresholdResult::default()
             }];
-            assert_eq!(super::state(&outcome).0, expected, "{errors}, {action}, {expr}");
+            assert_eq!(
+                super::state(&sentences::read(&outcome)).0,
+                expected,
+                "{errors}, {action}, {expr}"
+            );
         }
     }
 

@@ -3,7 +3,8 @@
 use super::change::{self, changes};
 use super::table::{Cell, Row, Table};
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
-use crate::measure::outcome::{EventSummary, Outcome, Recovery};
+use crate::measure::outcome::{EventSummary, Recovery};
+use crate::measure::result::RunResult;
 
 /// Estimated metrics that reports omit, because they show an exact metric instead.
 const REPLACED: [&str; 1] = ["excess_misses"];
@@ -21,8 +22,7 @@ const OF_LOAD: [&str; 4] = ["requests", "gets", "lag.p99", "elapsed"];
 
 /// Returns a metric's value for reports. Returns `None` if it was not measured, or reflects the test machine
 /// rather than the cluster.
-pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
-    let outcome = view.outcome;
+pub(super) fn value(outcome: &RunResult, metric: &Metric, view: &View<'_>) -> Option<f64> {
     let is_late = (metric.of_time || metric.name == "lag.p99") && outcome.generator.late.is_some();
     if is_late || (outcome.counts_reads() && OF_CLOCK.contains(&metric.name)) {
         return None;
@@ -57,7 +57,7 @@ pub(super) fn shown() -> impl Iterator<Item = &'static Metric> {
 
 /// A table with one column per change. A cell notes the forecast if it differs.
 #[must_use]
-pub(super) fn of_changes(outcome: &Outcome) -> Table {
+pub(super) fn of_changes(outcome: &RunResult) -> Table {
     let changes = changes(outcome);
     let forecast = |event: &EventSummary| {
         let events = &outcome.predicted.as_ref()?.events;
@@ -65,7 +65,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
         events.iter().find(same)
     };
     let rows = shown().filter(|metric| metric.of_change).filter_map(|metric| {
-        let value = |event: &EventSummary| value(metric, &View::of_event(outcome, event));
+        let value = |event: &EventSummary| value(outcome, metric, &View::of_event(outcome, event));
         let cells = changes.iter().map(|event| {
             let mut cell = cell(metric, value(event), forecast(event).and_then(value));
             if metric.unit == Unit::Seconds && value(event) == Some(f64::INFINITY) {
@@ -86,7 +86,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
 
 /// Builds the table for the whole run and its `measure` phases. Metrics of single changes are left out.
 #[must_use]
-pub(super) fn of_phases(outcome: &Outcome) -> Table {
+pub(super) fn of_phases(outcome: &RunResult) -> Table {
     let phases = outcome
         .measured
         .phases
@@ -102,7 +102,7 @@ pub(super) fn of_phases(outcome: &Outcome) -> Table {
         &names[..]
     };
     let rows = shown().filter(|metric| !metric.of_change).filter_map(|metric| {
-        let measured = |metric, phase| value(metric, &View::of(outcome, phase, false)?);
+        let measured = |metric, phase| value(outcome, metric, &View::of(outcome, phase, false)?);
         let is_same = |twin| {
             names
                 .iter()
@@ -111,7 +111,7 @@ pub(super) fn of_phases(outcome: &Outcome) -> Table {
         if twin(metric).is_some_and(is_same) {
             return None;
         }
-        let value = |phase: &str, predicted| value(metric, &View::of(outcome, phase, predicted)?);
+        let value = |phase: &str, predicted| value(outcome, metric, &View::of(outcome, phase, predicted)?);
         let is_forecast = !metric.of_time && !outcome.simulated && !OF_LOAD.contains(&metric.name);
         let forecast = |phase: &str| value(phase, true).filter(|_| is_forecast);
         let cells = names
@@ -145,6 +145,7 @@ fn cell(metric: &Metric, measured: Option<f64>, forecast: Option<f64>) -> Cell {
 #[cfg(test)]
 mod tests {
     use super::of_phases;
+    use crate::former::sentences;
     use crate::measure::outcome::{Outcome, Totals};
 
     #[test]
@@ -155,7 +156,7 @@ mod tests {
             misses: 1,
             ..Totals::default()
         };
-        let rows = of_phases(&outcome).rows;
+        let rows = of_phases(&sentences::read(&outcome)).rows;
         let row = |name: &str| rows.iter().find(|row| row.name == name).unwrap();
         assert_eq!(
             (row("hit_rate").title.as_str(), row("hit_rate").is_quiet),
@@ -173,7 +174,7 @@ mod tests {
                 backend_reads,
                 ..Totals::default()
             };
-            let rows = of_phases(&outcome).rows;
+            let rows = of_phases(&sentences::read(&outcome)).rows;
             assert_eq!(rows.iter().any(|row| row.name == "misses"), is_listed);
         }
     }

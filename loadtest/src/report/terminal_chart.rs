@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 
 use crate::measure::outcome::{EventSummary, Outcome, Row, ratio};
+use crate::measure::result::RunResult;
 use crate::number::short_count;
 
 /// The most gets before the first event that the chart covers. [`points`] covers `AFTER` gets after it.
@@ -80,20 +81,15 @@ fn line_of(outcome: &Outcome, misses: fn(&Row) -> u64) -> Vec<(i64, f64)> {
 }
 
 /// The chart with its title. It is empty if the runs have too few gets after the change to draw a line.
-pub(crate) fn titled(usual: &[(&str, &Outcome)], ours: (&str, &Outcome)) -> String {
+pub(crate) fn titled(usual: &[(&str, &RunResult)], ours: (&str, &RunResult)) -> String {
     match line(ours.1).iter().filter(|point| point.0 > 0).count() {
         0 | 1 => String::new(),
         _ => format!("Hit rate\n{}\n", chart(usual, ours)),
     }
 }
 
-/// Draws the hit rate chart in 80 columns, with `usual` as a thin line and `ours` as a thick one.
-#[must_use]
-pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
-    chart(&[usual], ours)
-}
-
-fn chart(usual: &[(&str, &Outcome)], ours: (&str, &Outcome)) -> String {
+/// Draws the hit rate in 80 columns, with each of `usual` as a thin line and `ours` as a thick one.
+pub(super) fn chart(usual: &[(&str, &RunResult)], ours: (&str, &RunResult)) -> String {
     let lines: Vec<_> = [ours]
         .iter()
         .chain(usual)
@@ -162,7 +158,7 @@ fn chart(usual: &[(&str, &Outcome)], ours: (&str, &Outcome)) -> String {
 }
 
 /// Draws the lower axis, with a mark and a label for each change.
-fn axis(outcome: &Outcome, gets: &Range<i64>) -> String {
+fn axis(outcome: &RunResult, gets: &Range<i64>) -> String {
     let (mut axis, mut labels) = (['─'; WIDTH], [' '; WIDTH]);
     let mut write = |text: &str, middle: usize| {
         let start = middle.saturating_sub(text.len() / 2).min(WIDTH - text.len());
@@ -173,19 +169,18 @@ fn axis(outcome: &Outcome, gets: &Range<i64>) -> String {
                 .for_each(|(place, letter)| *place = letter);
         }
     };
-    for event in &outcome.measured.events {
+    for (event, facts) in outcome.events() {
         let at = event.at_get.cast_signed() - first_change(outcome) - gets.start;
         let column = cell(at as f64 / (gets.end - gets.start) as f64, WIDTH);
         axis[column] = '┴';
-        write(&label(event), column);
+        write(&label(event, facts.label.servers().len()), column);
     }
     write(&format!("{} reads later", short_count(gets.end as f64)), WIDTH);
     let [axis, labels] = [axis, labels].map(String::from_iter);
     format!("{:7}└{axis}\n{:8}{}\n", "", "", labels.trim_end())
 }
 
-fn label(event: &EventSummary) -> String {
-    let servers = event.typed_label().servers().len();
+fn label(event: &EventSummary, servers: usize) -> String {
     match (event.action.as_str(), servers) {
         ("add_node", 0 | 1) => "a server joins".to_owned(),
         ("add_node", _) => format!("{servers} servers join"),
@@ -220,6 +215,7 @@ fn share_at(points: &[(i64, f64)], gets: &Range<i64>, place: f64) -> Option<f64>
 mod tests {
     use super::*;
     use crate::measure::outcome::{EventSummary, Figures, MissCounts, Row};
+    use crate::report::kept::text;
 
     /// A run that loses `lost` of 1,000 hits in each window of the first 30,000 gets after the event.
     fn run(lost: u64) -> Outcome {

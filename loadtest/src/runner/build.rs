@@ -12,7 +12,7 @@ use crate::cluster::Behaviour;
 use crate::drive::lookaside::Pace;
 use crate::drive::source::{Lone, Source};
 use crate::measure::description;
-use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::model::scale::{Purpose, Sample};
 use crate::model::site::CLOSED_LOOP_RATE;
 use crate::number;
@@ -275,7 +275,7 @@ impl Prepared {
     }
 
     /// Turns the outcome of [`Prepared::sized`] into that of the site.
-    pub(super) fn scale_back(&self, site: &Scenario, outcome: &mut Outcome) {
+    pub(super) fn scale_back(&self, site: &Scenario, outcome: &mut RunResult) {
         if let Some(sample) = &self.sample {
             let sized = sample.of(site);
             let window =
@@ -291,30 +291,29 @@ impl Prepared {
     }
 
     /// Notes in `outcome` how a replay of `issued` requests differed from its trace.
-    pub(super) fn add_caveats(&self, outcome: &mut Outcome, issued: u64) {
+    pub(super) fn add_caveats(&self, outcome: &mut RunResult, issued: u64) {
         let Some(rows) = &self.rows else {
             return;
         };
-        let caveats = &mut outcome.caveats;
-        caveats.extend(
+        outcome.add_caveats(
             self.recording
                 .as_ref()
                 .and_then(|recording| recording.difference(&outcome.measured)),
         );
         let rounds = (issued as f64 / self.round as f64).ceil();
         if rounds > 1.0 {
-            caveats.push(format!(
+            outcome.add_caveats([format!(
                 "The trace was repeated, in {} rounds. Each brought new keys at the rate at which the trace ends. A longer \
                  recording is more exact.",
                 number::whole(rounds)
-            ));
+            )]);
         }
         if issued > rows.len() as u64 {
             outcome.hits_too_often = true;
             let rows = number::count(rows.len() as u64);
-            caveats.push(format!(
+            outcome.add_caveats([format!(
                 "After {rows} requests, all keys came again. From there on, the hit rate is too high."
-            ));
+            )]);
         }
     }
 

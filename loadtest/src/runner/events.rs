@@ -623,17 +623,18 @@ impl<W: World> Run<'_, W> {
             core.map_mut().unreachable[number] = false;
             core.assign(owners);
         });
-        let label = Label::Back(Target::server(&self.fleet.nodes[number].name)).to_string();
-        self.world.log(&label);
+        let label = Label::Back(Target::server(&self.fleet.nodes[number].name));
+        self.world.log(&label.to_string());
         let at_get = self.world.core().recorder.totals().gets;
-        self.returns.push(EventSummary {
+        let summary = EventSummary {
             action: "mark".to_owned(),
-            label,
+            label: label.to_string(),
             phase: self.phase.clone(),
             at_seconds: self.world.now() as f64 / 1e9,
             at_get,
             ..EventSummary::default()
-        });
+        };
+        self.returns.push((summary, label));
         Ok(())
     }
 }

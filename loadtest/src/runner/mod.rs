@@ -42,10 +42,11 @@ use crate::access::Access;
 use crate::clock;
 use crate::cluster::{Behaviour, Cluster, ClusterError};
 use crate::drive::io_driver::ConnectError;
-use crate::measure::caveat::Caveat;
+use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::effect::Stretch;
 use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
 use crate::measure::recorder::Curves;
+use crate::measure::result::{Facts, RunResult};
 use crate::model::scale::Purpose;
 use crate::scenario::{Action, Mode, OnError, RouterSpec, Routers, Scenario};
 use crate::workload::arrival::Nanos;
@@ -61,7 +62,18 @@ pub trait Observer {
         false
     }
     fn outcome(&self, _so_far: Outcome) {}
+    /// Like [`Observer::outcome`], for the observers of this crate.
+    #[doc(hidden)]
+    fn snapshot(&self, so_far: Snapshot) {
+        self.outcome(so_far.0.outcome);
+    }
 }
+
+/// The result of a run so far.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Snapshot(pub(crate) RunResult);
 
 /// The current progress of a run.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -125,7 +137,9 @@ pub enum RunError {
 /// Runs a scenario. Must be called inside a `LocalSet` on a thread that lives as long as the cluster, because
 /// the kernel terminates our child processes when the thread that started them exits.
 pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError> {
-    run_prepared(scenario, prepare_for(scenario, Purpose::RealRun)?, stage).await
+    run_prepared(scenario, prepare_for(scenario, Purpose::RealRun)?, stage)
+        .await
+        .map(|result| result.outcome)
 }
 
 /// Like [`run`], with keys that were prepared before.
@@ -133,7 +147,7 @@ pub(crate) async fn run_prepared(
     site: &Scenario,
     prepared: Prepared,
     stage: &Stage,
-) -> Result<Outcome, RunError> {
+) -> Result<RunResult, RunError> {
     let scenario = &*prepared.sized(site);
     let (began, started_unix) = (clock::now(), clock::unix_now().as_secs());
     let behaviour = Behaviour::of(scenario).map_err(|why| RunError::Outside {
@@ -150,7 +164,7 @@ pub(crate) async fn run_prepared(
     let unpredictable = match simulated {
         Ok((outcome, curves, course)) => {
             predicted = course;
-            run.predict(Arc::new(curves), outcome.measured);
+            run.predict(Arc::new(curves), outcome.outcome.measured);
             None
         }
         Err(why) => Some(why),
@@ -164,7 +178,7 @@ pub(crate) async fn run_prepared(
         && let Ok((outcome, curves, course)) = simulate_in_background(scenario, &prepared, returns).await?
     {
         predicted = course;
-        run.predict(Arc::new(curves), outcome.measured);
+        run.predict(Arc::new(curves), outcome.outcome.measured);
     }
     let mut outcome = run.outcome();
     run.add_warmth(&mut outcome);
@@ -174,8 +188,8 @@ pub(crate) async fn run_prepared(
     }
     outcome.started_unix_seconds = started_unix;
     outcome.unpredictable = unpredictable;
-    outcome.caveats.extend(remarks);
-    outcome.caveats.extend(run.world.left_changed().await);
+    outcome.add_caveats(remarks);
+    outcome.add_caveats(run.world.left_changed().await);
     let (course, has_moved_cold) = (Course::of(&run), run.has_moved_cold);
     run.world.end(outcome.interrupted).await;
     let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
@@ -216,6 +230,10 @@ async fn simulate_in_background(
 /// # Errors
 /// Returns the reason why the scenario cannot be simulated.
 pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, String> {
+    dry_run(scenario, prepared).map(|result| result.outcome)
+}
+
+pub(crate) fn dry_run(scenario: &Scenario, prepared: &Prepared) -> Result<RunResult, String> {
     let (began, sized) = (clock::now(), prepared.sized(scenario));
     simulated(&sized, prepared, Vec::new()).map(|(mut outcome, _, course)| {
         outcome.simulated = true;
@@ -234,14 +252,14 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
 
 /// Simulates scenarios whose items expire for several times to live, so that they can be compared over whole
 /// periods. `None` if their items do not expire, or if one of them cannot be simulated for so long.
-pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<Outcome>> {
+pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<RunResult>> {
     let period = scenarios.iter().filter_map(|one| periods::period(one)).max()?;
     let long = scenarios.iter().map(|one| periods::lengthened(one, period));
     let long: Vec<Scenario> = long.collect::<Option<_>>()?;
     let priced = |scenario: &Scenario| {
         let mut prepared = prepare(scenario).ok()?;
         prepared.advises = false;
-        simulate(scenario, &prepared).ok()
+        dry_run(scenario, &prepared).ok()
     };
     long.iter().map(priced).collect()
 }
@@ -257,7 +275,7 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     scenario.cluster.router = Some(RouterSpec::Started(routers));
     scenario.workload.on_error = OnError::Fail;
     let (outcome, ..) = simulated(&scenario, prepared, Vec::new()).ok()?;
-    Some(outcome.measured)
+    Some(outcome.outcome.measured)
 }
 
 /// The gets of a run, and its servers at each time.
@@ -280,7 +298,7 @@ impl Course {
 }
 
 /// A simulation's results, or the reason why it failed.
-type Simulation = Result<(Outcome, Curves, Course), String>;
+type Simulation = Result<(RunResult, Curves, Course), String>;
 
 /// Simulates the scenario. `returns` holds the duration of each node restart in order, and any further restarts
 /// take the usual time.
@@ -306,7 +324,7 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
 }
 
 /// Says what may change the hits of a real run and is not simulated.
-fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<String> {
+fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<Remark> {
     if scenario.cluster.mode == Mode::Attach {
         return Vec::new();
     }
@@ -322,11 +340,11 @@ fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<String> {
             .with(" of the network, and the timeouts that it causes. Its figures can be far too good."),
         false => Caveat::NoTimeouts.with(" of a cut network. Its figures can be far too good."),
     });
-    options.into_iter().chain(network).collect()
+    options.into_iter().map(Remark::from).chain(network).collect()
 }
 
 /// An outcome with only the run's metadata: scenario, cluster, workload and machine.
-fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
+fn facts(scenario: &Scenario, prepared: &Prepared) -> RunResult {
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu
         .lines()
@@ -334,7 +352,7 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
         .unwrap_or_default();
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let command: Vec<String> = std::env::args().collect();
-    Outcome {
+    let outcome = Outcome {
         schema: SCHEMA_VERSION,
         scenario: scenario.name.clone(),
         description: scenario.description.clone(),
@@ -349,5 +367,11 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
             command.join(" ")
         ),
         ..Outcome::default()
-    }
+    };
+    let facts = Facts {
+        cluster: Cluster::facts(&scenario.cluster),
+        is_replay: scenario.replays(),
+        ..Facts::default()
+    };
+    RunResult { outcome, facts }
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::measure::caveat::Caveat;
+use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::Figures;
 use crate::number::seconds;
 use crate::scenario::{Action, Length, Loop, Offset, PhaseKind, Scenario};
@@ -62,7 +62,7 @@ pub(super) fn expires_all(scenario: &Scenario) -> bool {
 }
 
 /// Says so if the run ended before the first wave of expiry was over.
-pub(super) fn cut_short(scenario: &Scenario, run: &Figures) -> Option<String> {
+pub(super) fn cut_short(scenario: &Scenario, run: &Figures) -> Option<Remark> {
     let ttl = scenario.workload.ttl.as_ref()?.base?.0;
     period(scenario)?;
     let began = match run.events.iter().rfind(|event| event.action == "expire") {

@@ -24,6 +24,7 @@ use crate::drive::lookaside::Lookaside;
 use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::scenario::{Action, Mode, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
@@ -340,10 +341,10 @@ impl World for Real<'_> {
         true
     }
 
-    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome) {
+    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> RunResult) {
         self.stage.observer.progress(progress);
         if self.stage.observer.wants_outcome() {
-            self.stage.observer.outcome(so_far());
+            self.stage.observer.snapshot(super::Snapshot(so_far()));
         }
     }
 

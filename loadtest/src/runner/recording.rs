@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::drive::lookaside::{Fate, Held, Script};
 use crate::forecast::{Key, habits};
-use crate::measure::caveat::Caveat;
+use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::Figures;
 use crate::model::item::NODE_OVERHEAD_BYTES;
 use crate::number::percent;
@@ -249,7 +249,7 @@ fn time_left(key: &Key, found: u32, missed: Option<u32>, draw: u64) -> u32 {
 
 impl Recording {
     /// Says so if the last phase before the first change has another hit rate than the same gets of the recording.
-    pub(super) fn difference(&self, run: &Figures) -> Option<String> {
+    pub(super) fn difference(&self, run: &Figures) -> Option<Remark> {
         let change = run.events.iter().find(|event| event.is_change());
         let phases = run.phases.iter().scan(0, |first, phase| {
             let gets = *first..*first + phase.totals.gets;

@@ -14,10 +14,12 @@ use crate::cluster::Behaviour;
 use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::causes::Notice;
-use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Figures, Outcome, Probe, Recovery, Row, Span};
+use crate::measure::event::clause;
+use crate::measure::label::Label;
+use crate::measure::outcome::{EventSummary, Figures, Probe, Recovery, Row, Span};
 use crate::measure::recorder::{Curves, Recorder, STEP};
 use crate::measure::recovery::{Point, stands_still};
+use crate::measure::result::RunResult;
 use crate::scenario::{Action, Event, Length, Offset, PhaseKind, Scenario, Search};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::{Random, stream};
@@ -52,7 +54,7 @@ pub(super) struct Run<'a, W> {
     pub(super) fleet: Fleet,
     pub(super) fired: Vec<Fired>,
     /// A mark for each server that has come back. In the outcome, they follow the scenario's events.
-    pub(super) returns: Vec<EventSummary>,
+    pub(super) returns: Vec<(EventSummary, Label)>,
     pub(super) later: Vec<Later>,
     pub(super) random: Random,
     pub(super) predicted: Option<Figures>,
@@ -315,7 +317,7 @@ impl<'a, W: World> Run<'a, W> {
         };
         let mark = |notice: &Notice| EventSummary {
             action: "mark".to_owned(),
-            label: happened(&notice.summary()),
+            label: clause(notice.action, &notice.label),
             at_get: self.world.core().recorder.get_at(notice.at),
             ..notice.summary()
         };
@@ -412,7 +414,7 @@ impl<'a, W: World> Run<'a, W> {
     }
 
     /// Builds the outcome from everything measured so far.
-    pub(super) fn outcome(&self) -> Outcome {
+    pub(super) fn outcome(&self) -> RunResult {
         let mut outcome = facts(self.scenario, self.prepared);
         let core = self.world.core();
         let (run, phases) = core.recorder.spans();
@@ -435,12 +437,7 @@ impl<'a, W: World> Run<'a, W> {
         }
         outcome.unpaced = !core.is_open_loop();
         outcome.measured = Figures {
-            events: [
-                summaries(&self.fired, &core.recorder, self.prepared.one_in()),
-                self.returns.clone(),
-                self.seen(),
-            ]
-            .concat(),
+            events: Vec::new(),
             metastable: is_metastable(
                 &outcome.series,
                 &phases,
@@ -451,11 +448,21 @@ impl<'a, W: World> Run<'a, W> {
             run,
             phases,
         };
+        let summaries = summaries(&self.fired, &core.recorder, self.prepared.one_in());
+        for (summary, fired) in summaries.into_iter().zip(&self.fired) {
+            outcome.add_event(summary, fired.label.clone(), fired.began_seconds);
+        }
+        let seen = self
+            .seen()
+            .into_iter()
+            .map(|mark| (mark.clone(), Label::Text(mark.label)));
+        for (mark, label) in self.returns.iter().cloned().chain(seen) {
+            let at_seconds = mark.at_seconds;
+            outcome.add_event(mark, label, at_seconds);
+        }
         self.prepared.add_caveats(&mut outcome, core.issued());
-        outcome.caveats.extend(left_out(self.scenario, self.behaviour));
-        outcome
-            .caveats
-            .extend(crate::model::jitter::range(self.scenario, self.behaviour));
+        outcome.add_caveats(left_out(self.scenario, self.behaviour));
+        outcome.add_caveats(crate::model::jitter::range(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);
         outcome

@@ -26,6 +26,7 @@ use crate::forecast::{Cache, Capacity};
 use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Curves;
+use crate::measure::result::RunResult;
 use crate::scenario::{RouterSpec, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
@@ -703,7 +704,7 @@ impl World for Simulated {
         false
     }
 
-    fn report_progress(&self, _progress: &Progress, _so_far: impl FnOnce() -> Outcome) {}
+    fn report_progress(&self, _progress: &Progress, _so_far: impl FnOnce() -> RunResult) {}
 
     async fn final_sample(&mut self) {}
 

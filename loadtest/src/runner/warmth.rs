@@ -7,8 +7,9 @@ use super::build::pace;
 use super::run::Run;
 use super::world::World;
 use crate::drive::warm_plan::Plan;
-use crate::measure::caveat::Caveat;
+use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::{Outcome, Row, ratio};
+use crate::measure::result::RunResult;
 use crate::model::site::{Site, planned_rate};
 use crate::number::{percent, whole_time};
 use crate::scenario::{Loop, Mode, PhaseKind, Scenario};
@@ -67,7 +68,7 @@ impl<W: World> Run<'_, W> {
     }
 
     /// Adds the caveats about the state of the cache before the first change.
-    pub(super) fn add_warmth(&self, outcome: &mut Outcome) {
+    pub(super) fn add_warmth(&self, outcome: &mut RunResult) {
         let scenario = self.scenario;
         if self.prepared.warm_phase.is_some() {
             // A simulated server refuses only what a warm one refuses too, such as values that are too large.
@@ -78,18 +79,18 @@ impl<W: World> Run<'_, W> {
                     percent(Some(self.not_warmed))
                 ))
             });
-            return outcome.caveats.extend(failed);
+            return outcome.add_caveats(failed);
         }
         if scenario.search.is_none() && self.prepared.recording.is_none() {
-            outcome.caveats.extend(self.still_filling(outcome));
+            outcome.add_caveats(self.still_filling(outcome));
         }
         let why = scenario.steady_warm_up().and(why_not_warm(scenario));
-        outcome.caveats.extend(why.filter(|_| self.prepared.recording.is_none()).map(|why| {
+        outcome.add_caveats(why.filter(|_| self.prepared.recording.is_none()).map(|why| {
             format!("The run could not start warm, because {why}. So its warm-up waited for a steady hit rate, or for `max`.")
         }));
     }
 
-    fn still_filling(&self, outcome: &Outcome) -> Option<String> {
+    fn still_filling(&self, outcome: &Outcome) -> Option<Remark> {
         let (run, scenario) = (&outcome.measured.run, self.scenario);
         let (gets, when) = measured_from(outcome)?;
         let rate = match scenario.load.mode {

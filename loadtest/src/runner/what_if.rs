@@ -10,6 +10,7 @@ use crate::cluster::EARLY_JITTER;
 use crate::measure::effect::{Lasting, Pair, Stretch, answered, sum};
 use crate::measure::outcome::{EventSummary, Figures, Outcome, Recovery, Remedy, Totals, is_change, ratio};
 use crate::measure::remedy::RemedyKind;
+use crate::measure::result::RunResult;
 use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
 
 /// More memory or longer TTLs are simulated as a remedy if evictions or expiry make more than this fraction
@@ -32,15 +33,13 @@ pub(super) fn examine(
     prepared: &Prepared,
     course: &Course,
     predicted: &Course,
-    outcome: &mut Outcome,
+    outcome: &mut RunResult,
 ) {
     let has_failed = outcome.measured.events.iter().any(|event| event.error.is_some());
     if outcome.interrupted || has_failed || outcome.unpredictable.is_some() || scenario.search.is_some() {
         return;
     }
-    outcome
-        .caveats
-        .extend(periods::cut_short(scenario, &outcome.measured));
+    outcome.add_caveats(periods::cut_short(scenario, &outcome.measured));
     price(scenario, prepared, course, predicted, outcome);
     if !outcome.measured.metastable && prepared.advises {
         let simulated = if predicted.stretches.is_empty() {
@@ -48,7 +47,7 @@ pub(super) fn examine(
         } else {
             predicted
         };
-        outcome.remedies = Some(remedies(scenario, prepared, &simulated.stretches, outcome));
+        outcome.add_remedies(remedies(scenario, prepared, &simulated.stretches, outcome));
     }
 }
 
@@ -190,14 +189,19 @@ fn remedies(
     prepared: &Prepared,
     stretches: &[Stretch],
     outcome: &Outcome,
-) -> Vec<Remedy> {
+) -> Vec<(RemedyKind, Remedy)> {
     let run = &outcome.measured;
     let cost = run.events.iter().map(EventSummary::cost).sum::<f64>();
     let is_costly = cost >= 1.0 && cost > COSTLY * run.misses_during_changes();
     let as_is = outcome.predicted.as_ref().unwrap_or(run);
     // What expiry costs is judged over whole periods, wherever the run itself ends.
     let long = periods::period(scenario).and_then(|period| periods::lengthened(scenario, period));
-    let long = long.and_then(|long| Some((simulated(&long, prepared, Vec::new()).ok()?.0.measured, long)));
+    let long = long.and_then(|long| {
+        Some((
+            simulated(&long, prepared, Vec::new()).ok()?.0.outcome.measured,
+            long,
+        ))
+    });
     let (periodic, long) = long
         .as_ref()
         .map_or((as_is, scenario), |(figures, long)| (figures, long));
@@ -211,19 +215,23 @@ fn remedies(
     let of_periods = for_expiry(long, &periodic.measured_totals()).map(|candidate| (candidate, periodic));
     let helping = of_run
         .chain(of_periods)
-        .filter_map(|((advice, aim, other), figures)| {
+        .filter_map(|((kind, aim, other), figures)| {
+            let advice = kind.advice();
             let (other, _, other_course) = simulated(&other, prepared, Vec::new()).ok()?;
             let both = [figures, &other.measured];
             // The reads of a lengthened run are scaled back to the length of this one.
             let share = as_is.measured_totals().gets as f64 / figures.measured_totals().gets.max(1) as f64;
             let [reads, peaks] = [both.map(|run| reads(run) * share), both.map(peak)];
             let remedy = |[before, after]: [f64; 2], needed: f64, advice: String| {
-                (before - after >= needed.max(1.0)).then_some(Remedy {
-                    advice,
-                    is_of_peak: aim == Aim::Peak,
-                    before,
-                    after,
-                })
+                (before - after >= needed.max(1.0)).then_some((
+                    kind,
+                    Remedy {
+                        advice,
+                        is_of_peak: aim == Aim::Peak,
+                        before,
+                        after,
+                    },
+                ))
             };
             match aim {
                 // The items that a change loses might have expired later. The total then hides the burst.
@@ -275,7 +283,7 @@ enum Aim {
     Misses,
 }
 
-type Candidate = (&'static str, Aim, Scenario);
+type Candidate = (RemedyKind, Aim, Scenario);
 
 fn with(scenario: &Scenario, change: impl FnOnce(&mut Scenario)) -> Scenario {
     let mut other = scenario.clone();
@@ -309,7 +317,7 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
         })
     {
         let other = with(scenario, |other| other.cluster.router.clone_from(&copying));
-        candidates.push((RemedyKind::CopyItems.advice(), Aim::Change, other));
+        candidates.push((RemedyKind::CopyItems, Aim::Change, other));
     }
     let restarts_empty = any(|action| {
         matches!(
@@ -331,9 +339,7 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
                 *warm = true;
             }
         }
-        let advice =
-            "Start the servers with `--persist DIR`, so that they keep their items over a clean restart.";
-        candidates.push((advice, Aim::Change, other));
+        candidates.push((RemedyKind::Persist, Aim::Change, other));
     }
     if !cluster.has_copies()
         && any(|action| matches!(action, Action::StopNode { .. } | Action::Network { .. }))
@@ -342,17 +348,13 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
             other.cluster.router = copying;
             (other.cluster.copies, other.cluster.on_node_down) = (2, OnNodeDown::Miss);
         });
-        candidates.push((RemedyKind::SecondCopy.advice(), Aim::Change, other));
+        candidates.push((RemedyKind::SecondCopy, Aim::Change, other));
     }
     if scenario.workload.fill == Fill::Lookaside
         && any(|action| matches!(action, Action::Expire { rank: Some(_) }))
     {
         let other = with(scenario, |other| other.workload.fill = Fill::Lease);
-        candidates.push((
-            "Use leases, so that one client reads the database while the others wait.",
-            Aim::Change,
-            other,
-        ));
+        candidates.push((RemedyKind::Leases, Aim::Change, other));
     }
     candidates
 }
@@ -367,11 +369,7 @@ fn for_evictions(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
         let other = with(scenario, |other| {
             other.cluster.node.memory.0 = other.cluster.node.memory.0.saturating_mul(2)
         });
-        (
-            "Give the servers twice the memory, because they evict items that are read again.",
-            Aim::Misses,
-            other,
-        )
+        (RemedyKind::MoreMemory, Aim::Misses, other)
     })
 }
 
@@ -389,9 +387,7 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
             .node
             .args
             .extend(share.into_iter().chain([EARLY_JITTER.to_owned()]));
-        let advice = "Shorten each time to live by a random 0 to 30 % (`hearth cache-node --ttl-jitter 30%`), so that items \
-                      do not expire together.";
-        return Some((advice, Aim::Peak, other));
+        return Some((RemedyKind::Jitter, Aim::Peak, other));
     }
     let bases = ttl.base.iter_mut().map(|base| &mut base.0);
     for time in bases.chain(ttl.mix.iter_mut().map(|one| &mut one.ttl)) {
@@ -399,9 +395,9 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
     }
     let mut actions = scenario.events.iter().map(|event| &event.action);
     let is_by_event = actions.any(|action| matches!(action, Action::Expire { .. }));
-    let advice = "Store items for twice as long, because they expire before they are read again.";
+
     (is_frequent(totals.misses_by_reason.expired, totals) && !is_by_event).then_some((
-        advice,
+        RemedyKind::LongerLife,
         Aim::Misses,
         other,
     ))

@@ -17,6 +17,7 @@ use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Recorder;
+use crate::measure::result::RunResult;
 use crate::model::jitter::client_jitter;
 use crate::scenario::{Mode, Scenario};
 use crate::workload::arrival::Nanos;
@@ -63,7 +64,7 @@ pub(super) trait World {
     fn is_interrupted(&self) -> bool;
     fn log(&self, text: &str);
     fn is_watched(&self) -> bool;
-    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
+    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> RunResult);
     async fn final_sample(&mut self);
     /// What has happened so far on a cluster that the run did not start. `None` for other clusters.
     fn observations(&self) -> Option<Ref<'_, Observations>>;

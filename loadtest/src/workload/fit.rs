@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::long_run::{Life, NEVER, Rates, Traffic, solve};
+use super::long_run::{BACK, Life, NEVER, Rates, Traffic, solve};
 use super::popularity::Popularity;
 
 /// The exponent of the Zipf distribution that a run gets, and those of a range. Most of Twitter's clusters lie
@@ -22,8 +22,6 @@ const SETS_MAX: f64 = 0.5;
 const DELETED: f64 = 0.75;
 /// Servers are full if the items take this share of their memory.
 pub(crate) const FULL: f64 = 0.75;
-/// The hit rate is back at this multiple of the usual misses.
-const BACK: f64 = 1.1;
 /// A workload with fewer misses has no end to its recovery.
 const MISS_RATE_MIN: f64 = 1e-4;
 
@@ -233,7 +231,7 @@ impl Fit {
             let kept = traffic.miss_rate(after.min(before + seconds));
             lost * traffic.cold_miss_rate(seconds).max(last) + (1.0 - lost) * kept
         };
-        let back = solve(1e-3, NEVER, |seconds| misses(seconds) <= BACK * usual);
+        let back = solve(1e-3, NEVER, |seconds| misses(seconds) <= (1.0 + BACK) * usual);
         // The steps grow with the time, as the misses change fastest at first.
         let time = |step: f64| back * (step / f64::from(STEPS)).powi(3);
         let of_step = |step: f64| (misses(time(step + 0.5)) - usual) * (time(step + 1.0) - time(step));

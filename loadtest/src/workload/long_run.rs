@@ -12,6 +12,8 @@ use super::seed::Random;
 
 /// The seconds that stand for "never" in a time to live or an idle limit: about 30 years.
 pub(crate) const NEVER: f64 = 1e9;
+/// After a change, the hit rate is *back* once the extra misses are at most this share of the usual ones.
+pub(crate) const BACK: f64 = 0.1;
 
 /// Requests per second, of one key or of all.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]

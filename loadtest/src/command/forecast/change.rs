@@ -4,7 +4,7 @@ use cluster::{HashKind, PlacementError};
 
 use super::ForecastArgs;
 use super::evidence::Evidence;
-use super::words::{self, NoForecast, bar, for_each, its_reads, paragraph, reads, resized};
+use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model};
 use crate::number::{bytes, percent, seconds, whole};
@@ -140,7 +140,7 @@ pub(super) fn answer(evidence: &Evidence, fleet: &Fleet, planned: &Planned) -> R
             &format!(
                 "That is for clients and proxies that copy nothing.{hash} Hearth's router copies the items that \
                  move. Behind it, the database gets {} at first.",
-                its_reads(fleet, copied.windows[0].hit_rate)
+                usual(fleet).words(copied.windows[0].hit_rate)
             ),
             "",
         );
@@ -210,8 +210,8 @@ fn summary(
     let mut out = paragraph(&headline(fleet, planned, forecast), "");
     let database = format!(
         "The database gets {}, and {} right after (first {} gets).",
-        its_reads(fleet, forecast.for_good),
-        reads(fleet, first.hit_rate),
+        usual(fleet).words(forecast.for_good),
+        usual(fleet).cell(first.hit_rate),
         whole(first.until)
     );
     out += &paragraph(&database, "");
@@ -251,7 +251,7 @@ fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementErr
         "It is not known how your clients place keys. The figures are for consistent hashing. With modulo hashing, the \
          database gets {} at first. Give --servers in the order of your clients, as NAME=HOST:PORT if they have \
          names there, or add --client.",
-        its_reads(fleet, first.hit_rate)
+        usual(fleet).words(first.hit_rate)
     ))
 }
 
@@ -259,7 +259,7 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> Strin
     let rates = forecast.windows.iter().map(|window| window.hit_rate);
     let worst = rates.fold(forecast.for_good, f64::min);
     let row = |when: [String; 2], hit_rate: f64, with_copies: Option<f64>| {
-        let figures = |rate| format!("{} {}", percent(Some(rate)), reads(fleet, rate));
+        let figures = |rate| format!("{} {}", percent(Some(rate)), usual(fleet).cell(rate));
         let mut row = when.to_vec();
         row.extend([
             figures(hit_rate),
@@ -309,7 +309,7 @@ fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<S
             Ok::<_, PlacementError>(format!(
                 "{mark}{} {}",
                 percent(Some(hit_rate)),
-                reads(fleet, hit_rate)
+                usual(fleet).cell(hit_rate)
             ))
         })?;
         rows.push([vec![name.to_owned()], cells].concat());

@@ -3,7 +3,7 @@
 use cluster::PlacementError;
 
 use super::evidence::Evidence;
-use super::words::{self, NoForecast, bar, for_each, its_reads, paragraph, reads, resized};
+use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::observe::Contents;
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Member, Model};
@@ -240,7 +240,7 @@ impl Sizing<'_> {
                 bytes(memory * self.memory),
                 format!("{}{}", self.mark(memory), percent(Some(hit_rate))),
                 bar(hit_rate, BAR),
-                reads(self.fleet, hit_rate),
+                usual(self.fleet).cell(hit_rate),
             ]
         }));
         format!("\n{}", indented(&rows))
@@ -263,14 +263,14 @@ impl Sizing<'_> {
                  two copies hit {}{}, and the database always gets {}.",
                 self.mark(0.5),
                 percent(Some(half)),
-                its_reads(fleet, half)
+                usual(fleet).words(half)
             ),
         };
         Ok(format!(
             "While {} is away, the database gets {}. When it returns empty, the database gets {} during the first {}. {copies}",
             busiest.name,
-            its_reads(fleet, down),
-            its_reads(fleet, first.hit_rate),
+            usual(fleet).words(down),
+            usual(fleet).words(first.hit_rate),
             seconds(first.until / fleet.traffic.gets_per_second())
         ))
     }
@@ -379,7 +379,7 @@ impl Sizing<'_> {
             let (mark, rate) = (self.mark(1.1), percent(Some(rates[0])));
             let same = format!(
                 "With the same memory, {mark}{rate}: the database gets {}.",
-                its_reads(fleet, rates[0])
+                usual(fleet).words(rates[0])
             );
             (same, rates[1])
         };
@@ -388,7 +388,7 @@ impl Sizing<'_> {
             three_digits(WITH_FLASH - 1.0),
             self.mark(WITH_FLASH),
             percent(Some(flash)),
-            its_reads(fleet, flash)
+            usual(fleet).words(flash)
         ))
     }
 }

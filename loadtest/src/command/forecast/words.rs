@@ -4,14 +4,13 @@
 use cluster::PlacementError;
 
 use crate::forecast::{Capacity, Fleet, Member, Model};
-use crate::number::{factor, percent, seconds, three_digits, whole};
+use crate::number::{factor, percent, seconds, three_digits};
 use crate::record::about::{About, Server};
+use crate::report::change::Usual;
 use crate::report::table::wrapped;
 
 const WIDTH: usize = 80;
-/// If today's miss rate is below this, database load is shown in reads per second, not as a multiple of
-/// today's.
-const MISSES_MIN: f64 = 0.0005;
+
 /// The forecast warns if the simulated hit rate of today's fleet differs from the measured one by more than
 /// this.
 const MISSING_MAX: f64 = 0.015;
@@ -31,23 +30,10 @@ pub(super) fn paragraph(text: &str, indent: &str) -> String {
     lines.iter().map(|line| format!("{indent}{line}\n")).collect()
 }
 
-/// Formats the database load at `hit_rate` for a table: as a multiple of today's, or in reads per second if
-/// there are hardly any today.
-pub(super) fn reads(fleet: &Fleet, hit_rate: f64) -> String {
-    match 1.0 - fleet.hit_rate {
-        today if today < MISSES_MIN => {
-            format!("{}/s", whole((1.0 - hit_rate) * fleet.traffic.gets_per_second()))
-        }
-        today => factor(Some((1.0 - hit_rate) / today)),
-    }
-}
-
-/// Formats the database load at `hit_rate` for use in a sentence, such as `1.20× its reads`.
-pub(super) fn its_reads(fleet: &Fleet, hit_rate: f64) -> String {
-    let reads = reads(fleet, hit_rate);
-    match reads.strip_suffix("/s") {
-        Some(rate) => format!("{rate} reads a second instead of almost none"),
-        None => format!("{reads} its reads"),
+pub(super) fn usual(fleet: &Fleet) -> Usual {
+    Usual {
+        hit_rate: fleet.hit_rate,
+        reads: fleet.traffic.gets_per_second(),
     }
 }
 

@@ -17,12 +17,14 @@ use self::way::Way;
 use super::{refuse, run};
 use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
-use crate::measure::outcome::{Outcome, Recovery, ratio};
+use crate::measure::outcome::{Recovery, ratio};
+use crate::measure::result::RunResult;
 use crate::number::seconds;
 use crate::program;
 use crate::quantity;
-use crate::report::cold_warm::{Cost, of_hashes, sentences};
-use crate::report::compare::{Comparison, Group};
+use crate::report::change::Cost;
+use crate::report::cold_warm::{details, headline};
+use crate::report::compare::{Comparison, Runs, lateness};
 use crate::report::table::wrapped;
 use crate::report::{self, Artefacts, Verdict, calculated, page, terminal_chart};
 use crate::runner::Prepared;
@@ -128,14 +130,17 @@ fn resize(args: &ResizeArgs) -> Result<Exit, Exit> {
 /// The runs of `resize`, and what it says about them.
 struct Answer {
     /// The cold runs, and then the warm one.
-    groups: Vec<Group>,
+    groups: Vec<Runs>,
     folder: Option<Artefacts>,
     /// The cost of the cold change with each hash, and that of the warm one.
     cold: Vec<(String, Cost)>,
     warm: Cost,
     /// Why the figures may be far off.
     warning: Option<String>,
-    sentences: Vec<String>,
+    headline: Vec<String>,
+    details: Vec<String>,
+    /// What follows from the numbers of a site.
+    calculated: Vec<String>,
     notes: Vec<String>,
     /// What the JSON document has beside the costs and the notes.
     facts: Value,
@@ -147,7 +152,7 @@ fn of_trace(args: &ResizeArgs, plan: &Plan<'_>) -> Result<Answer, Exit> {
     let runs = runs.collect::<Result<_, _>>().map_err(wrong)?;
     let mut answer = carry_out(args, runs, &plan.describe(), args.dry_run, "")?;
     let warm = &answer.groups[answer.cold.len()].runs[0];
-    let difference = Caveat::UnlikeRecording.of(warm);
+    let difference = warm.caveat(Caveat::UnlikeRecording);
     let difference = difference.map(|difference| format!("{difference} {}", plan.remedy()));
     let warning = difference.or_else(|| plan.difference(answer.warm.hit_rate_before));
     answer.warning = answer.warning.or(warning);
@@ -198,11 +203,11 @@ fn of_site(args: &ResizeArgs, site: &Site<'_>) -> Result<Answer, Exit> {
     }
     let hit_rate = 1.0 - numbers.miss_rate;
     answer
-        .sentences
+        .calculated
         .push(calculated::first_moment(hit_rate, lost, numbers.reads));
     let shrinking = args.from as f64 / args.to as f64;
     answer
-        .sentences
+        .calculated
         .push(calculated::recovery(&outlook, &numbers, shrinking));
     answer.notes.splice(0..0, site.assumptions());
     let ends = |range: &std::ops::RangeInclusive<f64>| [*range.start(), *range.end()];
@@ -256,40 +261,32 @@ fn carry_out(
         };
         let exit = Verdict::of(&outcome).exit();
         if exit != Exit::Pass {
-            eprint!("{}", report::end_card(&outcome));
+            eprint!("{}", report::card::text(&outcome));
             return Err(exit);
         }
         costs.push((scenario.cluster.hash.to_string(), Cost::of(&outcome)));
-        groups.push(Group {
+        groups.push(Runs {
             name: scenario.name,
             runs: vec![outcome],
         });
     }
     let (_, warm) = costs.pop().expect("there is a warm run");
-    let mut sentences = sentences(args.from, args.to, [&costs[0].1, &warm], span);
-    if costs.len() > 1 {
-        sentences[1] = of_hashes(&costs, span);
-        sentences.insert(3, format!("The next figures are for {}.", costs[0].0));
-    }
+    let mut headline = headline(args.from, args.to, &costs, &warm, span);
+    headline.extend(Some(lateness(&groups)).filter(|late| !late.is_empty()));
     let warm_run = &groups[costs.len()].runs[0];
-    let is_warning = |text: &&String| {
-        [Caveat::StillFilling, Caveat::UnlikeRecording]
-            .iter()
-            .any(|one| one.begins(text))
-    };
+    let notes = warm_run
+        .caveats()
+        .filter(|(kind, _)| !matches!(kind, Caveat::StillFilling | Caveat::UnlikeRecording));
     Ok(Answer {
-        warning: Caveat::StillFilling.of(warm_run).map(str::to_owned),
-        notes: warm_run
-            .caveats
-            .iter()
-            .filter(|text| !is_warning(text))
-            .cloned()
-            .collect(),
+        warning: warm_run.caveat(Caveat::StillFilling).map(str::to_owned),
+        notes: notes.map(|(_, text)| text.to_owned()).collect(),
+        details: details(&costs, &warm),
         groups,
         folder,
         cold: costs,
         warm,
-        sentences,
+        headline,
+        calculated: Vec::new(),
         facts: Value::Null,
     })
 }
@@ -299,31 +296,31 @@ impl Answer {
     fn tell(&self, args: &ResizeArgs) -> Result<Exit, Exit> {
         let report = self.folder.as_ref().map(Artefacts::report_html);
         if let Some(report) = &report {
-            let mut comparison = Comparison::of(&self.groups);
-            let first = self.warning.iter().chain(&self.sentences[..3]);
+            let mut comparison = Comparison::of_runs(&self.groups);
+            let first = self.warning.iter().chain(&self.headline);
             let how = self.groups[0].runs[0]
                 .simulated
                 .then_some("The runs were simulated.");
             comparison.sentence = Vec::from_iter(first.map(String::as_str).chain(how)).join(" ");
             comparison.title = args.name();
-            let calculated = &self.sentences[self.sentences.len() - 2..];
-            let calculated = calculated.iter().filter(|_| args.dashboard.items.is_some());
-            comparison.notes = calculated.chain(&self.notes).cloned().collect();
-            report::write(report, &page::comparison(&self.groups, &comparison))
+            comparison.has_warning = self.warning.is_some();
+            comparison.notes = self.calculated.iter().chain(&self.notes).cloned().collect();
+            report::write(report, &page::of_comparison(&self.groups, &comparison))
                 .map_err(|error| refuse(&error, Exit::RunError))?;
         }
         let runs = self
             .groups
             .iter()
             .map(|group| (group.name.as_str(), &group.runs[0]));
-        let runs: Vec<(&str, &Outcome)> = runs.collect();
+        let runs: Vec<(&str, &RunResult)> = runs.collect();
         let (warm_run, cold_runs) = runs.split_last().expect("there is a warm run");
         if args.json {
+            let late = Some(lateness(&self.groups).trim().to_owned()).filter(|late| !late.is_empty());
             let by_hash = self.cold.iter().map(|(hash, cost)| (hash.clone(), json!(cost)));
             let costs = json!({
                 "simulated": warm_run.1.simulated, "hash": self.cold[0].0, "cold": self.cold[0].1,
                 "cold_by_hash": serde_json::Map::from_iter(by_hash), "warm": self.warm,
-                "notes": Vec::from_iter(self.warning.iter().chain(&self.notes)),
+                "notes": Vec::from_iter(self.warning.iter().chain(&late).chain(&self.notes)),
                 "report": report.as_ref().map(|path| path.to_string_lossy()),
             });
             let parts = [
@@ -346,8 +343,10 @@ impl Answer {
             .as_ref()
             .map_or_else(String::new, |warning| lines(warning) + "\n");
         let text: String = self
-            .sentences
+            .headline
             .iter()
+            .chain(&self.details)
+            .chain(&self.calculated)
             .chain(&self.notes)
             .map(|text| lines(text))
             .collect();

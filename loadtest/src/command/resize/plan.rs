@@ -219,7 +219,7 @@ impl<'a> Plan<'a> {
                 ": it hits {} of the reads before the change, and your servers hit {} of all reads. {why}",
                 percent(Some(before)),
                 percent(Some(recorded))
-            ))
+            )).text
         })
     }
 

@@ -199,7 +199,7 @@ impl Recorder {
     /// Ends the recording, and adds a row for the final partial second.
     pub fn finish(&mut self, now: Nanos, backend_queue: u64) {
         self.tick(now, backend_queue);
-        if now > self.row_start && self.row.row.offered + self.row.row.done > 0 {
+        if now > self.row_start && self.row.row.offered + self.row.row.done + self.row.row.failed > 0 {
             self.close_row(now, backend_queue);
         }
         self.run.span.end_seconds = seconds(now);

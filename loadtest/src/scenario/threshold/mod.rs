@@ -10,18 +10,21 @@
 //! Checked against the metrics before anything runs, evaluated over the `Outcome` afterwards. A metric that was not measured fails its
 //! threshold; "never" is infinite.
 
+mod judge;
 mod words;
 
 use std::ops::Range;
 
 use service::nearest;
 
-use super::{Phase, Threshold};
+pub use self::judge::judge;
+pub(crate) use self::judge::{is_hindered_by_sample, judge_run};
+use super::Phase;
 use crate::document::diagnostic::one_of;
 use crate::former;
-use crate::measure::caveat::Caveat;
+
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
-use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
+use crate::measure::outcome::Outcome;
 use crate::program;
 use crate::quantity;
 
@@ -121,46 +124,6 @@ impl Term {
     }
 }
 
-/// Evaluates every threshold against a run's results.
-#[must_use]
-pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult> {
-    // On a machine that is too busy, requests time out or are never sent, and every count is off.
-    let undisturbed = outcome
-        .predicted
-        .as_ref()
-        .filter(|_| outcome.generator.was_starved);
-    let undisturbed = undisturbed.map(|predicted| Outcome {
-        measured: predicted.clone(),
-        simulated: true,
-        ..Outcome::default()
-    });
-    // Without a simulation, only failed requests show that the machine has changed the counts.
-    let is_disturbed = outcome.generator.was_starved && outcome.measured.run.totals.failed() > 0;
-    let ignores_delay = outcome.simulated && Caveat::NoDelay.of(outcome).is_some();
-    let judge = |threshold: &Threshold| {
-        let (mut end, mut detail) = threshold.condition.judge(outcome);
-        let holds_otherwise = |other| threshold.condition.judge(other).0 != ThresholdEnd::Failed;
-        if end == ThresholdEnd::Failed
-            && !threshold.condition.is_about_values()
-            && undisturbed.as_ref().map_or(is_disturbed, holds_otherwise)
-        {
-            end = ThresholdEnd::Void;
-            detail = format!("the machine was too busy to judge this: {detail}");
-        }
-        if end == ThresholdEnd::Held && ignores_delay && !threshold.condition.is_about_values() {
-            (end, detail) = (ThresholdEnd::Void, "a simulation has no slow network".to_owned());
-        }
-        ThresholdResult {
-            expr: threshold.expr.clone(),
-            words: threshold.condition.words(),
-            why: threshold.why.clone(),
-            end,
-            detail,
-        }
-    };
-    thresholds.iter().map(judge).collect()
-}
-
 impl Condition {
     /// Whether the condition uses a predicted metric.
     #[must_use]
@@ -200,88 +163,6 @@ impl Condition {
                 _ => None,
             }
         })
-    }
-
-    /// Whether the condition checks for wrong or stale values. Such a threshold is judged even on a busy
-    /// machine.
-    fn is_about_values(&self) -> bool {
-        let terms = self.0.iter().flat_map(|(left, _, right)| [left, right]);
-        let mut metrics = terms.flat_map(Term::metrics);
-        metrics.any(|(_, metric, _)| ["mismatches", "stale_reads", "lost_deletes"].contains(&metric.name))
-    }
-
-    fn judge(&self, outcome: &Outcome) -> (ThresholdEnd, String) {
-        let (mut end, mut details) = (ThresholdEnd::Held, Vec::new());
-        for (left, operator, right) in &self.0 {
-            let metrics: Vec<_> = left.metrics().into_iter().chain(right.metrics()).collect();
-            let is_simulated =
-                |term: &Term| outcome.simulated || matches!(term, Term::Metric { predicted: true, .. });
-            if metrics
-                .iter()
-                .any(|(_, metric, term)| metric.needs_real_servers() && is_simulated(term))
-            {
-                let why = "a simulation does not know the speed of the servers";
-                return (ThresholdEnd::Void, why.to_owned());
-            }
-            let late =
-                outcome.generator.late.is_some() && metrics.iter().any(|(_, metric, _)| metric.of_time);
-            // If the load generator fell behind, timing thresholds are not judged. A capacity search is exempt,
-            // because a rate that passed is still valid.
-            if late && outcome.probes.is_empty() {
-                let why = match outcome.generator.is_resized() {
-                    true => "a sample does not have the load of the site",
-                    false => "the load generator was too slow to judge this",
-                };
-                return (ThresholdEnd::Void, why.to_owned());
-            }
-            let (Some(a), Some(b)) = (left.value(outcome), right.value(outcome)) else {
-                let missing = metrics.iter().filter(|(.., term)| term.value(outcome).is_none());
-                if outcome.one_in() > 1.0
-                    && missing
-                        .clone()
-                        .all(|(_, metric, _)| metric.name.starts_with("first_"))
-                {
-                    return (
-                        ThresholdEnd::Void,
-                        "a sample has too few of these reads".to_owned(),
-                    );
-                }
-                let names: Vec<&str> = missing.map(|(_, metric, _)| metric.title()).collect();
-                return (
-                    ThresholdEnd::Failed,
-                    format!("not measured: {}", names.join(", ")),
-                );
-            };
-            #[expect(clippy::float_cmp, reason = "`==` is for counts and flags, which are exact")]
-            let holds = match *operator {
-                "<" => a < b,
-                "<=" => a <= b,
-                ">" => a > b,
-                ">=" => a >= b,
-                "==" => a == b,
-                _ => a != b,
-            };
-            if !holds && end != ThresholdEnd::Failed {
-                end = if late {
-                    ThresholdEnd::Void
-                } else {
-                    ThresholdEnd::Failed
-                };
-            }
-            let unit = metrics.first().map_or(Unit::Count, |(_, metric, _)| metric.unit);
-            // The distance of `abs(x - y) < limit` would read as the value of x.
-            let sides = left.distance().filter(|_| operator.starts_with('<'));
-            details.push(
-                match sides.and_then(|[x, y]| x.value(outcome).zip(y.value(outcome))) {
-                    Some((x, y)) => {
-                        let [measured, least, most] = [x, y - b, y + b].map(|value| unit.text(value));
-                        format!("measured {measured}, expected {least} to {most}")
-                    }
-                    None => format!("{} {operator} {}", unit.text(a), unit.text(b)),
-                },
-            );
-        }
-        (end, details.join(" and "))
     }
 }
 
@@ -695,5 +576,34 @@ mod tests {
         }
         let deep = "(".repeat(1_000);
         assert!(parse(&deep, &phases()).unwrap_err().message.contains("deep"));
+    }
+
+    #[test]
+    fn one_failed_comparison_fails_the_threshold_whatever_the_others_are() {
+        let simulated = Outcome {
+            simulated: true,
+            ..outcome()
+        };
+        let mut late = outcome();
+        late.generator.late = Some("90 ms".to_owned());
+        for run in [simulated, late] {
+            for (expr, expected) in [
+                (
+                    "resize.hit_rate > 99.9% and resize.p99 < 50ms",
+                    ThresholdEnd::Failed,
+                ),
+                (
+                    "resize.p99 < 50ms and resize.hit_rate > 99.9%",
+                    ThresholdEnd::Failed,
+                ),
+                ("resize.p99 < 50ms and resize.hit_rate > 1%", ThresholdEnd::Void),
+                (
+                    "1h30m == 90m and 3,500,000 == 3.5M and 20k/s == max(1,20000)",
+                    ThresholdEnd::Held,
+                ),
+            ] {
+                assert_eq!(end(expr, &run).0, expected, "{expr}");
+            }
+        }
     }
 }
