@@ -17,6 +17,7 @@ use crate::access::AccessArgs;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::live::{Live, Show};
+use crate::measure::caveat::Caveat;
 use crate::measure::result::RunResult;
 use crate::model::scale::Purpose;
 use crate::report::compare::{Comparison, Runs};
@@ -347,7 +348,7 @@ fn nothing_varies(paths: &[String], without_effect: &[String], groups: &[Runs]) 
         let idle = entry.split(' ').next().unwrap_or_default();
         paths
             .iter()
-            .any(|path| path == idle || path.starts_with(&format!("{idle}.")))
+            .all(|path| path == idle || path.starts_with(&format!("{idle}.")))
     };
     let is_same = |other: &Runs| other.runs[0].simulated && other.runs[0].measured == first.runs[0].measured;
     match without_effect.iter().find(is_varied) {
@@ -453,9 +454,20 @@ fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<RunResult, Exit> {
     }
 }
 
-/// Simulates a scenario and judges its thresholds.
+/// Simulates a scenario and judges its thresholds. If a sample cannot answer, the whole site follows where it can.
 pub(super) fn simulate(scenario: &Scenario) -> Result<RunResult, Exit> {
-    simulate_prepared(scenario, runner::prepare(scenario).map_err(report_run_error)?)
+    let prepared = runner::prepare(scenario).map_err(report_run_error)?;
+    let can_be_whole = prepared.can_be_whole;
+    let result = simulate_prepared(scenario, prepared)?;
+    let is_open = result.caveat(Caveat::Unsure).is_some()
+        || threshold::is_hindered_by_sample(&scenario.thresholds, &result);
+    if !(is_open && can_be_whole) {
+        return Ok(result);
+    }
+    simulate_prepared(
+        scenario,
+        runner::prepare_for(scenario, Purpose::OneIn(1.0)).map_err(report_run_error)?,
+    )
 }
 
 /// Like [`simulate`], with keys that were prepared before.

@@ -3,11 +3,13 @@
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
+use std::time::Duration;
 
 use rand::RngExt;
 
 use super::io_driver::nanos;
-use crate::scenario::Backend;
+use super::other_keys::{Limits, SiteQueue};
+use crate::scenario::{Backend, Latency, Time};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::Random;
 use crate::workload::sizes::{self, Distribution};
@@ -38,6 +40,8 @@ pub struct BackingStore<T> {
     /// Results of pending reads, ordered by completion time.
     answers: BinaryHeap<Reverse<Coming<T>>>,
     asked: u64,
+    /// `None` unless the reads are those of a sample.
+    pub(super) site: Option<SiteQueue>,
 }
 
 #[derive(Debug)]
@@ -81,6 +85,18 @@ impl<T> BackingStore<T> {
             free_at: 0.0,
             answers: BinaryHeap::new(),
             asked: 0,
+            site: None,
+        }
+    }
+
+    /// The settings as events have left them.
+    pub(super) fn spec(&self) -> Backend {
+        Backend {
+            capacity: self.capacity().unwrap_or(0.0),
+            latency: Latency(self.latency.clone()),
+            queue: self.queue_max,
+            timeout: Time(Duration::from_nanos(self.timeout)),
+            fail: self.fail,
         }
     }
 
@@ -111,6 +127,19 @@ impl<T> BackingStore<T> {
     )]
     pub fn ask(&mut self, now: Nanos, asker: T) {
         self.asked += 1;
+        if let Some(site) = self.site.as_mut().filter(|_| self.gap > 0.0) {
+            let queue = if self.queue_max > 0 {
+                self.queue_max as f64
+            } else {
+                f64::INFINITY
+            };
+            let limits = Limits {
+                gap: self.gap,
+                queue,
+                harm: queue.min(self.timeout as f64 / self.gap),
+            };
+            self.free_at = now as f64 + site.arrive(now, limits) * self.gap;
+        }
         let deadline = now.saturating_add(self.timeout);
         let (at, answer) = if self.queue_max > 0 && self.queue(now) >= self.queue_max {
             (now, Answer::Failed)

@@ -5,6 +5,7 @@ pub mod backing_store;
 pub mod io_driver;
 pub mod load_generator;
 pub mod lookaside;
+mod other_keys;
 pub mod source;
 mod timer;
 pub(crate) mod warm_plan;

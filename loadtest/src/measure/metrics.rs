@@ -56,6 +56,8 @@ pub(crate) enum Scaling {
     AsSeen,
     /// The figure needs a certain number of reads, which a small sample does not have.
     IfEnoughReads,
+    /// The figure tells a change from chance, and a sample has more chance than its site.
+    OfChance,
     /// The figure depends on the load of the servers.
     Unknown,
 }
@@ -248,7 +250,8 @@ pub static METRICS: &[Metric] = &[
     metric("hit_rate.max", "Highest hit rate", Share, "Hit rate of the best window", |v| v.span.hit_rate_max),
     metric("is_steady", "The hit rate was steady", Flag, "The hit rate neither rose nor fell by more than chance", |v| {
         v.span.is_steady.map(f64::from)
-    }),
+    })
+    .scales(Scaling::OfChance),
     metric("baseline", "Hit rate before the change", Share, "Hit rate just before the event", |v| v.event?.baseline).of_change(),
     metric("minimum", "Lowest hit rate after the change", Share, "Hit rate of the worst window between the event and the recovery", |v| {
         v.event?.after.minimum
@@ -300,6 +303,7 @@ pub static METRICS: &[Metric] = &[
     .of_change()
     .better(Lower),
     metric("level", "Hit rate at the end", Share, "Hit rate of the last third until the next event or the end of the run, if it is steady", |v| v.event?.after.level)
+        .scales(Scaling::OfChance)
         .of_change()
         .better(Higher),
     metric("first_1k", "Hit rate in the first 1,000 requests after the change", Share, "Hit rate of the first 1,000 reads after the event", |v| v.event?.first_1k)

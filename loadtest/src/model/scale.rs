@@ -1,12 +1,13 @@
 //! Makes a site that is too large run as a sample of its keys, with that share of the requests and of the memory.
 //!
 //! A key of the sample gets as many requests as one of the site, and its item lives as long. So the sample has the
-//! site's hit rates at the site's times, and only counts need to be scaled back.
+//! site's hit rates at the site's times, and only counts need to be scaled back. Each metric has its
+//! [`Scaling`](crate::measure::metrics::Scaling). The database keeps its size: see `drive::other_keys`.
 
 use super::item;
 use super::site::{self, Site};
 use crate::cluster::{Behaviour, Cluster};
-use crate::measure::caveat::Caveat;
+use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::{EventSummary, Figures, MissCounts, Outcome, Recovery, Span};
 use crate::measure::result::{RunResult, Scale};
 use crate::number::{count, percent, seconds, whole};
@@ -18,6 +19,8 @@ const MEBIBYTE: f64 = (1 << 20) as f64;
 /// The most keys of a sample, and the most requests of a simulation.
 const KEYS_MAX: f64 = 2e6;
 const REQUESTS_MAX: f64 = 2e6;
+/// The most requests of a site that is simulated whole because its sample cannot answer.
+const WHOLE_REQUESTS_MAX: f64 = 1e7;
 /// The most items of a warm start with real servers, and the most of one with full servers.
 const STORED_ITEMS_MAX: f64 = 1e6;
 const EVICTING_ITEMS_MAX: f64 = 2e5;
@@ -47,6 +50,8 @@ pub(crate) enum Purpose {
     RealRun,
     /// A run that should have this many reads a second. A smaller site is repeated, with other keys.
     Reads(f64),
+    /// A simulation that has one in so many keys, whatever that costs.
+    OneIn(f64),
 }
 
 /// How a run differs in size from its site.
@@ -57,10 +62,22 @@ pub(crate) struct Sample {
     /// The factor by which the memory of each item is changed.
     size_factor: f64,
     memory_bytes: u64,
+    purpose: Purpose,
 }
 
-impl Sample {
-    /// Returns `None` if the site runs as it is. `item_len` is the mean length of a key with its value.
+/// The size in which a site runs.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Size {
+    /// `None` if the site runs as it is.
+    pub(crate) sample: Option<Sample>,
+    /// Whether a real run has the whole load, but cannot store the items of a warm start.
+    pub(crate) is_too_large_to_warm: bool,
+    /// Whether a simulation is a sample only to save less than a minute.
+    pub(crate) can_be_whole: bool,
+}
+
+impl Size {
+    /// Returns `None` if the scenario cannot be a sample. `item_len` is the mean length of a key with its value.
     pub(crate) fn choose(
         scenario: &Scenario,
         popularity: &Popularity,
@@ -82,7 +99,7 @@ impl Sample {
 
         let items_max = match (purpose, site.idle_limit) {
             (_, Some(_)) => EVICTING_ITEMS_MAX,
-            (Purpose::Simulation, None) => f64::INFINITY,
+            (Purpose::Simulation | Purpose::OneIn(_), None) => f64::INFINITY,
             (_, None) => STORED_ITEMS_MAX,
         };
         let bytes_max = if purpose == Purpose::RealRun {
@@ -90,15 +107,18 @@ impl Sample {
         } else {
             BYTES_MAX.0
         };
-        let fits = keys <= UNSAMPLED_KEYS_MAX as f64
-            && rate <= UNSAMPLED_RATE_MAX
-            && (!is_warm || (items <= STRETCH * items_max && bytes <= STRETCH * bytes_max));
+        let fits = keys <= UNSAMPLED_KEYS_MAX as f64 && rate <= UNSAMPLED_RATE_MAX;
+        let can_warm = !is_warm || (items <= STRETCH * items_max && bytes <= STRETCH * bytes_max);
         if purpose == Purpose::RealRun && fits {
-            return None;
+            return Some(Self {
+                is_too_large_to_warm: !can_warm,
+                ..Self::default()
+            });
         }
         let for_size = (keys / KEYS_MAX).max(items / items_max);
         let for_size = (reads / READS_MIN).clamp(for_size / STRETCH, for_size);
         let for_time = match purpose {
+            Purpose::OneIn(one_in) => one_in,
             _ if scenario.load.mode == Loop::Closed => 1.0,
             Purpose::Simulation => {
                 let precise = (reads / PRECISE.0).min(site.items() / PRECISE.1);
@@ -114,20 +134,42 @@ impl Sample {
             }
         };
         let one_in = match for_size.max(for_time) {
+            _ if matches!(purpose, Purpose::OneIn(_)) => for_time,
             one_in @ 1.0.. => one_in.round(),
             part => 1.0 / (1.0 / part).floor(),
         };
         if one_in == 1.0 && bytes <= STRETCH * bytes_max {
-            return None;
+            return Some(Self::default());
         }
         let smallest = (VALUE_LEN_MIN + 2.0 * item::overhead_bytes(scenario)) / item_bytes;
         let wanted = (bytes_max * one_in / bytes).max(smallest).min(1.0);
-        Some(Self::with_sizes(scenario, one_in, memory / one_in, wanted))
+        Some(Self {
+            sample: Some(Sample::with_sizes(
+                scenario,
+                purpose,
+                one_in,
+                memory / one_in,
+                wanted,
+            )),
+            is_too_large_to_warm: false,
+            can_be_whole: fits
+                && one_in > 1.0
+                && items <= STRETCH * items_max
+                && seconds * reads.max(rate) <= WHOLE_REQUESTS_MAX,
+        })
+    }
+}
+
+impl Sample {
+    /// The sample's share of the requests in flight. A real run keeps the whole limit, which a pause of its machine needs.
+    pub(crate) fn in_flight(&self, scenario: &Scenario) -> Option<f64> {
+        matches!(self.purpose, Purpose::Simulation | Purpose::OneIn(_))
+            .then(|| scenario.load.max_in_flight as f64 / self.one_in)
     }
 
     /// Chooses a whole number of MiB for each server, and sizes with which it holds the same items as `memory` would.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
-    fn with_sizes(scenario: &Scenario, one_in: f64, memory: f64, size_factor: f64) -> Self {
+    fn with_sizes(scenario: &Scenario, purpose: Purpose, one_in: f64, memory: f64, size_factor: f64) -> Self {
         let least = match scenario.cluster.node.program {
             None => SERVER_BYTES_MIN.0,
             Some(_) => SERVER_BYTES_MIN.1,
@@ -139,6 +181,7 @@ impl Sample {
                 .filter(|factor| (factor - 1.0).abs() > ROUNDING)
                 .unwrap_or(1.0),
             memory_bytes: bytes as u64,
+            purpose,
         }
     }
 
@@ -173,8 +216,8 @@ impl Sample {
         }
         node.memory.0 = self.memory_bytes;
         sample.load.rate /= self.one_in;
-        sample.backend.capacity /= self.one_in;
-        part(&mut sample.backend.queue);
+        // A site that is repeated has a database for each repetition.
+        sample.backend.capacity /= self.one_in.min(1.0);
         for phase in &mut sample.phases {
             if let Length::Requests(count) = &mut phase.length {
                 part(count);
@@ -185,13 +228,8 @@ impl Sample {
                 part(count);
             }
             match &mut event.action {
-                Action::Load { rate, .. }
-                | Action::Backend {
-                    capacity: Some(rate), ..
-                } => *rate /= self.one_in,
-                Action::Popularity { rotate: Some(ranks) } | Action::Expire { rank: Some(ranks) } => {
-                    part(ranks)
-                }
+                Action::Load { rate, .. } => *rate /= self.one_in,
+                Action::Popularity { rotate: Some(ranks) } => part(ranks),
                 _ => {}
             }
         }
@@ -239,6 +277,20 @@ impl Sample {
             outcome.generator.late = Some("the run did not have the size of the site".to_owned());
         }
     }
+}
+
+/// Says so if a sample cannot stand for its site. `seen` is the reason that its clients have found.
+pub(crate) fn doubt(sample: &Scenario, seen: Option<&'static str>) -> Option<Remark> {
+    let by_requests = sample
+        .phases
+        .iter()
+        .all(|phase| !matches!(phase.length, Length::Time(_)));
+    let has_clock = !by_requests || sample.workload.ttl.is_some() || sample.backend.capacity > 0.0;
+    let is_hasty = sample.load.mode == Loop::Closed && has_clock;
+    let why = is_hasty
+        .then_some("its closed loop reads each key more often than the site does")
+        .or(seen)?;
+    Some(Caveat::Unsure.with(&format!(", because {why}.")))
 }
 
 /// The longest time that the phases of a scenario can take at this request rate.
@@ -320,7 +372,8 @@ impl Factor {
         let spans = figures.phases.iter_mut().chain([&mut figures.run]);
         spans.for_each(|span| self.span(span));
         figures.events.iter_mut().for_each(|event| self.event(event));
-        self.counts(&mut figures.miss_limit);
+        // Routers find this limit from the load that they see.
+        figures.miss_limit = None;
     }
 }
 
@@ -338,7 +391,7 @@ impl Outcome {
         for row in self.series.iter_mut().chain(&mut self.windows) {
             by.counts([&mut row.first_get, &mut row.offered, &mut row.done]);
             by.counts([&mut row.hits, &mut row.misses, &mut row.failed]);
-            by.counts([&mut row.backend_reads, &mut row.backend_queue]);
+            by.counts([&mut row.backend_reads]);
             by.reasons(&mut row.misses_by_reason);
         }
         for row in &mut self.nodes {

@@ -38,6 +38,7 @@ pub(super) fn advice(outcome: &RunResult) -> String {
             };
             return format!("Find out why {reads} reads returned an outdated value.{hint} The first cases are listed below.");
         }
+        _ if outcome.caveat(Caveat::Unsure).is_some() => Some("Shorten the phases: --dry-run simulates up to 10 million requests and keys without a sample."),
         Verdict::Failed => Some("Look at the failed expectations below."),
         Verdict::Void if change::is_only_a_sample(outcome) => Some("Judge the rest with real servers and a smaller site."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),

@@ -117,6 +117,7 @@ pub(super) fn headline(outcome: &RunResult) -> String {
         Verdict::Void => format!("{}, so the run is INVALID. ", why_void(outcome)),
         Verdict::Passed => String::new(),
     };
+    news.extend(outcome.caveat(Caveat::Unsure).map(|doubt| format!("{doubt} ")));
     if let Some(filling) = outcome.caveat(Caveat::StillFilling) {
         news = format!("{filling} {news}");
     }

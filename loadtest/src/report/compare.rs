@@ -54,7 +54,8 @@ const DECIDING: [&str; 10] = [
 ];
 const LATENCIES: [&str; 5] = ["p99", "p50", "p90", "p999", "service.p99"];
 /// The caveats that put the figures of a run in doubt. They come before a verdict.
-const GRAVE: [Caveat; 4] = [
+const GRAVE: [Caveat; 5] = [
+    Caveat::Unsure,
     Caveat::StillFilling,
     Caveat::UnlikeRecording,
     Caveat::NoTimeouts,

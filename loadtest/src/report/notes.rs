@@ -18,6 +18,7 @@ pub(super) fn notes(outcome: &RunResult) -> Vec<String> {
     let notes = late.into_iter().chain(estimate);
     // The headline has these.
     let told = [
+        outcome.caveat(Caveat::Unsure),
         outcome.caveat(Caveat::StillFilling),
         outcome.caveat(Caveat::UnlikeRecording),
         super::change::without_timeouts(outcome),

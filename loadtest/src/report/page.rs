@@ -101,7 +101,9 @@ fn state(outcome: &RunResult) -> (&'static str, &'static str) {
 }
 
 fn is_doubtful(outcome: &RunResult) -> bool {
-    state(outcome).1 != "good" || outcome.caveat(Caveat::UnlikeRecording).is_some()
+    state(outcome).1 != "good"
+        || outcome.caveat(Caveat::Unsure).is_some()
+        || outcome.caveat(Caveat::UnlikeRecording).is_some()
 }
 
 fn of_run(outcome: &RunResult) -> Data<'_> {

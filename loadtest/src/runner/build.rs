@@ -13,14 +13,14 @@ use crate::drive::lookaside::Pace;
 use crate::drive::source::{Lone, Source};
 use crate::measure::description;
 use crate::measure::result::RunResult;
-use crate::model::scale::{Purpose, Sample};
+use crate::model::scale::{Purpose, Sample, Size};
 use crate::model::site::CLOSED_LOOP_RATE;
 use crate::number;
 use crate::record::file::Recorded;
 use crate::scenario::{Length, Loop, Mode, Popularity as Wanted, Scenario};
 use crate::workload::arrival::{Nanos, Schedule};
 use crate::workload::keyspace::KeySpace;
-use crate::workload::popularity::Popularity;
+use crate::workload::popularity::{Band, Popularity};
 use crate::workload::seed::stream;
 use crate::workload::trace::{Row, Trace, TraceError};
 
@@ -54,6 +54,10 @@ pub struct Prepared {
     pub(super) recording: Option<Arc<Recording>>,
     /// `None` unless the keys are a sample of the site, or their values have another size.
     pub(super) sample: Option<Sample>,
+    /// Whether the site can be simulated whole, if its sample cannot answer.
+    pub(crate) can_be_whole: bool,
+    /// The popularity of all keys of the site. Empty for a trace.
+    pub(super) site_bands: Vec<Band>,
     /// The phase before which the run stores the items of a warm cache. Variants of the scenario keep it.
     pub(super) warm_phase: Option<usize>,
     /// The mean length of a generated key with its value.
@@ -129,6 +133,8 @@ fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunEr
                 lens_fixed,
                 describe,
                 sample: None,
+                can_be_whole: false,
+                site_bands: Vec::new(),
                 warm_phase: None,
                 item_len: 0.0,
                 advises: true,
@@ -149,10 +155,16 @@ fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunEr
     };
     let numbered = |count| KeySpace::numbered(count, &workload.key_size.0, &workload.value_size.0, seed);
     let item_len = |keys: &KeySpace| keys.footprint_bytes() as f64 / f64::from(keys.len());
-    let sample = popularity.as_ref().and_then(|popularity| {
+    let size = popularity.as_ref().and_then(|popularity| {
         let sized = numbered(SIZED_KEYS.min(u32::try_from(n).unwrap_or(u32::MAX)));
-        Sample::choose(scenario, popularity, item_len(&sized), purpose)
+        Size::choose(scenario, popularity, item_len(&sized), purpose)
     });
+    let Size {
+        sample,
+        is_too_large_to_warm,
+        can_be_whole,
+    } = size.unwrap_or_default();
+    let site_bands = popularity.as_ref().map_or_else(Vec::new, Popularity::bands);
     let popularity = popularity.map(|whole| match sample.filter(|sample| sample.one_in != 1.0) {
         Some(sample) => whole.sample(sample.one_in),
         None => whole,
@@ -173,7 +185,9 @@ fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunEr
     };
     Ok(Prepared {
         sample,
-        warm_phase: scenario.warm_start(),
+        can_be_whole,
+        site_bands,
+        warm_phase: scenario.warm_start().filter(|_| !is_too_large_to_warm),
         item_len: item_len(&keys),
         advises: true,
         meter: None,

@@ -7,6 +7,7 @@ use protocol::Exptime;
 use rand::RngExt as _;
 
 use super::RunError;
+use super::herd::Herd;
 use super::run::Run;
 use super::timeline::{Fired, Later, Step};
 use super::world::World;
@@ -67,6 +68,9 @@ impl<W: World> Run<'_, W> {
         let place = self.fired.len();
         if let Err(error) = self.carry_out(actions, &mut fired).await {
             fired.summary.error = Some(error.to_string());
+        }
+        if !matches!(action, Action::Mark { .. }) {
+            self.world.with(|core, now| core.note_event(now));
         }
         fired.summary.label = fired.label.to_string();
         let failed = fired
@@ -196,6 +200,18 @@ impl<W: World> Run<'_, W> {
                     Some(lasts) => self.schedule_step(lasts.0, Step::Open(number)).await,
                     None => Ok(()),
                 }
+            }
+            Action::Expire { rank: Some(rank) } if self.prepared.one_in() > 1.0 => {
+                self.begin_epoch(fired);
+                let herd = Herd::new(
+                    self.scenario,
+                    self.prepared,
+                    &self.world.core(),
+                    *rank,
+                    self.fired.len(),
+                );
+                self.herds.push(herd);
+                Ok(())
             }
             Action::Expire { rank: Some(rank) } => {
                 let key = self.key_of_rank(*rank);

@@ -8,12 +8,15 @@
 mod attribution;
 mod build;
 mod events;
+mod herd;
 mod meter;
 mod observer;
 mod periods;
 mod real;
 mod recording;
 mod run;
+#[cfg(test)]
+mod sample_tests;
 mod simulated;
 mod timeline;
 mod warmth;
@@ -210,6 +213,7 @@ pub(crate) async fn run_prepared(
         outcome.protected = simulation.await.map_err(|_panicked| RunError::Helper)?;
     }
     prepared.scale_back(site, &mut outcome);
+    herd::add(&run.herds, &mut outcome);
     outcome.elapsed_seconds = began.elapsed().as_secs_f64();
     Ok(outcome)
 }
@@ -245,6 +249,7 @@ pub(crate) fn dry_run(scenario: &Scenario, prepared: &Prepared) -> Result<RunRes
             outcome.protected = protected(Scenario::clone(&sized), prepared);
         }
         prepared.scale_back(scenario, &mut outcome);
+        herd::add(&course.herds, &mut outcome);
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })
@@ -275,7 +280,10 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     scenario.cluster.router = Some(RouterSpec::Started(routers));
     scenario.workload.on_error = OnError::Fail;
     let (outcome, ..) = simulated(&scenario, prepared, Vec::new()).ok()?;
-    Some(outcome.outcome.measured)
+    outcome
+        .caveat(Caveat::Unsure)
+        .is_none()
+        .then_some(outcome.outcome.measured)
 }
 
 /// The gets of a run, and its servers at each time.
@@ -285,6 +293,7 @@ struct Course {
     pools: Vec<Pool>,
     /// Whether an event has moved keys without their items.
     has_moved_cold: bool,
+    herds: Vec<herd::Herd>,
 }
 
 impl Course {
@@ -293,6 +302,7 @@ impl Course {
             stretches: run.world.core().recorder.stretches(),
             pools: run.pools.clone(),
             has_moved_cold: run.has_moved_cold,
+            herds: run.herds.clone(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::build::pace;
+use super::herd::Herd;
 use super::timeline::{Fired, Later, Pool};
 use super::world::{TICK, World};
 use super::{Prepared, Progress, facts, left_out};
@@ -20,6 +21,7 @@ use crate::measure::outcome::{EventSummary, Figures, Probe, Recovery, Row, Span}
 use crate::measure::recorder::{Curves, Recorder, STEP};
 use crate::measure::recovery::{Point, stands_still};
 use crate::measure::result::RunResult;
+use crate::model::scale;
 use crate::scenario::{Action, Event, Length, Offset, PhaseKind, Scenario, Search};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::{Random, stream};
@@ -70,6 +72,8 @@ pub(super) struct Run<'a, W> {
     pub(super) pools: Vec<Pool>,
     /// Whether an event has moved keys without their items.
     pub(super) has_moved_cold: bool,
+    /// The single keys that have expired beside a sample.
+    pub(super) herds: Vec<Herd>,
     probes: Vec<Probe>,
     /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
@@ -104,6 +108,7 @@ impl<'a, W: World> Run<'a, W> {
             told_notices: 0,
             not_warmed: 0.0,
             pools: Vec::new(),
+            herds: Vec::new(),
             probes: Vec::new(),
             phase_started: (0, 0),
             phase_number: 0,
@@ -134,6 +139,12 @@ impl<'a, W: World> Run<'a, W> {
             self.interrupted = self.world.is_interrupted();
         }
         self.note_pool(None);
+        if self.prepared.one_in() > 1.0 {
+            self.world.log(&format!(
+                "the run is a sample of 1 in {} of the keys and of the load",
+                self.prepared.one_in()
+            ));
+        }
         let (scenario, prepared) = (self.scenario, self.prepared);
         if prepared.warm_phase == Some(0) {
             self.start_warm().await;
@@ -337,7 +348,11 @@ impl<'a, W: World> Run<'a, W> {
         if let Some(requests) = requests {
             return share(issued, requests);
         }
-        if let Some(planned) = self.scenario.planned_time() {
+        if let Some(planned) = self
+            .scenario
+            .planned_time()
+            .filter(|_| self.prepared.warm_phase == self.scenario.warm_start())
+        {
             // The first row begins after the items of a warm start were stored.
             let core = self.world.core();
             let began = core
@@ -442,7 +457,8 @@ impl<'a, W: World> Run<'a, W> {
                 &outcome.series,
                 &phases,
                 self.fired.last(),
-                core.backend_capacity(),
+                core.backend_capacity()
+                    .map(|capacity| capacity / self.prepared.one_in().max(1.0)),
             ),
             miss_limit: None,
             run,
@@ -465,6 +481,19 @@ impl<'a, W: World> Run<'a, W> {
         outcome.add_caveats(crate::model::jitter::range(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);
+        if self.prepared.one_in() > 1.0 {
+            let core = self.world.core();
+            let protects = self
+                .behaviour
+                .router
+                .as_ref()
+                .is_some_and(|router| router.protect_database != router::ProtectDatabase::Off);
+            let is_needed = core.has_sample_overloaded_backend()
+                || outcome.measured.miss_limit.is_some()
+                || !self.herds.is_empty();
+            let limited = (protects && is_needed).then_some("`--protect-database` acts on the whole load");
+            outcome.add_caveats(scale::doubt(self.scenario, limited.or(core.doubt_of_sample())));
+        }
         outcome
     }
 }

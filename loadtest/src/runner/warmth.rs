@@ -115,6 +115,9 @@ impl<W: World> Run<'_, W> {
             let needed = solve(1.0, NEVER, |seconds| site.lacking(seconds) <= allowed / 2.0);
             let needed = whole_time(Duration::from_secs_f64(needed.ceil()));
             let cure = match (why_not_warm(scenario), scenario.phases[0].kind) {
+                _ if scenario.warm_start().is_some() => {
+                    format!("Add --dry-run, which starts warm, or give the warm-up a duration of {needed}")
+                }
                 (Some(_), _) => format!("Give the warm-up a duration of {needed}, or use fewer keys"),
                 (None, _) if scenario.steady_warm_up().is_some() => {
                     "Let all events come after the warm-up".to_owned()
@@ -130,12 +133,13 @@ impl<W: World> Run<'_, W> {
     }
 }
 
-/// Why the state of the long run cannot be stored for this scenario.
+/// Why a run of this scenario has not stored the state of the long run.
 fn why_not_warm(scenario: &Scenario) -> Option<&'static str> {
     match () {
         () if scenario.cluster.mode == Mode::Attach => Some("a running cluster holds the items of others"),
         () if scenario.replays() => Some("a trace does not say what its servers held"),
         () if scenario.ranks_by_writes() => Some("the popular keys change with each set"),
+        () if scenario.warm_start().is_some() => Some("its items are too many to store first"),
         () => None,
     }
 }

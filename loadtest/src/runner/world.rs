@@ -105,6 +105,9 @@ pub(super) fn lookaside(
         random: stream(scenario.seed, "ttl", 0),
     });
     client.set_jitter(client_jitter(scenario).unwrap_or(Jitter::NONE));
+    if let Some(sample) = prepared.sample.filter(|sample| sample.one_in > 1.0) {
+        client.stand_for(sample.one_in, sample.in_flight(scenario));
+    }
     client.expect_pace(prepared.ttl_factor(scenario));
     if scenario.cluster.mode == Mode::Attach {
         client.keep_losses();

@@ -4,10 +4,12 @@
 mod advice;
 mod events;
 mod figures;
+mod outputs;
 mod own_cluster;
 mod playground;
 mod recorded;
 mod resize;
+mod results;
 mod warm;
 
 use std::{

@@ -6,7 +6,9 @@ use cache_node::embedded::Jitter;
 
 use super::ttl::earliest_expiry;
 use super::{Lookaside, Map, Pace, Return, TraceTime};
+use crate::drive::other_keys::{SiteInFlight, SiteQueue};
 use crate::drive::source::Source;
+use crate::scenario::Backend;
 use crate::workload::arrival::Nanos;
 use crate::workload::popularity::Shift;
 use crate::workload::sizes::Distribution;
@@ -40,6 +42,35 @@ impl Lookaside {
     #[must_use]
     pub fn ttl_factor(&self) -> f64 {
         self.trace_time.as_ref().map_or(1.0, |time| time.factor)
+    }
+
+    /// Lets each request stand for `one_in` at the database. `in_flight` is the sample's share of `max_in_flight`.
+    pub(crate) fn stand_for(&mut self, one_in: f64, in_flight: Option<f64>) {
+        self.backing.site = Some(SiteQueue::new(one_in));
+        self.site_in_flight = in_flight.map(|limit| SiteInFlight::new(limit, self.multiget));
+    }
+
+    pub(crate) fn note_event(&mut self, now: Nanos) {
+        self.backing.site.iter_mut().for_each(|site| site.note_event(now));
+    }
+
+    /// Why a sample cannot tell whether requests of its site fail.
+    pub(crate) fn doubt_of_sample(&self) -> Option<&'static str> {
+        match (&self.backing.site, &self.site_in_flight) {
+            (Some(queue), _) if queue.is_unsure() => Some("the database came too close to its limits"),
+            (_, Some(in_flight)) if in_flight.is_unsure() => {
+                Some("the clients came too close to `max_in_flight`")
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn has_sample_overloaded_backend(&self) -> bool {
+        self.backing.site.as_ref().is_some_and(|site| site.was_overloaded)
+    }
+
+    pub(crate) fn backend(&self) -> Backend {
+        self.backing.spec()
     }
 
     /// Stops issuing new requests.

@@ -30,6 +30,7 @@ use self::replay::{Preload, TraceTime};
 use self::warm_start::WarmStart;
 use super::backing_store::BackingStore;
 use super::io_driver::{At, Core, Failure, Lines};
+use super::other_keys::SiteInFlight;
 use super::source::{Request, Source};
 use crate::measure::miss_reason::{Home, Owner};
 use crate::measure::recorder::{GetEnd, Recorder};
@@ -318,6 +319,8 @@ pub struct Lookaside {
     /// Number of unfinished requests, whether they wait for the cache, the backing store or another client's
     /// fill.
     open: usize,
+    /// `None` unless a simulation is a sample.
+    site_in_flight: Option<SiteInFlight>,
     /// Requests issued so far, dropped ones included.
     issued: u64,
     /// The request count at which the load generator notifies the run, for example to fire an event. A closed
@@ -379,6 +382,7 @@ impl Lookaside {
             patience: setup.patience,
             lone_from: setup.lone_from,
             open: 0,
+            site_in_flight: None,
             issued: 0,
             mark: u64::MAX,
             running: false,
@@ -566,7 +570,8 @@ impl Core for Lookaside {
                         break;
                     }
                     schedule.advance();
-                    if self.open < *max_in_flight {
+                    let site = self.site_in_flight.as_mut();
+                    if self.open < *max_in_flight && site.is_none_or(|site| site.admits(self.open, now)) {
                         if !self.issue(intended, now, lines) {
                             break;
                         }

@@ -118,6 +118,9 @@ fn is_disturbed(comparison: &Comparison, run: &RunResult) -> bool {
 fn doubt_of_sample(comparison: &Comparison, run: &RunResult) -> Option<&'static str> {
     let (left, operator, right) = comparison;
     let one_in = Some(run.one_in()).filter(|one_in| *one_in > 1.0)?;
+    if has(comparison, Scaling::OfChance) {
+        return Some("a sample cannot tell a slow change from chance");
+    }
     let (Some(a), Some(b)) = (left.value(run), right.value(run)) else {
         return has(comparison, Scaling::IfEnoughReads).then_some("a sample has too few of these reads");
     };
