@@ -566,8 +566,9 @@ impl World for Simulated {
                     Answer::Failed => core.failed(at, ticket, Failure::Refused),
                 }
             }
-            // A warm start takes no time, so only this lets the run show its progress.
-            if core.is_warming() {
+            // A warm start takes no time, so only this lets the run show its progress. A closed loop that hits
+            // is never without answers.
+            if core.is_warming() || (!core.is_open_loop() && self.now.get() >= until) {
                 return;
             }
         }
