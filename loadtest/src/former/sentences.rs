@@ -72,6 +72,10 @@ fn scale(outcome: &Outcome) -> Option<Scale> {
     Some(Scale {
         one_in: one_in.or(is_resized.then_some(1.0))?,
         size_factor: 1.0,
+        has_long_windows: outcome
+            .caveats
+            .iter()
+            .any(|text| text.contains("The first second is worse")),
     })
 }
 

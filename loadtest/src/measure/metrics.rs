@@ -56,6 +56,8 @@ pub(crate) enum Scaling {
     AsSeen,
     /// The figure needs a certain number of reads, which a small sample does not have.
     IfEnoughReads,
+    /// The figure is that of the worst window, which is too good if a sample needs seconds to fill one.
+    OfWindow,
     /// The figure tells a change from chance, and a sample has more chance than its site.
     OfChance,
     /// The figure depends on the load of the servers.
@@ -246,6 +248,7 @@ pub static METRICS: &[Metric] = &[
     metric("hit_rate.min", "Lowest hit rate", Share, "Hit rate of the worst window. A window is about one second with at least 1,000 reads, or 5,000 reads of a replay (1,000 of a short one)", |v| {
         v.span.hit_rate_min
     })
+    .scales(Scaling::OfWindow)
     .better(Higher),
     metric("hit_rate.max", "Highest hit rate", Share, "Hit rate of the best window", |v| v.span.hit_rate_max),
     metric("is_steady", "The hit rate was steady", Flag, "The hit rate neither rose nor fell by more than chance", |v| {
@@ -256,6 +259,7 @@ pub static METRICS: &[Metric] = &[
     metric("minimum", "Lowest hit rate after the change", Share, "Hit rate of the worst window between the event and the recovery", |v| {
         v.event?.after.minimum
     })
+    .scales(Scaling::OfWindow)
     .of_change()
     .better(Higher),
     metric("extra_reads", "Extra database reads", Count, "Database reads until the next change, minus those of the same requests without any change. Reports show a saving as a negative number, and thresholds take it as 0. On a running cluster that evicts items, this is an estimate", |v| {
@@ -272,6 +276,7 @@ pub static METRICS: &[Metric] = &[
     metric("level.unchanged", "Hit rate at the end without the changes", Share, "Hit rate of the same requests without the changes, if it still differs at the end", |v| {
         Some(v.event?.after.effect?.lasting?[1])
     })
+    .scales(Scaling::OfChance)
     .of_change(),
     metric("extra_reads.seconds", "Time in which 90 % of the extra reads came", Seconds, "Time from the event until nine of ten extra database reads had come", |v| {
         match v.event?.after.extra_reads_within {
@@ -323,6 +328,7 @@ pub static METRICS: &[Metric] = &[
         let (baseline, minimum) = (after.earlier_baseline.or(v.event?.baseline)?, after.minimum?);
         (baseline < 1.0).then(|| (1.0 - minimum) / (1.0 - baseline))
     })
+    .scales(Scaling::OfWindow)
     .of_change()
     .better(Lower),
     metric("remapped", "Keys that moved to another server", Share, "Share of the keys that belong to another server than before the event", |v| v.event?.remapped)

@@ -40,6 +40,8 @@ pub(crate) struct Scale {
     pub(crate) one_in: f64,
     /// The factor by which the run has changed the memory of each item.
     pub(crate) size_factor: f64,
+    /// Whether the worst moment is a mean over several seconds, for lack of reads.
+    pub(crate) has_long_windows: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

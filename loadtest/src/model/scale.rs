@@ -239,9 +239,11 @@ impl Sample {
     /// Turns the outcome of the sample into that of its site, and says so.
     pub(crate) fn scale_back(&self, site: &Scenario, window_seconds: Option<f64>, outcome: &mut RunResult) {
         outcome.scale(self.one_in, 1.0 / self.size_factor);
+        let long_window = window_seconds.filter(|window| *window >= 2.0 && self.one_in > 1.0);
         outcome.facts.scale = Some(Scale {
             one_in: self.one_in,
             size_factor: self.size_factor,
+            has_long_windows: long_window.is_some(),
         });
         outcome.cluster = Cluster::describe(&site.cluster);
         let mut text = match self.one_in {
@@ -260,7 +262,7 @@ impl Sample {
             let size = percent(Some(self.size_factor));
             text += &format!(" Items and memory have {size} of their size in the run.");
         }
-        if let Some(window) = window_seconds.filter(|window| *window >= 2.0 && self.one_in > 1.0) {
+        if let Some(window) = long_window {
             text += &format!(
                 " With so few requests, the worst moment is a mean over {} ({} reads). The first second is worse.",
                 seconds(window),

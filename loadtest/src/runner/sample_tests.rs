@@ -74,6 +74,7 @@ fn assert_agreement(cases: &[(&str, &str)]) {
             let figures = [&whole, &sample].map(|run| metric.value(&View::of(run, "after", false).unwrap()));
             let is_right = match (metric.scaling(), figures) {
                 (Scaling::IfEnoughReads, [_, None]) | (Scaling::OfChance, _) | (_, [None, None]) => true,
+                (Scaling::OfWindow, _) if sample.facts.scale.unwrap().has_long_windows => true,
                 (Scaling::AsSeen, [whole, sample]) => sample <= whole,
                 (Scaling::Unknown, _) | (_, [None, _] | [_, None]) => false,
                 (_, [Some(whole), Some(sample)]) => agree(metric, whole, sample),

@@ -138,6 +138,9 @@ fn doubt_of_sample(comparison: &Comparison, run: &RunResult) -> Option<&'static 
     if run.caveat(Caveat::Unsure).is_some() {
         return Some("a sample cannot know this");
     }
+    if has(comparison, Scaling::OfWindow) && run.facts.scale?.has_long_windows && holds(a, operator, b) {
+        return Some("a sample has too few reads to see the worst second");
+    }
     // A count below `one_in` is that of a single key, which is not multiplied.
     let (count, limit) = count_and_limit.filter(|(count, limit)| *count >= one_in && *limit > 1.0)?;
     (has(comparison, Scaling::Multiplied) && (count - limit).abs() < DEVIATIONS * (count * one_in).sqrt())
