@@ -33,7 +33,7 @@ Examples:
   hearth playground                      a cluster to try the commands on
   hearth resize --from 5 --to 3          what does it cost, cold and warm?
   hearth resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
-                                         the same with your own numbers
+                                         will my database survive it?
   export HEARTH_ROUTER=10.0.0.9:9311     the admin address of any router
   hearth status                          is all well?
   hearth add cache4=10.0.0.4:11211       add a server without losing hits
@@ -56,7 +56,7 @@ const EXAMPLES: &str = "\
 Examples:
   loadtest resize --from 5 --to 3        what does it cost, cold and warm?
   loadtest resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
-                                         the same with your own numbers
+                                         will my database survive it?
   loadtest resize --from 4 --to 5 --hash modulo
                                          modulo against consistent hashing
   loadtest list                          list the built-in scenarios
@@ -153,7 +153,7 @@ enum Command {
     /// Compare finished runs. The first one is the baseline
     Compare(command::compare::CompareArgs),
     /// Size running servers, or forecast the cost of changing them. Nothing is changed
-    Forecast(Box<command::forecast::ForecastArgs>),
+    Forecast(Box<command::forecast::ForecastCommand>),
     /// Record the traffic of running servers as a trace. Cached values are not read
     Record(Box<command::record::RecordArgs>),
     /// Describe a trace, print its first rows, or convert it to CSV
@@ -240,7 +240,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         Command::List => command::check::list(),
         Command::Bench(args) => command::bench::main(&args),
         Command::Compare(args) => command::compare::main(&args),
-        Command::Forecast(args) => command::forecast::main(&args),
+        Command::Forecast(forecast) => forecast.main(),
         Command::Record(args) => command::record::main(&args),
         Command::Trace(args) => command::trace::main(&args),
         Command::Backend(args) => command::backend::main(&args),

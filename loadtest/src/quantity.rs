@@ -101,6 +101,13 @@ pub(crate) fn rate(text: &str) -> Result<f64, String> {
     number(text).ok_or_else(|| "expected a number, such as 5000 or 20k/s".to_owned())
 }
 
+/// Like [`rate`], for a rate that cannot be 0.
+pub(crate) fn positive_rate(text: &str) -> Result<f64, String> {
+    number(text)
+        .filter(|rate| (1e-3..=1e12).contains(rate))
+        .ok_or_else(|| "expected a rate from 0.001 to 1000G a second, such as 5000 or 20k".to_owned())
+}
+
 /// The parser of an option that takes a count from `MIN` to `MAX`.
 pub(crate) fn count<T: TryFrom<u64>, const MIN: u64, const MAX: u64>(text: &str) -> Result<T, String> {
     within(number(text), MIN, MAX).ok_or_else(|| match MAX {

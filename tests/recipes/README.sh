@@ -2,8 +2,8 @@
 # The commands of the README. The programs are built already.
 built='s/cargo run --/hearth/'
 
-run 'resize --from' "$built; s/\$/ --dry-run/"
-says 'From 8 to 10 servers: Cold.* loses [0-9,]+ hits.* Warm.* (loses no|gains [0-9,]+) hits'
+run 'resize --from' "$built"
+says '8 to 10, cold .*too many' 'add one server at a time'
 
 start playground "$built"
 eventually has_said 'http://127.0.0.1:9311.*hearth add'

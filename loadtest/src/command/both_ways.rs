@@ -78,7 +78,7 @@ fn both() -> Result<Exit, Exit> {
     report::write(&folder.report_html(), &page::of_comparison(&groups, &comparison)).map_err(failed)?;
     let printed = super::print(&format!(
         "\n{}{}{}\n\nYour own change: {command} resize --from 5 --to 3\nreport: {}\n",
-        terminal_chart::titled(&[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
+        terminal_chart::titled("Hit rate", &[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
         caption.unwrap_or_default(),
         sentences.join("\n"),
         folder.report_html().display()

@@ -472,7 +472,7 @@ pub(super) fn simulate(scenario: &Scenario) -> Result<RunResult, Exit> {
 
 /// Like [`simulate`], with keys that were prepared before.
 pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<RunResult, Exit> {
-    prepared.meter = Some(Meter::new().into());
+    prepared.meter.get_or_insert_with(|| Meter::new().into());
     let mut outcome = runner::dry_run(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
     threshold::judge_run(&scenario.thresholds, &mut outcome);
     Ok(outcome)
@@ -512,6 +512,7 @@ pub(super) fn in_one_line(
         Length::Time(_) | Length::Steady(_) | Length::TraceEnd => 0,
     });
     let live = match requests.sum() {
+        _ if prepared.as_ref().is_some_and(|prepared| prepared.meter.is_some()) => Live::new(Show::Quiet, ""),
         0 => Live::new(Show::Line, &scenario.name),
         requests => Live::of_requests(&scenario.name, requests),
     };
@@ -573,7 +574,9 @@ fn one(
             };
             let mut prepared =
                 prepared.map_or_else(|| runner::prepare_for(scenario, Purpose::RealRun), Ok)?;
-            prepared.meter = matches!(args.view, Show::Auto | Show::Plain).then(|| Meter::new().into());
+            if matches!(args.view, Show::Auto | Show::Plain) {
+                prepared.meter = Some(Meter::new().into());
+            }
             let mut outcome = runner::run_prepared(scenario, prepared, &stage).await?;
             // Drop the live view to clear the terminal before printing.
             drop(stage.observer);

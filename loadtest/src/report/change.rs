@@ -345,9 +345,14 @@ impl Cost {
         }
     }
 
-    /// `span` says which time the figure covers, and may be empty.
-    pub(super) fn balance(&self, span: &str) -> String {
-        Hits(self.hits_lost as f64 - self.hits_gained as f64).verb() + span
+    /// Leaves out what new memory gains, which an invented workload only guesses. `gained` is that of the warm run.
+    pub(crate) fn leave_out_gain(&mut self, gained: u64) {
+        self.hits_lost = (self.hits_lost + gained).saturating_sub(self.hits_gained);
+        self.hits_gained = 0;
+    }
+
+    pub(super) fn balance(&self) -> String {
+        Hits(self.hits_lost as f64 - self.hits_gained as f64).verb()
     }
 }
 
@@ -472,14 +477,14 @@ pub(crate) struct Usual {
 
 impl Usual {
     /// A multiple of fewer misses says nothing.
-    const MISSES_MIN: f64 = 0.0005;
+    pub(crate) const MISSES_MIN: f64 = 0.0005;
 
     /// The database's reads in a second.
     pub(crate) fn misses(self, hit_rate: f64) -> f64 {
         (1.0 - hit_rate) * self.reads
     }
 
-    pub(super) fn times(self, hit_rate: f64) -> Option<f64> {
+    fn times(self, hit_rate: f64) -> Option<f64> {
         (1.0 - self.hit_rate >= Self::MISSES_MIN).then(|| (1.0 - hit_rate) / (1.0 - self.hit_rate))
     }
 

@@ -1,16 +1,17 @@
 //! What one change of servers cost, cold and warm: the figures and the sentences of `loadtest resize`.
 
-use super::change::{self, Cost};
+use super::change::{self, Cost, Hits};
+use super::compare::Runs;
 use crate::measure::outcome::ratio;
-use crate::number::{count, percent};
+use crate::number::{count, percent, seconds};
 
 /// Says what a cold change costs with each hash.
-fn of_hashes(cold: &[(String, Cost)], span: &str) -> String {
+fn of_hashes(cold: &[(String, Cost)]) -> String {
     let of_hash = |(hash, cost): &(String, Cost)| {
         format!(
             "With {hash}, {} of the keys move, and the cache {}.",
             percent(cost.keys_moved),
-            cost.balance(span)
+            cost.balance()
         )
     };
     let all: Vec<String> = cold.iter().map(of_hash).collect();
@@ -18,7 +19,7 @@ fn of_hashes(cold: &[(String, Cost)], span: &str) -> String {
 }
 
 /// The answer, with a paragraph for the change and for each way. `cold` has the cost with each hash.
-pub(crate) fn headline(from: u64, to: u64, cold: &[(String, Cost)], warm: &Cost, span: &str) -> Vec<String> {
+pub(crate) fn headline(from: u64, to: u64, cold: &[(String, Cost)], warm: &Cost) -> Vec<String> {
     vec![
         format!(
             "From {from} to {to} {}:",
@@ -27,17 +28,13 @@ pub(crate) fn headline(from: u64, to: u64, cold: &[(String, Cost)], warm: &Cost,
         match cold {
             [(_, cold)] => format!(
                 "Cold, where keys move without their values, the cache {}.",
-                cold.balance(span)
+                cold.balance()
             ),
-            _ => of_hashes(cold, span),
+            _ => of_hashes(cold),
         },
         format!(
             "Warm, where Hearth's router copies the items, it {}.",
-            warm.balance(if warm.hits_lost + warm.hits_gained > 0 {
-                span
-            } else {
-                ""
-            })
+            warm.balance()
         ),
     ]
 }
@@ -80,4 +77,25 @@ pub(crate) fn details(by_hash: &[(String, Cost)], warm: &Cost) -> Vec<String> {
         ));
     }
     out
+}
+
+/// What an example has lost in its `after_seconds`. The first of `groups` is the cold run, and the last the warm one.
+pub(crate) fn example(groups: &[Runs], [cold, warm]: [&Cost; 2], after_seconds: f64) -> Vec<String> {
+    let runs = [0, groups.len() - 1].map(|group| &groups[group].runs[0]);
+    let mut lines = vec![format!(
+        "In its first {}, {} {}, and warm {}.",
+        seconds(after_seconds),
+        groups[0].name,
+        cold.balance(),
+        warm.balance()
+    )];
+    if runs.into_iter().any(change::is_late)
+        && let [Some(cold), Some(warm)] = runs.map(change::simulated)
+    {
+        let [cold, warm] = [cold, warm].map(|hits| Hits((hits.0 - warm.0.min(0.0)).max(0.0)).verb());
+        lines.push(format!(
+            "The machine was busy. Simulated, cold {cold}, warm {warm}."
+        ));
+    }
+    lines
 }

@@ -3,7 +3,6 @@
 mod advice;
 mod answers;
 mod artefacts;
-pub(crate) mod calculated;
 pub(crate) mod card;
 pub(crate) mod change;
 mod ci;
@@ -14,6 +13,7 @@ mod former;
 mod notes;
 pub mod page;
 mod spans;
+pub(crate) mod survival;
 pub mod table;
 pub(crate) mod terminal_chart;
 mod tiles;

@@ -120,6 +120,7 @@ function compare(data) {
     });
     if (runs.length <= 4) runs.forEach((run) => whyMissed(`Why reads missed (${run.name})`, run));
   }
+  if (!data.compared) return;
   const { heading, quiet, noise } = data.compared, note = words("p", noise);
   note.className = "dim";
   figures(card(heading), data.figures, quiet).append(note);
@@ -167,6 +168,14 @@ function report(data) {
   }
 }
 
+/* The limits of a site stand above its example. */
+function survival({ above, headings, rows, below }) {
+  const table = put(make("table", null, "figures narrow"), put(make("tr"), ...headings.map((text) => make("th", text))));
+  for (const [cells, isOverloaded] of rows) put(table.appendChild(make("tr")), ...cells.map((text, i) => make("td", tied(text), isOverloaded && i > 1 ? "bad" : "")));
+  const box = put(make("section", null, "card survival"), ...above.map((text) => words("h2", text)), put(make("div", null, "scroll"), table), ...below.map((text) => words("p", text)));
+  document.querySelector("header").after(box);
+}
+
 function draw(data) {
   document.title = data.title;
   byId("state").textContent = data.state;
@@ -182,7 +191,8 @@ function draw(data) {
   byId("notes").replaceChildren(...data.notes.map((note) => words("p", note)));
   byId("first").replaceChildren();
   byId("body").replaceChildren();
-  if (data.compared) compare(data); else report(data);
+  if (data.survival) survival(data.survival);
+  if (data.compared || data.survival) compare(data); else report(data);
   put(card("How this was measured", "closed"), ...data.method.map((text) => words("p", text)));
 }
 

@@ -8,6 +8,7 @@ use super::compare::{Comparison, Group, Runs, caveats, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
+use super::survival::Survival;
 use super::table;
 use super::tiles::{self, Tile};
 use super::verdict::Verdict;
@@ -73,6 +74,8 @@ struct Data<'a> {
     /// The run's status label. `mood` selects its colour.
     state: &'static str,
     mood: &'static str,
+    /// The table with which the page of an example begins.
+    survival: Option<serde_json::Value>,
     large: Vec<Tile>,
     /// Whether the headline limits what the large figures mean, and so stands above them.
     is_doubtful: bool,
@@ -113,6 +116,7 @@ fn of_run(outcome: &RunResult) -> Data<'_> {
         headline: headline(outcome),
         state,
         mood,
+        survival: None,
         large: tiles::of_run(outcome),
         is_doubtful: is_doubtful(outcome),
         answers: answers(outcome),
@@ -170,6 +174,35 @@ pub(crate) fn of_comparison(groups: &[Runs], comparison: &Comparison) -> String 
         }),
         runs: runs.collect(),
         ..of_run(&groups[0].runs[0])
+    })
+}
+
+/// The table of a site, and below it the charts of an example. Its further figures would read as those of the site.
+pub(crate) fn of_example(
+    title: String,
+    table: &Survival,
+    headline: String,
+    groups: &[Runs],
+    notes: &[String],
+) -> String {
+    let first = &groups[0].runs[0];
+    PAGE.html(&Data {
+        title,
+        headline,
+        state: "Limits",
+        mood: "dim",
+        survival: Some(table.page_data()),
+        large: Vec::new(),
+        answers: Vec::new(),
+        notes: Vec::new(),
+        changes: table::Table::default(),
+        figures: table::Table::default(),
+        method: [notes, &method(first)].concat(),
+        runs: groups
+            .iter()
+            .map(|group| Series::new(group.name.clone(), &group.runs[0]))
+            .collect(),
+        ..of_run(first)
     })
 }
 

@@ -81,10 +81,10 @@ fn line_of(outcome: &Outcome, misses: fn(&Row) -> u64) -> Vec<(i64, f64)> {
 }
 
 /// The chart with its title. It is empty if the runs have too few gets after the change to draw a line.
-pub(crate) fn titled(usual: &[(&str, &RunResult)], ours: (&str, &RunResult)) -> String {
+pub(crate) fn titled(title: &str, usual: &[(&str, &RunResult)], ours: (&str, &RunResult)) -> String {
     match line(ours.1).iter().filter(|point| point.0 > 0).count() {
         0 | 1 => String::new(),
-        _ => format!("Hit rate\n{}\n", chart(usual, ours)),
+        _ => format!("{title}\n{}\n", chart(usual, ours)),
     }
 }
 

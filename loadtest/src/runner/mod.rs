@@ -172,6 +172,11 @@ pub(crate) async fn run_prepared(
         }
         Err(why) => Some(why),
     };
+    prepared
+        .meter
+        .iter()
+        .filter(|meter| meter.is_overall())
+        .for_each(|meter| meter.begin());
     run.drive().await;
     let remarks = attribution::explain(&mut run);
     // Node restart times depend on the machine and the routers. Simulate again with the measured times.

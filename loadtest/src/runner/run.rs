@@ -270,9 +270,15 @@ impl<'a, W: World> Run<'a, W> {
     pub(super) async fn wait(&mut self, until: Nanos) {
         self.world.wait(until).await;
         let now = self.world.now();
-        if let Some(meter) = self.prepared.meter.as_ref().filter(|_| !W::IS_REAL) {
+        if let Some(meter) = self
+            .prepared
+            .meter
+            .as_ref()
+            .filter(|meter| !W::IS_REAL || meter.is_overall())
+        {
             let core = self.world.core();
             match core.warmed() {
+                Some(done) if meter.is_overall() => meter.show("", done / 4.0),
                 Some(done) => meter.show("warm start", done),
                 None => meter.show(&self.phase, self.done(now, core.issued()).min(1.0)),
             }

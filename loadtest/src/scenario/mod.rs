@@ -26,7 +26,7 @@ pub use crate::document::{Diagnostic, Origin, Source};
 use crate::workload::arrival::Arrival;
 
 /// Maximum number of nodes. With more, a run would measure the machine's limits.
-const NODES_MAX: usize = 64;
+pub(crate) const NODES_MAX: usize = 64;
 /// The most keys of a site. The next limits are those of a run that cannot be a sample.
 pub(crate) const KEYS_MAX: u64 = 1_000_000_000;
 pub(crate) const UNSAMPLED_KEYS_MAX: u64 = 10_000_000;

@@ -167,16 +167,6 @@ impl Traffic {
         (self.sum(|rates| rates.reads * absent(rates)) + self.lone_reads) / self.reads()
     }
 
-    /// The share of the reads that miss `seconds` after the cache was empty. It holds until items expire or are
-    /// evicted.
-    pub(crate) fn cold_miss_rate(&self, seconds: f64) -> f64 {
-        let absent = |rates: Rates| {
-            let refills = self.refills(rates);
-            1.0 - refills * decayed(refills + rates.deletes, seconds)
-        };
-        (self.sum(|rates| rates.reads * absent(rates)) + self.lone_reads) / self.reads()
-    }
-
     /// Draws the time to live of a store.
     pub(crate) fn draw_life(&self, random: &mut Random) -> f64 {
         self.pick_life(|life| life.share, random)

@@ -4,6 +4,7 @@
 mod advice;
 mod events;
 mod figures;
+mod numbers;
 mod outputs;
 mod own_cluster;
 mod playground;

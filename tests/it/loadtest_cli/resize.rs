@@ -176,28 +176,9 @@ fn the_figures_of_a_dashboard_give_a_site_with_their_hit_rate_and_say_what_is_as
         assert!(figure("/calculated/recovery_seconds/0") < figure("/calculated/recovery_seconds/1"));
         assert!(figure("/cold/lowest_hit_rate") < hit_rate - 0.03, "{answer:#}");
         assert_eq!(number(&answer, "/warm/hits_lost"), 0, "{answer:#}");
+        assert_eq!(number(&answer, "/cold/hits_gained"), 0, "{answer:#}");
         assert!(answer["notes"].to_string().contains(assumed), "{answer:#}");
     }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_shrink_of_full_servers_names_the_lasting_reads_and_the_memory_that_avoids_them() {
-    let folder = TempDir::new().expect("a scratch folder");
-    // Real servers cannot store so many items in time, so the runs are simulated and write a report.
-    let flags = "resize --from 4 --to 2 --items 1M --rate 20000 --hit-rate 97% -m 300 --out";
-    let args = Vec::from_iter(flags.split(' ').chain(folder.path().to_str()));
-    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
-    assert_eq!(code, Some(0), "{stderr}");
-    let text = Vec::from_iter(stdout.split_whitespace()).join(" ");
-    for fact in ["reads a second, instead of", "100 % more memory", "% of --memory"] {
-        assert!(text.contains(fact), "{fact}: {text}");
-    }
-    let report =
-        fs::read_to_string(super::run_folder(folder.path()).join("report.html")).expect("the report");
-    assert!(report.contains("were simulated"));
-    // The data of each run has the sentence too, as its first caveat.
-    assert_eq!(report.matches(r#"","The run is a sample"#).count(), 1);
 }
 
 #[test]

@@ -10,9 +10,6 @@ stop_all
 run 'resize --from 4' 's/$/ --dry-run/'
 says 'Hit rate' 'From 4 to 5 servers: Cold.* loses [0-9,]+ hits. Warm.* loses no hits.*From 5 to 3 servers: Cold.* loses no hits'
 
-run 'resize --from 8' 's/$/ --dry-run/'
-says 'hit rate was (94.[5-9]|95.[0-5]) % before' 'back after [0-9]+ min to [0-9]+ min' 'Assumed: ' 'record'
-
 short='s/$/ --dry-run --no-thresholds --time-scale 0.05/'
 run builtin:lose-node "$short"
 says '[0-9] hits were lost in 2 changes' 'Time until the hit rate was back'

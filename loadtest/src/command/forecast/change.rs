@@ -115,7 +115,12 @@ fn typical(fleet: &Fleet, name: &str) -> Member {
 }
 
 /// Formats the forecast: a summary, the recovery curve, a table of other fleets and the warnings.
-pub(super) fn answer(evidence: &Evidence, fleet: &Fleet, planned: &Planned) -> Result<String, NoForecast> {
+pub(super) fn answer(
+    evidence: &Evidence,
+    fleet: &Fleet,
+    planned: &Planned,
+    database: Option<f64>,
+) -> Result<String, NoForecast> {
     let (members, count) = (planned.members(fleet), fleet.members.len() as f64);
     let growth = memory(&members) / memory(&fleet.members);
     let progress = progress("computing", 12);
@@ -130,7 +135,21 @@ pub(super) fn answer(evidence: &Evidence, fleet: &Fleet, planned: &Planned) -> R
         .then(|| behind_router(fleet, &model, &members, &forecast));
     let copied = copied.transpose()?;
     progress.set_position(10);
-    let mut out = summary(evidence, fleet, planned, &forecast, growth);
+    let name = match planned {
+        Planned::Restart(number) => format!("{} restarts empty", fleet.members[*number].name),
+        Planned::Memory(factor) => format!("{factor} times the memory"),
+        Planned::Remove(_) | Planned::Add(_) => format!("{count} to {}", members.len()),
+    };
+    let rows = match &copied {
+        Some(copied) => vec![
+            (format!("{name}, warm with Hearth"), copied),
+            (format!("{name}, cold"), &forecast),
+        ],
+        None => vec![(name, &forecast)],
+    };
+    let mut out = words::survival(fleet, database, &rows).text()
+        + "\n"
+        + &summary(evidence, fleet, planned, &forecast, growth);
     if let Some(copied) = &copied {
         let hash = evidence
             .about

@@ -63,6 +63,22 @@ pub struct ForecastArgs {
     pub access: AccessArgs,
 }
 
+/// The command line of `loadtest forecast`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct ForecastCommand {
+    #[command(flatten)]
+    args: ForecastArgs,
+    /// Reads a second that your database can take. The answer then says if it gets too many. Example: --database 4000
+    #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = None)]
+    database: Option<f64>,
+}
+
+impl ForecastCommand {
+    pub(crate) fn main(&self) -> Exit {
+        answer(&self.args, self.database).map_or_else(|exit| exit, |answer| super::print(&answer))
+    }
+}
+
 fn times(text: &str) -> Result<f64, String> {
     let factor = quantity::share(text.trim_end_matches(['x', '×']));
     factor
@@ -73,13 +89,14 @@ fn times(text: &str) -> Result<f64, String> {
 /// Observes the servers, computes the forecast and prints it.
 #[must_use]
 pub fn main(args: &ForecastArgs) -> Exit {
-    match answer(args) {
-        Ok(answer) => super::print(&answer),
-        Err(exit) => exit,
+    ForecastCommand {
+        args: args.clone(),
+        database: None,
     }
+    .main()
 }
 
-fn answer(args: &ForecastArgs) -> Result<String, Exit> {
+fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
     let wrong = |problem: String| refuse(&problem, Exit::BadInput);
     let failed = |problem: String| refuse(&format!("no forecast: {problem}"), Exit::RunError);
     let servers = observe::resolve(&args.servers, &args.access.load().map_err(wrong)?).map_err(wrong)?;
@@ -118,8 +135,8 @@ fn answer(args: &ForecastArgs) -> Result<String, Exit> {
     let (mut evidence, contents) = observed.map_err(failed)?;
     let fleet = evidence.fleet().map_err(failed)?;
     let answer = match &planned {
-        Some(planned) => change::answer(&evidence, &fleet, planned),
-        None => sizing::answer(&evidence, &fleet, &contents),
+        Some(planned) => change::answer(&evidence, &fleet, planned, database),
+        None => sizing::answer(&evidence, &fleet, &contents, database),
     };
     answer.map_err(|error| failed(error.to_string()))
 }

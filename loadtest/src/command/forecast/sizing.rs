@@ -9,6 +9,7 @@ use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Member, Model};
 use crate::number::{self, percent, seconds, three_digits, whole};
 use crate::record::Found;
+use crate::report::survival::Back;
 use crate::table;
 use crate::workload::trace::Op;
 
@@ -61,6 +62,7 @@ pub(super) fn answer(
     evidence: &Evidence,
     fleet: &Fleet,
     contents: &Result<Contents, String>,
+    database: Option<f64>,
 ) -> Result<String, NoForecast> {
     let progress = progress("computing", 8 + MEMORIES.len() as u64 + 3);
     let sizing = Sizing {
@@ -86,7 +88,7 @@ pub(super) fn answer(
         ),
         (
             "What does the loss of one server cost?",
-            text(sizing.loss(curve[1].1)?),
+            sizing.loss(curve[1].1, database)?,
         ),
         (
             "Which prefixes take the memory, and which earn the hits?",
@@ -248,14 +250,14 @@ impl Sizing<'_> {
 
     /// Describes what losing the busiest server costs. `half` is the hit rate with half the memory, which
     /// equals that of storing each item twice.
-    fn loss(&self, half: f64) -> Result<String, PlacementError> {
+    fn loss(&self, half: f64, database: Option<f64>) -> Result<String, PlacementError> {
         let (fleet, about) = (self.fleet, &self.evidence.about);
         let servers = about.servers.iter().enumerate();
         let (number, busiest) = servers
             .max_by(|one, other| one.1.hits.total_cmp(&other.1.hits))
             .expect("a server");
         let down = fleet.hit_rate - busiest.hits / about.sum(|server| server.gets);
-        let first = self.model.windows(&Change::Restart(number))?[0];
+        let restart = self.model.forecast(&Change::Restart(number))?;
         let copies = match fleet.members.len() {
             1 => "With a copy of each item on a second server, the loss costs nothing.".to_owned(),
             _ => format!(
@@ -266,13 +268,16 @@ impl Sizing<'_> {
                 usual(fleet).words(half)
             ),
         };
-        Ok(format!(
-            "While {} is away, the database gets {}. When it returns empty, the database gets {} during the first {}. {copies}",
-            busiest.name,
-            usual(fleet).words(down),
-            usual(fleet).words(first.hit_rate),
-            seconds(first.until / fleet.traffic.gets_per_second())
-        ))
+        let mut table = words::survival(
+            fleet,
+            database,
+            &[("the busiest restarts empty".to_owned(), &restart)],
+        );
+        table.add("the busiest stays down".to_owned(), down.max(0.0), Back::Never);
+        table
+            .below
+            .push(format!("The busiest server is {}. {copies}", busiest.name));
+        Ok(table.text())
     }
 
     fn prefixes(&self, contents: &Result<Contents, String>) -> String {

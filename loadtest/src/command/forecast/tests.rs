@@ -66,7 +66,7 @@ fn fits_a_terminal(answer: &str) -> bool {
 fn the_table_removes_the_same_server_as_the_headline() {
     let mut evidence = evidence();
     let fleet = evidence.fleet().unwrap();
-    let answer = change::answer(&evidence, &fleet, &Planned::Remove(0)).unwrap();
+    let answer = change::answer(&evidence, &fleet, &Planned::Remove(0), None).unwrap();
     let [headline, table] = ["Without", "as now"].map(|start| percentages(&answer, start)[0]);
     assert!(headline == table && fits_a_terminal(&answer), "{answer}");
 }
@@ -83,7 +83,7 @@ fn each_prefix_has_its_share_of_the_memory_and_of_the_hits() {
         .into(),
         is_whole: true,
     };
-    let answer = sizing::answer(&evidence, &fleet, &Ok(contents)).unwrap();
+    let answer = sizing::answer(&evidence, &fleet, &Ok(contents), None).unwrap();
     assert_eq!(
         percentages(&answer, "user:"),
         ["60.0", "100.0", "100.0"],
@@ -101,7 +101,7 @@ fn a_change_without_a_lasting_effect_is_not_compared_with_itself() {
         (Planned::Restart(0), "falls to"),
         (Planned::Memory(1.0), "as they do today"),
     ] {
-        let answer = change::answer(&evidence, &fleet, &planned).unwrap();
+        let answer = change::answer(&evidence, &fleet, &planned, None).unwrap();
         assert!(
             answer.contains(words) && !answer.contains("instead of 90.0"),
             "{answer}"
@@ -152,7 +152,7 @@ fn a_search_for_less_memory_says_when_it_reached_its_end() {
         .iter_mut()
         .for_each(|server| server.memory = 1e9);
     let fleet = evidence.fleet().unwrap();
-    let answer = sizing::answer(&evidence, &fleet, &Err("no keys".to_owned())).unwrap();
+    let answer = sizing::answer(&evidence, &fleet, &Err("no keys".to_owned()), None).unwrap();
     let flowing = answer.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(flowing.contains("The search ends at that size"), "{answer}");
 }
@@ -166,8 +166,8 @@ fn a_model_that_is_far_from_the_servers_gives_a_reason_and_no_figures() {
     }
     let fleet = evidence.fleet().unwrap();
     for answer in [
-        sizing::answer(&evidence, &fleet, &Err("no keys".to_owned())),
-        change::answer(&evidence, &fleet, &Planned::Memory(2.0)),
+        sizing::answer(&evidence, &fleet, &Err("no keys".to_owned()), None),
+        change::answer(&evidence, &fleet, &Planned::Memory(2.0), None),
     ] {
         let why = answer.unwrap_err().to_string();
         assert!(
@@ -273,4 +273,22 @@ fn the_dip_of_items_that_expire_within_seconds_is_forecast() {
         first.until == 1_000.0 && (lost - really).abs() < really / 3.0,
         "{lost} in {first:?}, really {really}"
     );
+}
+
+#[test]
+fn a_forecast_says_whether_the_database_can_take_it() {
+    let mut evidence = evidence();
+    let fleet = evidence.fleet().unwrap();
+    let usual = words::usual(&fleet);
+    for (capacity, is_overloaded) in [(1.01 * usual.misses(usual.hit_rate), true), (usual.reads, false)] {
+        let answer = change::answer(&evidence, &fleet, &Planned::Restart(0), Some(capacity)).unwrap();
+        let row = answer
+            .lines()
+            .find(|line| line.contains("restarts empty"))
+            .unwrap();
+        assert!(
+            row.contains("too many") == is_overloaded && fits_a_terminal(&answer),
+            "{answer}"
+        );
+    }
 }

@@ -3,11 +3,13 @@
 
 use cluster::PlacementError;
 
-use crate::forecast::{Capacity, Fleet, Member, Model};
+use crate::forecast::{Capacity, Fleet, Forecast, Member, Model};
 use crate::number::{factor, percent, seconds, three_digits};
 use crate::record::about::{About, Server};
 use crate::report::change::Usual;
+use crate::report::survival::{Back, Survival};
 use crate::report::table::wrapped;
+use crate::workload::long_run::BACK;
 
 const WIDTH: usize = 80;
 
@@ -35,6 +37,42 @@ pub(super) fn usual(fleet: &Fleet) -> Usual {
         hit_rate: fleet.hit_rate,
         reads: fleet.traffic.gets_per_second(),
     }
+}
+
+/// The table of `resize`, with a row for each forecast.
+pub(super) fn survival(fleet: &Fleet, database: Option<f64>, rows: &[(String, &Forecast)]) -> Survival {
+    let (mut table, rate) = (
+        Survival::new(usual(fleet), database),
+        fleet.traffic.gets_per_second(),
+    );
+    let is_low =
+        |hit_rate: f64| fleet.hit_rate - hit_rate > (BACK * (1.0 - fleet.hit_rate)).max(Usual::MISSES_MIN);
+    for (name, Forecast { windows, for_good }) in rows {
+        let back = match windows.iter().rposition(|window| is_low(window.hit_rate)) {
+            _ if is_low(*for_good) => Back::Never,
+            None => Back::AtOnce,
+            Some(last) => windows
+                .get(last + 1)
+                .map_or(Back::Later(windows[last].until / rate), |next| {
+                    Back::Within(next.until / rate)
+                }),
+        };
+        table.add(
+            name.clone(),
+            windows
+                .iter()
+                .map(|window| window.hit_rate)
+                .fold(*for_good, f64::min),
+            back,
+        );
+    }
+    table.below.extend(rows.first().map(|(_, forecast)| {
+        format!(
+            "These are means over {} or more. The first moment of a cold server is worse.",
+            seconds(forecast.windows[0].until / rate)
+        )
+    }));
+    table
 }
 
 /// Draws a bar for a text chart that fills the fraction `share` of `width` characters.

@@ -2,22 +2,25 @@
 
 use std::time::Duration;
 
+use crate::model::limits::Dashboard;
 use crate::number::count;
 use crate::quantity;
-use crate::scenario::{KEYS_MAX, TIME_MAX};
+use crate::scenario::TIME_MAX;
 
 const HEADING: &str = "Your own numbers, in place of a trace";
-const RATE_MAX: u64 = 50_000_000;
+const NUMBER_MAX: u64 = 1_000_000_000_000_000;
+pub(super) const KEY_LEN: f64 = 16.0;
+pub(super) const VALUE_LEN: u64 = 1 << 10;
 const VALUE_LEN_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(conflicts_with = "trace", requires_all = ["items", "rate", "hit_rate"], multiple = true)]
 pub(super) struct DashboardArgs {
     /// Items that the cache holds now, without their copies. Example: --items 3.5M
-    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, KEYS_MAX), help_heading = HEADING)]
+    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, NUMBER_MAX), help_heading = HEADING)]
     pub(super) items: Option<f64>,
     /// Keys that clients read in a second, at all servers together. Example: --rate 20000
-    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, RATE_MAX), help_heading = HEADING)]
+    #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = HEADING)]
     pub(super) rate: Option<f64>,
     /// Share of these reads that hit. Example: --hit-rate 95%
     #[arg(long, value_name = "SHARE", value_parser = share, help_heading = HEADING)]
@@ -28,6 +31,38 @@ pub(super) struct DashboardArgs {
     /// Time to live of most items. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
     #[arg(long, value_name = "TIME", value_parser = ttl, help_heading = HEADING)]
     pub(super) ttl: Option<Duration>,
+    /// Reads a second that your database can take. The answer then names safe steps. Example: --database 4000
+    #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = HEADING)]
+    pub(super) database: Option<f64>,
+    /// Items that clients store in a second, also after a miss. It narrows the limits. Example: --sets 1200
+    #[arg(long, value_name = "N", value_parser = rate, help_heading = HEADING)]
+    sets: Option<f64>,
+    /// Items that all servers evict in a second. 0 means that they have room. Example: --evictions 800
+    #[arg(long, value_name = "N", value_parser = rate, help_heading = HEADING)]
+    evictions: Option<f64>,
+    /// Print only the table, without an example run
+    #[arg(long, help_heading = HEADING)]
+    pub(super) no_run: bool,
+}
+
+impl DashboardArgs {
+    /// `None` if the user has given no figures.
+    pub(super) fn site(&self) -> Option<Dashboard> {
+        Some(Dashboard {
+            items: self.items?,
+            reads: self.rate?,
+            hit_rate: self.hit_rate?,
+            ttl_seconds: self.ttl.filter(|ttl| !ttl.is_zero()).map(|ttl| ttl.as_secs_f64()),
+            sets: self.sets,
+            evictions: self.evictions,
+        })
+    }
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    quantity::number(text)
+        .filter(|rate| *rate >= 0.0)
+        .ok_or_else(|| "expected 0 or more a second, such as 800 or 2k".to_owned())
 }
 
 fn number(text: &str, most: u64) -> Result<f64, String> {

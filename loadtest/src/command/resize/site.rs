@@ -1,21 +1,25 @@
-//! Decides what `resize` runs for a site of which the user knows only some figures.
+//! Decides which example `resize` runs for a site of which the user knows only some figures.
+
+use std::sync::Arc;
 
 use cache_node::embedded::{Config, Jitter};
 use service::amount::time_text;
 
 use super::ResizeArgs;
+use super::calculation::Calculation;
+use super::dashboard::{KEY_LEN, VALUE_LEN};
 use super::way::Way;
 use crate::model::item::item_bytes;
+use crate::model::limits::Dashboard;
 use crate::model::scale::Purpose;
 use crate::model::site::mean_life;
-use crate::number::{bytes, count, percent, short_count, whole};
+use crate::number::{count, percent, short_count, whole};
 use crate::runner::{self, Meter, Prepared};
-use crate::scenario::Scenario;
-use crate::workload::fit::{ALPHA, Cause, FULL, Fit, Numbers, Outlook};
+use crate::scenario::{KEYS_MAX, NODES_MAX, Scenario};
+use crate::workload::fit::{ALPHA, Cause, Fit, Numbers};
 
 const MEBIBYTE: f64 = (1 << 20) as f64;
-const KEY_LEN: f64 = 16.0;
-const VALUE_LEN: u64 = 1 << 10;
+const READS_MAX: f64 = 5e7;
 const VALUE_LEN_MAX: f64 = 1e6;
 /// The least memory of a server that the user has not sized.
 const SERVER_BYTES_MIN: f64 = 4.0 * MEBIBYTE;
@@ -29,7 +33,7 @@ const REAL_EVICTING_ITEMS: f64 = 80_000.0;
 const REAL_BEFORE_SECONDS: (f64, f64) = (8.0, 20.0);
 const REAL_AFTER_SECONDS: f64 = 15.0;
 /// A simulation follows the change for this multiple of the slowest recovery, or for a minute, within so many reads.
-const SIMULATED_AFTER: (f64, f64, f64) = (1.3, 60.0, 1.5e6);
+const SIMULATED_AFTER: (f64, f64, f64) = (0.5, 60.0, 1.5e6);
 /// The standard error with which the hit rate before the change should be measured.
 const ERROR: f64 = 0.0013;
 /// The workload is corrected up to this many times, until its simulation is this close to the given hit rate.
@@ -40,44 +44,42 @@ const CLOSE: f64 = 0.1;
 /// The workload and the servers of all runs.
 pub(super) struct Site<'a> {
     args: &'a ResizeArgs,
-    pub(super) numbers: Numbers,
-    pub(super) fit: Fit,
-    pub(super) copies: u64,
+    numbers: Numbers,
+    fit: Fit,
+    copies: u64,
     pub(super) memory_bytes: u64,
     /// The size of a value in the runs. On full servers, it is that with which the items fill the memory.
     value_len: f64,
     pub(super) is_simulated: bool,
     before_seconds: f64,
     pub(super) after_seconds: f64,
+    meter: Arc<Meter>,
 }
 
 impl<'a> Site<'a> {
-    /// Returns `None` if the user has given no figures.
+    /// Returns the reason if no run can stand for the site.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
-    pub(super) fn new(args: &'a ResizeArgs) -> Result<Option<Self>, String> {
-        let given = &args.dashboard;
-        let (Some(items), Some(reads), Some(hit_rate)) = (given.items, given.rate, given.hit_rate) else {
-            return Ok(None);
-        };
-        let copies = args.copies.unwrap_or(1);
-        let copies = args.checked_copies(copies, &format!("--copies {copies}"))?;
+    pub(super) fn new(
+        args: &'a ResizeArgs,
+        calculation: &Calculation<'_>,
+        meter: Arc<Meter>,
+    ) -> Result<Self, String> {
+        let (given, copies) = (&args.dashboard, calculation.copies);
+        let Dashboard {
+            items,
+            reads,
+            hit_rate,
+            evictions,
+            ..
+        } = calculation.site;
+        if args.from.max(args.to) > NODES_MAX as u64 {
+            return Err(format!("a run has at most {NODES_MAX} servers"));
+        }
+        if items > KEYS_MAX as f64 || !(1.0..=READS_MAX).contains(&reads) {
+            return Err("the site is too large or too quiet".to_owned());
+        }
         let per_server = |servers: u64| items * copies as f64 / servers as f64;
         let (is_cache_node, memory) = (args.program.is_none(), args.memory.map(|memory| memory.0 as f64));
-        let least = per_server(args.from) * given.value_size.unwrap_or(0) as f64;
-        if let Some(memory) = memory.filter(|memory| *memory < least.max(per_server(args.from) * KEY_LEN)) {
-            return Err(format!(
-                "{} items of {}{} do not fit into {} servers of {}. --memory is that of one server",
-                whole(items),
-                given.value_size.map_or_else(|| "any size".to_owned(), bytes),
-                if copies > 1 {
-                    format!(" in {copies} copies")
-                } else {
-                    String::new()
-                },
-                args.from,
-                bytes(memory as u64)
-            ));
-        }
         let value_len = given.value_size.unwrap_or(VALUE_LEN) as f64;
         let each = item_bytes(KEY_LEN + value_len, is_cache_node);
         let jitter = if is_cache_node {
@@ -91,7 +93,9 @@ impl<'a> Site<'a> {
             reads,
             miss_rate: 1.0 - hit_rate,
             life: ttl.map(|ttl| mean_life(ttl.as_secs_f64(), jitter)),
-            room: memory.map(|memory| (items * memory / each / per_server(args.from)).max(items)),
+            is_full: evictions
+                .map(|evictions| evictions > 0.0)
+                .or(memory.map(|memory| per_server(args.from) * each >= memory)),
         };
         let fit = numbers.fit(numbers.miss_rate);
         let usual = match fit.cause {
@@ -116,27 +120,15 @@ impl<'a> Site<'a> {
             is_simulated: args.dry_run,
             before_seconds: 1.0,
             after_seconds: REAL_AFTER_SECONDS,
+            meter,
         };
-        site.choose_lengths()?;
+        site.choose_lengths(calculation.site.back_seconds(calculation.lost()))?;
         site.correct()?;
-        Ok(Some(site))
-    }
-
-    /// The share of the items that consistent hashing loses: those whose servers all leave, or are all new.
-    pub(super) fn lost_share(&self) -> f64 {
-        let (from, to) = (self.args.from, self.args.to);
-        let of_copy =
-            |copy: u64| from.abs_diff(to).saturating_sub(copy) as f64 / (from.max(to) - copy) as f64;
-        (0..self.copies).map(of_copy).product()
-    }
-
-    pub(super) fn outlook(&self, lost: f64) -> Outlook {
-        self.numbers
-            .outlook(lost, self.args.to as f64 / self.args.from as f64)
+        Ok(site)
     }
 
     /// Makes the phases long enough for the reads of the sample, or decides that only a simulation can.
-    fn choose_lengths(&mut self) -> Result<(), String> {
+    fn choose_lengths(&mut self, slowest: f64) -> Result<(), String> {
         let miss_rate = self.numbers.miss_rate;
         let needed = miss_rate * (1.0 - miss_rate) / (ERROR * ERROR);
         let reads = self.sample_reads()?;
@@ -152,10 +144,7 @@ impl<'a> Site<'a> {
         }
         self.is_simulated = true;
         let reads = self.sample_reads()?;
-        let slowest = match self.outlook(self.lost_share()) {
-            Outlook::Back { seconds, .. } => *seconds.end(),
-            Outlook::Lower { .. } => f64::INFINITY,
-        };
+
         let (multiple, least, reads_max) = SIMULATED_AFTER;
         self.after_seconds = (multiple * slowest).max(least).min(reads_max / reads).ceil();
         self.before_seconds = (needed / reads).max(self.after_seconds / 10.0).ceil();
@@ -169,13 +158,12 @@ impl<'a> Site<'a> {
     /// Corrects the workload until its simulation has the given hit rate. Servers evict more cleverly than the
     /// calculation assumes.
     fn correct(&mut self) -> Result<(), String> {
-        let (wanted, meter) = (self.numbers.miss_rate, std::sync::Arc::new(Meter::new()));
+        let wanted = self.numbers.miss_rate;
         let (mut aim, mut best) = (wanted, (f64::INFINITY, self.fit));
         for _ in 0..CORRECTIONS.0 {
             self.fit = self.numbers.fit(aim);
             let scenario = self.before_change()?;
-            let mut prepared = self.prepared(&scenario)?;
-            prepared.meter = Some(meter.clone());
+            let prepared = self.prepared(&scenario)?;
             let outcome = runner::simulate(&scenario, &prepared)?;
             let missed = 1.0 - outcome.measured.measured_totals().hit_rate().unwrap_or(0.0);
             if (missed - wanted).abs() < best.0 {
@@ -205,6 +193,7 @@ impl<'a> Site<'a> {
         let mut prepared =
             runner::prepare_for(scenario, Purpose::Reads(reads)).map_err(|why| why.to_string())?;
         prepared.advises = false;
+        prepared.meter = Some(Arc::clone(&self.meter));
         Ok(prepared)
     }
 
@@ -244,17 +233,6 @@ impl<'a> Site<'a> {
         way.scenario(self.args, &settings, self.copies, self.memory_bytes, program)
     }
 
-    pub(super) fn describe(&self) -> String {
-        let how = match (self.is_simulated, self.args.dry_run) {
-            (true, true) => "Each run is simulated.",
-            (true, false) => {
-                "Real servers cannot measure this site within a minute, so each run is simulated."
-            }
-            (false, _) => "Each run takes under a minute.",
-        };
-        format!("The runs have a workload that fits your numbers, and start warm. {how}")
-    }
-
     /// Says what the workload has that the user did not give.
     pub(super) fn assumptions(&self) -> Vec<String> {
         let (numbers, fit) = (self.numbers, self.fit);
@@ -279,36 +257,20 @@ impl<'a> Site<'a> {
         let unread = numbers.items - fit.items();
         let cause = match fit.cause {
             Cause::Sets if unread > CLOSE * numbers.items => format!(
-                "Assumed: {writes} sets a second, and {} items that nobody reads. If items live longer, raise --ttl.",
+                "The example has {writes} sets a second, and {} items that nobody reads. If items live longer, raise --ttl.",
                 short_count(unread)
             ),
-            Cause::Sets => format!("Assumed: {writes} sets a second store the others."),
-            Cause::Deletes => format!("Assumed: {writes} deletes a second, and no evictions."),
-            Cause::Evictions if let Some(room) = numbers.room => format!(
-                "Assumed: the servers are full, and evict items. Your items take {} of --memory. From {} on, the rest \
-                 counts as lost to overhead.",
-                percent(Some(numbers.items / room)),
-                percent(Some(FULL))
-            ),
+            Cause::Sets => format!("The example has {writes} sets a second that store the others."),
+            Cause::Deletes => format!("The example has {writes} deletes a second, and no evictions."),
+
             Cause::Evictions => {
-                "Assumed: the servers are full, and evict items. If they have room, give --memory.".to_owned()
+                "The example has full servers. If yours have room, give --evictions 0.".to_owned()
             }
         };
         let lone = (fit.lone >= 0.001)
             .then(|| format!(" {} of the reads ask for new keys.", percent(Some(fit.lone))));
-        let room = (numbers.room.is_none() && fit.cause != Cause::Evictions && self.args.to < self.args.from)
-            .then(|| {
-                "Assumed: the remaining servers have room for all items. Give --memory to check that."
-                    .to_owned()
-            });
-        let size = (self.args.dashboard.value_size.is_none() && numbers.room.is_some()).then(|| {
-            format!(
-                "Assumed: values of {}, if they fit. Give --value-size.",
-                bytes(VALUE_LEN)
-            )
-        });
         let popularity = format!(
-            "Assumed in the runs: {} keys, whose popularity is Zipf {ALPHA}.{}",
+            "The example has {} keys, whose popularity is Zipf {ALPHA}.{}",
             count(fit.keys),
             lone.unwrap_or_default()
         );
@@ -317,11 +279,6 @@ impl<'a> Site<'a> {
             whole(numbers.reads),
             percent(Some(1.0 - numbers.miss_rate))
         );
-        [given, format!("{stored} {cause}")]
-            .into_iter()
-            .chain(room)
-            .chain(size)
-            .chain([popularity])
-            .collect()
+        vec![given, format!("{stored} {cause}"), popularity]
     }
 }

@@ -10,9 +10,9 @@ use crate::scenario::{self, Overrides, Scenario};
 /// One way to change the servers.
 #[derive(Debug, Clone)]
 pub(super) struct Way {
-    name: String,
+    pub(super) name: String,
     pub(super) hash: HashKind,
-    is_warm: bool,
+    pub(super) is_warm: bool,
 }
 
 impl Way {
