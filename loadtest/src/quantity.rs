@@ -101,8 +101,20 @@ pub(crate) fn rate(text: &str) -> Result<f64, String> {
     number(text).ok_or_else(|| "expected a number, such as 5000 or 20k/s".to_owned())
 }
 
+/// Warns of `45.000`, which is 45 here, and 45,000 on many dashboards.
+pub(crate) fn warn_of_point(text: &str) {
+    if let Some((whole, rest)) = text.split_once('.')
+        && whole != "0"
+        && rest.len() == 3
+        && rest.bytes().all(|byte| byte.is_ascii_digit())
+    {
+        eprintln!("warning: {text} has a decimal point. For thousands, write {whole}{rest}");
+    }
+}
+
 /// Like [`rate`], for a rate that cannot be 0.
 pub(crate) fn positive_rate(text: &str) -> Result<f64, String> {
+    warn_of_point(text);
     number(text)
         .filter(|rate| (1e-3..=1e12).contains(rate))
         .ok_or_else(|| "expected a rate from 0.001 to 1000G a second, such as 5000 or 20k".to_owned())

@@ -6,6 +6,8 @@
 
 use std::f64::consts::E;
 
+use cluster::{HashKind, Placement, Server, Topology};
+
 use crate::workload::long_run::BACK;
 
 /// A site with fewer misses would have no end to its recovery.
@@ -45,6 +47,23 @@ pub(crate) fn moved_by_modulo(from: u64, to: u64) -> f64 {
         (divisor, rest) = (rest, divisor % rest);
     }
     1.0 - divisor as f64 / from.max(to) as f64
+}
+
+/// Tries a ninth server, which gets a ninth of the keys from a consistent hash.
+pub(crate) fn is_modulo(hash: HashKind) -> bool {
+    let placement = |servers: u32| {
+        Placement::new(&Topology::new(
+            hash,
+            (1..=servers).map(|number| Server::new(format!("node{number}:11211"))),
+        ))
+    };
+    let (Ok(before), Ok(after)) = (placement(8), placement(9)) else {
+        return false;
+    };
+    let keys = (0..200).map(|number| format!("user:{number}"));
+    keys.filter(|key| before.owner(key.as_bytes()) != after.owner(key.as_bytes()))
+        .count()
+        > 100
 }
 
 impl Dashboard {

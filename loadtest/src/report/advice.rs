@@ -29,6 +29,8 @@ pub(super) fn advice(outcome: &RunResult) -> String {
             return format!("Find out why the run stopped{why}.");
         }
         Verdict::WrongValues => return "Do not use this cluster. It mixes up or damages values. The first cases are listed below.".to_owned(),
+        Verdict::Unanswered if outcome.measured.metastable => return protection(outcome),
+        Verdict::Unanswered if totals.backend_failed > totals.backend_reads / 2 => return "Give the database more capacity, or reduce the load. Most of its reads failed.".to_owned(),
         Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
         _ if change::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);

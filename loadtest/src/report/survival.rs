@@ -24,6 +24,8 @@ pub(crate) enum Back {
     /// The cause stays: servers lack memory, or one is down.
     Never,
     MaybeNever,
+    /// The row is the first moment of another one, and was not simulated.
+    Calculated,
     /// Reads that time out fill nothing, so an overloaded database gets no time.
     Overloaded,
 }
@@ -96,6 +98,7 @@ impl Survival {
             Back::AtOnce => "at once".to_owned(),
             Back::Within(seconds) => time(seconds),
             Back::Later(seconds) => format!("not in {}", crate::number::seconds(seconds)),
+            Back::Calculated => "(calculated)".to_owned(),
             Back::Never => "stays lower".to_owned(),
             Back::MaybeNever => "may stay lower".to_owned(),
             Back::Overloaded => "too many: may not recover".to_owned(),

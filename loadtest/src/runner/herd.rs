@@ -135,6 +135,17 @@ impl Herd {
         after.reads_max = after.reads_max.map(|share| share + reads / self.site_reads);
         *after.extra_reads.get_or_insert(0.0) += reads;
         *after.excess_misses.get_or_insert(0.0) += misses;
+        // The sample has not seen the herd, which ends before its clients time out.
+        if let Recovery::After { seconds, .. } = &mut after.recovery {
+            *seconds = seconds.max(
+                self.alone
+                    .backend
+                    .timeout
+                    .0
+                    .as_secs_f64()
+                    .min(misses / self.alone.load.rate),
+            );
+        }
         if after.extra_reads_within == Recovery::Unknown {
             after.extra_reads_within = after.recovery;
         }

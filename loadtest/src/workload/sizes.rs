@@ -67,7 +67,13 @@ impl Distribution {
         });
         let parts: Vec<&str> = match name {
             // One number may have commas of its own. `100,900` is more likely a range that lacks its `uniform:`.
-            "fixed" if rest.find(',').is_none_or(|comma| comma < 3) => vec![rest.trim()],
+            "fixed"
+                if rest
+                    .find(',')
+                    .is_none_or(|comma| comma < 3 && rest.len() - comma > 3) =>
+            {
+                vec![rest.trim()]
+            }
             _ => rest.split(',').map(str::trim).collect(),
         };
         let amounts: Vec<f64> = parts.iter().map_while(|part| amount(part)).collect();

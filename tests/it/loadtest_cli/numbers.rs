@@ -34,7 +34,7 @@ fn assert_says(flags: &str, facts: &[&str]) {
 #[test]
 fn the_readme_shows_the_table_as_it_is() {
     let readme = fs::read_to_string(crate::manual::root().join("README.md")).expect("the README");
-    let text = table(&format!("--from 8 --to 10 {SITE} --database 3000")).replace("loadtest ", "hearth ");
+    let text = table(&format!("--from 8 --to 10 {SITE} --database 4000")).replace("loadtest ", "hearth ");
     assert!(readme.contains(&text), "{text}");
 }
 
@@ -72,6 +72,10 @@ fn each_option_changes_its_rows_and_its_advice() {
             "--from 1000 --to 2000 --database 4k",
             &["add 165 servers at a time"],
         ),
+        ("--from 8 --to 9 --evictions 98M", &["Check --evictions"]),
+        ("--from 8 --to 9 --sets 1 --ttl 60", &["Check --ttl"]),
+        ("--from 8 --to 4 -m 1GiB", &["fit: they", "In memcached"]),
+        ("--from 8 --to 4 -m 1GiB --program memcached", &["do not fit"]),
         ("--from 8 --to 4", &["may not fit", "may stay lower"]),
         (
             "--from 8 --to 4 --evictions 5",

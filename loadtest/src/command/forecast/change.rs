@@ -7,7 +7,9 @@ use super::evidence::Evidence;
 use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model};
+use crate::model::limits::{is_modulo, moved_by_modulo};
 use crate::number::{bytes, percent, seconds, whole};
+use crate::report::survival::Back;
 use crate::table;
 
 /// Memory factors and row labels for the final table.
@@ -147,9 +149,18 @@ pub(super) fn answer(
         ],
         None => vec![(name, &forecast)],
     };
-    let mut out = words::survival(fleet, database, &rows).text()
-        + "\n"
-        + &summary(evidence, fleet, planned, &forecast, growth);
+    let mut table = words::survival(fleet, database, &rows);
+    let mut first_moment =
+        |name: &str, lost: f64| table.add(name.to_owned(), fleet.hit_rate * (1.0 - lost), Back::Calculated);
+    let [from, to] = [&fleet.members, &members].map(|servers| servers.len() as u64);
+    let has_modulo = evidence.about.hash.map(is_modulo);
+    if matches!(planned, Planned::Restart(_)) || (planned.moves_keys() && has_modulo != Some(true)) {
+        first_moment("its first moment", 1.0 / from.max(to) as f64);
+    }
+    if planned.moves_keys() && has_modulo != Some(false) {
+        first_moment("its first moment, by modulo", moved_by_modulo(from, to));
+    }
+    let mut out = table.text() + "\n" + &summary(evidence, fleet, planned, &forecast, growth);
     if let Some(copied) = &copied {
         let hash = evidence
             .about

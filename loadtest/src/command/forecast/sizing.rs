@@ -273,7 +273,7 @@ impl Sizing<'_> {
             database,
             &[("the busiest restarts empty".to_owned(), &restart)],
         );
-        table.add("the busiest stays down".to_owned(), down.max(0.0), Back::Never);
+        table.add("the busiest is away".to_owned(), down.max(0.0), Back::Never);
         table
             .below
             .push(format!("The busiest server is {}. {copies}", busiest.name));

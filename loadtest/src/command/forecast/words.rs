@@ -68,7 +68,7 @@ pub(super) fn survival(fleet: &Fleet, database: Option<f64>, rows: &[(String, &F
     }
     table.below.extend(rows.first().map(|(_, forecast)| {
         format!(
-            "These are means over {} or more. The first moment of a cold server is worse.",
+            "Simulated rows are means over {} or more. The first moment is worse.",
             seconds(forecast.windows[0].until / rate)
         )
     }));

@@ -1,14 +1,14 @@
 //! The answer of `resize` for a user's own numbers: a table of limits, and the steps that keep the database within its
 //! capacity.
 
-use cluster::{HashKind, Placement, Server, Topology};
+use cluster::HashKind;
 use serde_json::{Value, json};
 
 use super::ResizeArgs;
 use super::dashboard::{KEY_LEN, VALUE_LEN};
 use super::memory::{Memory, bytes};
 use super::way::Way;
-use crate::model::limits::{Dashboard, Steps, lost_share, moved_by_modulo};
+use crate::model::limits::{Dashboard, Steps, is_modulo, lost_share, moved_by_modulo};
 use crate::number::count;
 use crate::program;
 use crate::report::change::Usual;
@@ -27,21 +27,17 @@ pub(super) struct Calculation<'a> {
     pub(super) table: Survival,
 }
 
-/// Tries a ninth server, which gets a ninth of the keys from a consistent hash.
-fn is_modulo(hash: HashKind) -> bool {
-    let placement = |servers: u32| {
-        Placement::new(&Topology::new(
-            hash,
-            (1..=servers).map(|number| Server::new(format!("node{number}:11211"))),
-        ))
-    };
-    let (Ok(before), Ok(after)) = (placement(8), placement(9)) else {
-        return false;
-    };
-    let keys = (0..200).map(|number| format!("user:{number}"));
-    keys.filter(|key| before.owner(key.as_bytes()) != after.owner(key.as_bytes()))
-        .count()
-        > 100
+/// Warns of numbers that no cache has together. They would make the limits too narrow.
+fn contradiction(site: &Dashboard) -> Option<&'static str> {
+    let stored = site
+        .sets
+        .zip(site.ttl_seconds)
+        .map_or(f64::INFINITY, |(sets, ttl)| sets * ttl);
+    match site.evictions > Some(10.0 * site.sets.unwrap_or(site.reads)) {
+        true => Some("Check --evictions: it looks like a counter, and must be a rate."),
+        false => (site.items > 2.0 * stored)
+            .then_some("Check --ttl: at this rate of sets, your items must live longer."),
+    }
 }
 
 fn servers(number: u64) -> String {
@@ -73,6 +69,10 @@ impl<'a> Calculation<'a> {
             calculation.add_change();
         }
         calculation.add_restarts();
+        calculation
+            .table
+            .above
+            .extend(contradiction(&site).map(str::to_owned));
         calculation.table.below = calculation.advice();
         Ok(calculation)
     }
@@ -186,17 +186,15 @@ impl<'a> Calculation<'a> {
             lost_share(from.abs_diff(to), from.max(to), 1)
         };
         let items = moved * self.site.items * self.copies as f64;
-        [
-            items,
-            items * (KEY_LEN + self.args.dashboard.value_size.unwrap_or(VALUE_LEN) as f64),
-        ]
+        let size = items * (KEY_LEN + self.args.dashboard.value_size.unwrap_or(VALUE_LEN) as f64);
+        [items, size.min(moved * self.memory.needed_bytes * to as f64)]
     }
 
     fn in_steps(&self, steps: Steps) -> String {
         let wait = match (self.copies, steps.pause_seconds) {
             (1, pause) => time(pause),
-            (_, 0.0) => "for all copies".to_owned(),
-            (_, pause) => format!("{} and for all copies", time(pause)),
+            (_, 0.0) => "until all is well".to_owned(),
+            (_, pause) => format!("at least {}", time(pause)),
         };
         format!(
             "{} at a time, and wait {wait} in between.",
@@ -215,7 +213,7 @@ impl<'a> Calculation<'a> {
             } else {
                 by_bytes
             };
-            let values = if self.args.dashboard.value_size.is_none() {
+            let values = if self.args.dashboard.value_size.is_none() && size >= items * VALUE_LEN as f64 {
                 " of 1 KiB values"
             } else {
                 ""
@@ -269,6 +267,10 @@ impl<'a> Calculation<'a> {
             Some(steps) if steps.servers == self.args.from => {
                 "The database can take a restart of all servers at once.".to_owned()
             }
+            Some(steps) if self.copies > 1 && steps.servers >= self.copies => format!(
+                "Restart one server at a time, which costs no hit. At the most, restart {}",
+                self.in_steps(steps)
+            ),
             Some(steps) => format!("Restart {}", self.in_steps(steps)),
             None => {
                 "Not even one server may be lost. Keep copies (`hearth router --copies 2`), or limit the \

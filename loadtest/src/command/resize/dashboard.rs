@@ -28,7 +28,7 @@ pub(super) struct DashboardArgs {
     /// Mean size of a value. A number alone means bytes. Example: --value-size 2KB [default: 1KB]
     #[arg(long, value_name = "SIZE", value_parser = value_size, help_heading = HEADING)]
     pub(super) value_size: Option<u64>,
-    /// Time to live of most items. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
+    /// Longest usual time to live. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
     #[arg(long, value_name = "TIME", value_parser = ttl, help_heading = HEADING)]
     pub(super) ttl: Option<Duration>,
     /// Reads a second that your database can take. The answer then names safe steps. Example: --database 4000
@@ -66,6 +66,7 @@ fn rate(text: &str) -> Result<f64, String> {
 }
 
 fn number(text: &str, most: u64) -> Result<f64, String> {
+    quantity::warn_of_point(text);
     quantity::number(text)
         .filter(|number| (1.0..=most as f64).contains(number))
         .ok_or_else(|| {

@@ -91,12 +91,21 @@ impl Memory {
             memory.kept = room.min(1.0);
         }
         let more = format!("{} % more memory", whole((100.0 / room - 100.0 - 1e-6).ceil()));
-        let (take, each) = (bytes(used), bytes(used / to));
-        let size = if value_size.is_none() {
-            " That is for values of 1 KiB: give --value-size."
-        } else {
-            ""
-        };
+        // Three digits must not round the advice down.
+        let (take, each) = (bytes(used), bytes(1.005 * used / to));
+        let mut size = match value_size {
+            Some(_) => "",
+            None if used < counted => " That assumes full servers: give --value-size.",
+            None => " That is for values of 1 KiB: give --value-size.",
+        }
+        .to_owned();
+        if args.program.is_none() && used >= counted {
+            let of_memcached = stored * item_bytes(KEY_LEN + value_size.unwrap_or(VALUE_LEN) as f64, false);
+            size += &format!(
+                " That is for Hearth's servers. In memcached they take about {}: give --program memcached.",
+                bytes(of_memcached)
+            );
+        }
         memory.sentence = Some(match (all.map(|all| bytes(all * to / from)), evicts) {
             (Some(_), Some(true)) => {
                 format!("The items do not fit: your servers evict already. Each needs {more}, {each}.")

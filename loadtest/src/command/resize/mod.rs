@@ -86,7 +86,11 @@ impl ResizeArgs {
                 self.to
             ));
         }
-        match self.program.as_ref().filter(|program| !is_installed(program)) {
+        match self
+            .program
+            .as_ref()
+            .filter(|program| !self.dashboard.no_run && !is_installed(program))
+        {
             Some(program) => Err(format!("--program {}: no such program", program.display())),
             None => Ok(()),
         }
@@ -111,7 +115,7 @@ impl ResizeArgs {
 }
 
 fn memory(text: &str) -> Result<Bytes, String> {
-    match quantity::decimal(text).filter(|number| number.fract() == 0.0) {
+    match quantity::decimal(text) {
         Some(mebibytes) => format!("{mebibytes}MiB").parse(),
         None => text.parse(),
     }
