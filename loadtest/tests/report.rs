@@ -138,9 +138,11 @@ fn has_a_dip_behind_its_mark(rows: &[Vec<String>], lines: usize) {
 
 /// Shows one run under the three names that `resize --hash modulo` has.
 fn three_cards_keep_their_words_whole(run: &str, page: &Path) {
+    // A late run has the most words.
+    let late = run.replace(r#""was_starved":false"#, r#""was_starved":true"#);
     let groups = ["cold, modulo", "cold, rendezvous", "warm"].map(|name| Group {
         name: name.to_owned(),
-        runs: vec![serde_json::from_str(run).unwrap()],
+        runs: vec![serde_json::from_str(&late).unwrap()],
     });
     std::fs::write(
         page,

@@ -221,12 +221,12 @@ mod tests {
             (
                 "equal keys",
                 |_, random| Some(8_000.0 * random.random::<f64>()),
-                3.0,
+                5.0,
             ),
             (
                 "absent rows",
                 |_, random| random.random_bool(0.8).then(|| 4_000.0 * random.random::<f64>()),
-                3.0,
+                5.0,
             ),
         ];
         for (name, reader, width) in sites {

@@ -193,6 +193,7 @@ function draw(data) {
   byId("body").replaceChildren();
   if (data.survival) survival(data.survival);
   if (data.compared || data.survival) compare(data); else report(data);
+  if (data.late) byId("first").append(words("p", data.late));
   put(card("How this was measured", "closed"), ...data.method.map((text) => words("p", text)));
 }
 

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::answers::{Answer, answers, answers_so_far, headline};
 use super::change;
-use super::compare::{Comparison, Group, Runs, caveats, noise};
+use super::compare::{Comparison, Group, Runs, caveats, lateness, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
@@ -71,6 +71,8 @@ struct Compared {
 struct Data<'a> {
     title: String,
     headline: String,
+    /// Why the tiles say "late". It follows the chart, which it would otherwise push off a phone's screen.
+    late: String,
     /// The run's status label. `mood` selects its colour.
     state: &'static str,
     mood: &'static str,
@@ -111,9 +113,11 @@ fn is_doubtful(outcome: &RunResult) -> bool {
 
 fn of_run(outcome: &RunResult) -> Data<'_> {
     let (state, mood) = state(outcome);
+    let late = change::lateness(outcome).unwrap_or_default();
     Data {
         title: outcome.scenario.clone(),
-        headline: headline(outcome),
+        headline: headline(outcome).replace(&late, ""),
+        late,
         state,
         mood,
         survival: None,
@@ -159,7 +163,8 @@ pub(crate) fn of_comparison(groups: &[Runs], comparison: &Comparison) -> String 
         .filter(|note| !comparison.notes.contains(note));
     PAGE.html(&Data {
         title: comparison.title.clone(),
-        headline: comparison.sentence.clone(),
+        headline: comparison.sentence.replace(&lateness(groups), ""),
+        late: lateness(groups),
         state: "Comparison",
         mood: "dim",
         answers: comparison.answers(groups),
@@ -189,6 +194,7 @@ pub(crate) fn of_example(
     PAGE.html(&Data {
         title,
         headline,
+        late: String::new(),
         state: "Limits",
         mood: "dim",
         survival: Some(table.page_data()),
@@ -250,6 +256,7 @@ pub fn json_so_far(outcome: &Outcome) -> String {
 
 pub(crate) fn live_json(outcome: &RunResult) -> String {
     let data = Data {
+        late: String::new(),
         state: "Running",
         mood: "warn",
         headline: format!("So far: {}", lower_first(&headline(outcome))),

@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::change::{self, Dip, Hits};
 use super::compare::{Comparison, Runs};
 use super::verdict::Verdict;
+use crate::measure::metrics::Unit;
 use crate::measure::result::RunResult;
 use crate::number::{count, percent, whole};
 use crate::text::lower_first;
@@ -29,16 +30,12 @@ fn lost_hits(outcome: &RunResult) -> Option<Tile> {
     let lost = change::lost_hits(outcome);
     Some(Tile {
         figure: whole(lost.abs()),
-        unit: Hits(lost).unit()
-            + &match change::simulated(outcome) {
-                _ if !change::is_late(outcome) => String::new(),
-                Some(hits) => format!(
-                    " on a busy machine (simulated: {} {})",
-                    whole(hits.0.abs()),
-                    hits.unit()
-                ),
-                None => " on a busy machine".to_owned(),
-            },
+        unit: Hits(lost).unit() + if change::is_late(outcome) { " (late)" } else { "" },
+        detail: change::simulated(outcome)
+            .filter(|_| change::is_late(outcome))
+            .map_or_else(String::new, |hits| {
+                format!("simulated: {}", Unit::Count.text(hits.0))
+            }),
         ..Tile::default()
     })
 }

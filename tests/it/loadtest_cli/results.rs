@@ -81,7 +81,7 @@ fn a_late_run_has_the_simulated_price_beside_its_own() {
         headline.contains("busy") && headline.contains("loses 7 hits"),
         "{text}"
     );
-    assert!(page.contains("simulated: 7 hits lost"));
+    assert!(page.contains("hits lost (late)") && page.contains("simulated: 7"));
 }
 
 #[test]
