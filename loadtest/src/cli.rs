@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
+use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use service::internal::{USE_COMMAS, looks_like_server};
 use service::mistake::stray_word;
@@ -32,7 +33,7 @@ Examples:
   hearth playground                      a cluster to try the commands on
   hearth resize --from 5 --to 3          what does it cost, cold and warm?
   hearth resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
-                                         the same with your own numbers
+                                         will my database survive it?
   export HEARTH_ROUTER=10.0.0.9:9311     the admin address of any router
   hearth status                          is all well?
   hearth add cache4=10.0.0.4:11211       add a server without losing hits
@@ -55,7 +56,7 @@ const EXAMPLES: &str = "\
 Examples:
   loadtest resize --from 5 --to 3        what does it cost, cold and warm?
   loadtest resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
-                                         the same with your own numbers
+                                         will my database survive it?
   loadtest resize --from 4 --to 5 --hash modulo
                                          modulo against consistent hashing
   loadtest list                          list the built-in scenarios
@@ -109,14 +110,26 @@ struct Cli {
     command: Command,
 }
 
+impl Cli {
+    fn read(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        let mut cli = Self::from_arg_matches(matches)?;
+        if let (Command::Run(run), Some((_, given))) = (&mut cli.command, matches.subcommand())
+            && given.value_source("scenario") != Some(ValueSource::CommandLine)
+        {
+            run.find_scenario_after_json();
+        }
+        Ok(cli)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
     Operator(operator::Command),
-    /// Start a memcached server. See `cache-node --help`
+    /// Start a memcached server. See `loadtest help cache-node`
     #[command(name = "cache-node", disable_help_flag = true)]
     CacheNode(ServiceArgs),
-    /// Start a proxy in front of memcached servers. See `router --help`
+    /// Start a proxy in front of memcached servers. See `loadtest help router`
     #[command(disable_help_flag = true)]
     Router(ServiceArgs),
     /// Add and remove a server, with and without Hearth, and compare the hits (2 minutes)
@@ -140,7 +153,7 @@ enum Command {
     /// Compare finished runs. The first one is the baseline
     Compare(command::compare::CompareArgs),
     /// Size running servers, or forecast the cost of changing them. Nothing is changed
-    Forecast(Box<command::forecast::ForecastArgs>),
+    Forecast(Box<command::forecast::ForecastCommand>),
     /// Record the traffic of running servers as a trace. Cached values are not read
     Record(Box<command::record::RecordArgs>),
     /// Describe a trace, print its first rows, or convert it to CSV
@@ -191,6 +204,13 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
             return command::both_ways::main().into();
         }
     }
+    if args[1] == "help" {
+        args.remove(1);
+        args.retain(|arg| arg != "help" && arg != "version");
+        args.push("--help".into());
+    } else if args[1] == "version" {
+        args[1] = "--version".into();
+    }
     // Keys and prefixes must reach the operator's commands exactly as they were typed.
     let (args, notes) = match args[1].to_str().is_some_and(operator::Command::has_subcommand) {
         true => (args, Vec::new()),
@@ -204,7 +224,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     let typed = args.get(1).cloned().unwrap_or_default();
     let matches = cli.try_get_matches_from_mut(args);
     let command = matches
-        .and_then(|matches| Cli::from_arg_matches(&matches))
+        .and_then(|matches| Cli::read(&matches))
         .map_or_else(|error| with_hint(error, &typed).exit(), |cli| cli.command);
     let exit = match command {
         Command::Operator(command) => return operator::run(&command),
@@ -220,7 +240,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         Command::List => command::check::list(),
         Command::Bench(args) => command::bench::main(&args),
         Command::Compare(args) => command::compare::main(&args),
-        Command::Forecast(args) => command::forecast::main(&args),
+        Command::Forecast(forecast) => forecast.main(),
         Command::Record(args) => command::record::main(&args),
         Command::Trace(args) => command::trace::main(&args),
         Command::Backend(args) => command::backend::main(&args),

@@ -11,6 +11,7 @@ mod entry;
 pub mod exit;
 pub mod number;
 pub mod program;
+mod quantity;
 pub mod table;
 pub mod text;
 
@@ -32,6 +33,8 @@ pub mod fleet;
 pub mod cluster;
 pub mod drive;
 pub mod report;
+
+mod model;
 
 pub mod runner;
 

@@ -11,15 +11,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 
+use super::output::{self, Content};
 use super::{own_cluster, refuse};
 use crate::access::AccessArgs;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::live::{Live, Show};
-use crate::measure::outcome::Outcome;
-use crate::report::compare::Group;
-use crate::report::{self, Artefacts, Verdict, end_card};
-use crate::runner::{self, Meter, Prepared, Purpose, RunError, Stage};
+use crate::measure::caveat::Caveat;
+use crate::measure::result::RunResult;
+use crate::model::scale::Purpose;
+use crate::report::compare::{Comparison, Runs};
+use crate::report::{self, Artefacts, Verdict, card};
+use crate::runner::{self, Meter, Prepared, RunError, Stage};
 use crate::scenario::{self, Diagnostic, Length, Scenario, Source, threshold};
 use crate::{former, program};
 
@@ -44,6 +47,21 @@ pub(crate) struct RunCommand {
 }
 
 impl RunCommand {
+    /// For a command line without a scenario: in `run --json mine.toml`, the word after `--json` is the scenario.
+    pub(crate) fn find_scenario_after_json(&mut self) {
+        let is_scenario = |path: &&mut PathBuf| {
+            path.extension()
+                .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
+                || path.to_string_lossy().starts_with("builtin:")
+                || Content::Json.would_destroy(path)
+        };
+        if let Some(path) = self.args.former.json.as_mut().filter(is_scenario) {
+            self.args.scenario = std::mem::replace(path, STDOUT.into())
+                .to_string_lossy()
+                .into_owned();
+        }
+    }
+
     pub(crate) fn main(mut self) -> Exit {
         let setting = self.router.map(|router| {
             let router = router.trim().trim_start_matches("http://").trim_end_matches('/');
@@ -100,6 +118,32 @@ impl RunArgs {
         self.former.json.as_deref() == Some(Path::new(STDOUT))
     }
 
+    fn check_outputs(&self) -> Result<(), Exit> {
+        let flags = &self.former;
+        let inputs = Vec::from_iter(
+            [Path::new(&self.scenario)]
+                .into_iter()
+                .chain(flags.baseline.as_deref()),
+        );
+        for (option, path, content) in [
+            (
+                "--json",
+                flags.json.clone().filter(|_| !self.prints_json()),
+                Content::Json,
+            ),
+            ("--html", flags.html.clone(), Content::Page),
+            ("--junit", flags.junit.clone(), Content::Junit),
+            (
+                "--csv",
+                flags.csv.as_ref().map(|folder| folder.join("series.csv")),
+                Content::Series,
+            ),
+        ] {
+            path.map_or(Ok(()), |path| output::check(option, &path, content, &inputs))?;
+        }
+        Ok(())
+    }
+
     /// Prints a report for people. It gives way to JSON.
     fn print(&self, text: &str) -> Exit {
         if !self.prints_json() {
@@ -149,6 +193,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             load(&args.scenario, overrides).map_err(|diagnostic| tell(diagnostic, args, of_router))?;
         super::check_options(&args.scenario, &scenario).map(|()| scenario)
     };
+    args.check_outputs()?;
     let first = load(&args.overrides)?;
     super::warn_of_missing_units(&first);
     let of_real_runs = [
@@ -178,6 +223,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             })
             .collect::<Result<_, _>>()?,
     };
+    let paths = Vec::from_iter(vary.iter().map(|(path, _): &(String, _)| path.trim().to_owned()));
     let cases = combinations(&joined(vary));
     if cases.len() > COMBINATIONS_MAX {
         return Err(refuse(
@@ -215,7 +261,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             Exit::BadInput,
         ));
     }
-    let mut finished: Vec<Group> = Vec::new();
+    let mut finished: Vec<Runs> = Vec::new();
     let mut worst = Exit::Pass;
     for (name, scenarios) in &groups {
         let mut runs = Vec::new();
@@ -236,7 +282,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         } else {
             name.clone()
         };
-        finished.push(Group { name, runs });
+        finished.push(Runs { name, runs });
     }
     write_json(args, &finished)?;
     if !single {
@@ -248,13 +294,20 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         let longer = finished
             .iter()
             .zip(longer.unwrap_or_default())
-            .map(|(group, run)| Group {
+            .map(|(group, run)| Runs {
                 name: group.name.clone(),
                 runs: vec![run],
             });
+        let (longer, mut comparison) = (Vec::from_iter(longer), Comparison::of_runs(&finished));
+        if !longer.is_empty() {
+            comparison.correct_by(&finished, &longer);
+        }
+        if let Some(advice) = nothing_varies(&paths, &without_effect, &finished) {
+            comparison.advice = Some(advice);
+        }
         match super::compare::conclude(
             &finished,
-            &Vec::from_iter(longer),
+            &comparison,
             &args.former.fail_on,
             page.as_deref(),
             |text| args.print(text),
@@ -264,12 +317,12 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         }
     }
     if let (Some(baseline), [group], false) = (&args.former.baseline, &finished[..], args.dry_run) {
-        let before = report::read(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
+        let before = report::read_result(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
         let name = baseline
             .file_name()
             .map_or_else(String::new, |name| name.to_string_lossy().into_owned());
         let groups = [
-            Group {
+            Runs {
                 name,
                 runs: vec![before],
             },
@@ -278,7 +331,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         let page = args.out.join("comparison.html");
         worst = worst.max(super::compare::conclude(
             &groups,
-            &[],
+            &Comparison::of_runs(&groups),
             &args.former.fail_on,
             Some(&page),
             |text| args.print(text),
@@ -287,8 +340,28 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
     Ok(worst)
 }
 
+/// The advice for runs that do not test the settings at `paths`. Such runs cannot show that the choice is free.
+fn nothing_varies(paths: &[String], without_effect: &[String], groups: &[Runs]) -> Option<String> {
+    let [first, others @ ..] = groups else { return None };
+    // Each entry begins with the path of a setting or of its table.
+    let is_varied = |entry: &&String| {
+        let idle = entry.split(' ').next().unwrap_or_default();
+        paths
+            .iter()
+            .all(|path| path == idle || path.starts_with(&format!("{idle}.")))
+    };
+    let is_same = |other: &Runs| other.runs[0].simulated && other.runs[0].measured == first.runs[0].measured;
+    match without_effect.iter().find(is_varied) {
+  _ if others.is_empty() => None,
+  Some(setting) => Some(format!("Vary another setting. This one has no effect here: {setting}.")),
+  None => others.iter().all(is_same).then(|| format!(
+            "Do not choose by these runs. All their figures are equal, so nothing in this simulation depends on \
+             {}. Add an event that does, or leave out --dry-run.", paths.join(" or "))),
+ }
+}
+
 /// Carries out `--json`. A real run has copied its `run.json` to a file already.
-fn write_json(args: &RunArgs, groups: &[Group]) -> Result<(), Exit> {
+fn write_json(args: &RunArgs, groups: &[Runs]) -> Result<(), Exit> {
     let Some(path) = args
         .former
         .json
@@ -318,7 +391,7 @@ fn write_json(args: &RunArgs, groups: &[Group]) -> Result<(), Exit> {
     report::write(path, &text).map_err(|error| refuse(&error, Exit::RunError))
 }
 
-fn scenarios_name(runs: &[Outcome]) -> String {
+fn scenarios_name(runs: &[RunResult]) -> String {
     runs.first().map_or_else(String::new, |run| run.scenario.clone())
 }
 
@@ -365,32 +438,43 @@ fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
 }
 
 /// Runs a scenario, writes its report and prints a summary. Errors are already printed when it returns.
-fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
+fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<RunResult, Exit> {
     if args.dry_run {
         let outcome = simulate(scenario)?;
-        return match args.print(&end_card(&outcome)) {
+        return match args.print(&card::text(&outcome)) {
             Exit::Pass => Ok(outcome),
             failed => Err(failed),
         };
     }
     let live = Live::new(args.view, &scenario.name);
     let (outcome, report) = one(scenario, None, &args.out, live, args)?;
-    match args.print(&format!("{}report: {}\n", end_card(&outcome), report.display())) {
+    match args.print(&format!("{}report: {}\n", card::text(&outcome), report.display())) {
         Exit::Pass => Ok(outcome),
         failed => Err(failed),
     }
 }
 
-/// Simulates a scenario and judges its thresholds.
-pub(super) fn simulate(scenario: &Scenario) -> Result<Outcome, Exit> {
-    simulate_prepared(scenario, runner::prepare(scenario).map_err(report_run_error)?)
+/// Simulates a scenario and judges its thresholds. If a sample cannot answer, the whole site follows where it can.
+pub(super) fn simulate(scenario: &Scenario) -> Result<RunResult, Exit> {
+    let prepared = runner::prepare(scenario).map_err(report_run_error)?;
+    let can_be_whole = prepared.can_be_whole;
+    let result = simulate_prepared(scenario, prepared)?;
+    let is_open = result.caveat(Caveat::Unsure).is_some()
+        || threshold::is_hindered_by_sample(&scenario.thresholds, &result);
+    if !(is_open && can_be_whole) {
+        return Ok(result);
+    }
+    simulate_prepared(
+        scenario,
+        runner::prepare_for(scenario, Purpose::OneIn(1.0)).map_err(report_run_error)?,
+    )
 }
 
 /// Like [`simulate`], with keys that were prepared before.
-pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<Outcome, Exit> {
-    prepared.meter = Some(Meter::new().into());
-    let mut outcome = runner::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
-    outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
+pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<RunResult, Exit> {
+    prepared.meter.get_or_insert_with(|| Meter::new().into());
+    let mut outcome = runner::dry_run(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
+    threshold::judge_run(&scenario.thresholds, &mut outcome);
     Ok(outcome)
 }
 
@@ -408,7 +492,7 @@ pub(super) fn in_one_line(
     scenario: &Scenario,
     prepared: Option<Prepared>,
     root: &Path,
-) -> Result<Outcome, Exit> {
+) -> Result<RunResult, Exit> {
     let args = RunArgs {
         scenario: String::new(),
         overrides: scenario::Overrides::default(),
@@ -428,6 +512,7 @@ pub(super) fn in_one_line(
         Length::Time(_) | Length::Steady(_) | Length::TraceEnd => 0,
     });
     let live = match requests.sum() {
+        _ if prepared.as_ref().is_some_and(|prepared| prepared.meter.is_some()) => Live::new(Show::Quiet, ""),
         0 => Live::new(Show::Line, &scenario.name),
         requests => Live::of_requests(&scenario.name, requests),
     };
@@ -441,7 +526,7 @@ fn one(
     root: &Path,
     mut live: Live,
     args: &RunArgs,
-) -> Result<(Outcome, PathBuf), Exit> {
+) -> Result<(RunResult, PathBuf), Exit> {
     if scenario.cluster.mode != scenario::Mode::Attach && args.access != AccessArgs::default() {
         let why = "TLS and --login are for a running cluster: set `mode = \"attach\"` in [cluster]";
         return Err(refuse(&why, Exit::BadInput));
@@ -489,11 +574,13 @@ fn one(
             };
             let mut prepared =
                 prepared.map_or_else(|| runner::prepare_for(scenario, Purpose::RealRun), Ok)?;
-            prepared.meter = matches!(args.view, Show::Auto | Show::Plain).then(|| Meter::new().into());
+            if matches!(args.view, Show::Auto | Show::Plain) {
+                prepared.meter = Some(Meter::new().into());
+            }
             let mut outcome = runner::run_prepared(scenario, prepared, &stage).await?;
             // Drop the live view to clear the terminal before printing.
             drop(stage.observer);
-            outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
+            threshold::judge_run(&scenario.thresholds, &mut outcome);
             if let Some(cluster) = stage.kept.and_then(RefCell::into_inner) {
                 print_addresses(&cluster);
                 let mut interrupt = interrupt;
@@ -509,7 +596,7 @@ fn one(
             outcome.environment += &format!("; {label}");
         }
         let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
-        artefacts.write(&outcome).map_err(failed)?;
+        artefacts.write_result(&outcome).map_err(failed)?;
         for (name, copy) in args.former.copies() {
             if copy != Path::new(STDOUT) {
                 artefacts.copy(name, &copy).map_err(failed)?;

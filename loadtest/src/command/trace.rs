@@ -3,9 +3,11 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use super::output::{self, Content};
 use crate::exit::Exit;
 use crate::number::{bytes, count, percent, seconds};
 use crate::program;
+use crate::quantity;
 use crate::workload::trace::{HEADER, Op, Row, Trace, write_row};
 
 /// Cache sizes for which the hit rate is printed, as fractions of the distinct keys.
@@ -30,7 +32,7 @@ pub enum What {
         #[command(flatten)]
         source: Source,
         /// How many
-        #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 10, value_parser = quantity::any_count::<u64>)]
         rows: u64,
     },
     /// Convert a trace to CSV with the columns time_s, key, size, op and ttl
@@ -50,7 +52,7 @@ pub struct Source {
     #[arg(value_name = "FILE")]
     pub file: String,
     /// Read so many rows at most
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = quantity::any_count::<u64>)]
     pub limit: Option<u64>,
 }
 
@@ -61,6 +63,11 @@ pub fn main(args: &TraceArgs) -> Exit {
         What::Stat(source) | What::Convert { source, .. } => (source, source.limit),
         What::Head { source, rows } => (source, Some(source.limit.unwrap_or(*rows).min(*rows))),
     };
+    if let What::Convert { out: Some(path), .. } = &args.what
+        && let Err(exit) = output::check("--out", path, Content::Trace, &[Path::new(&source.file)])
+    {
+        return exit;
+    }
     let (trace, missed) = match Trace::open_observed(Path::new(&source.file), limit, &mut |_| {}) {
         Ok(read) => read,
         Err(error) => {

@@ -45,6 +45,25 @@ pub enum Better {
     Neither,
 }
 
+/// How the figure of a sample becomes that of its site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scaling {
+    /// The sample has the site's figure. That holds for shares, factors, times and flags.
+    Same,
+    /// Each request counts for all that it stands for. That holds for counts.
+    Multiplied,
+    /// The count stays as it was read, so the site has at least as many.
+    AsSeen,
+    /// The figure needs a certain number of reads, which a small sample does not have.
+    IfEnoughReads,
+    /// The figure is that of the worst window, which is too good if a sample needs seconds to fill one.
+    OfWindow,
+    /// The figure tells a change from chance, and a sample has more chance than its site.
+    OfChance,
+    /// The figure depends on the load of the servers.
+    Unknown,
+}
+
 #[derive(Debug)]
 pub struct Metric {
     /// The metric's identifier in expressions and JSON, such as `first_1k`.
@@ -59,6 +78,7 @@ pub struct Metric {
     pub of_time: bool,
     /// Whether the metric describes a single event rather than a phase or the whole run.
     pub of_change: bool,
+    scaling: Option<Scaling>,
     read: fn(&View<'_>) -> Option<f64>,
 }
 
@@ -151,6 +171,20 @@ impl Metric {
         (self.of_time && self.unit == Seconds) || matches!(self.name, "capacity" | "lag.p99")
     }
 
+    pub(crate) fn scaling(&self) -> Scaling {
+        let successor = || Some(find(self.help.trim_matches('`'))?.scaling());
+        self.scaling.or_else(successor).unwrap_or(match self.unit {
+            _ if self.needs_real_servers() => Scaling::Unknown,
+            Count => Scaling::Multiplied,
+            Share | Factor | Seconds | Flag => Scaling::Same,
+        })
+    }
+
+    const fn scales(mut self, scaling: Scaling) -> Self {
+        self.scaling = Some(scaling);
+        self
+    }
+
     const fn better(mut self, better: Better) -> Self {
         self.better = better;
         self
@@ -184,6 +218,7 @@ pub const fn metric(
         better: Better::Neither,
         of_time: false,
         of_change: false,
+        scaling: None,
         read,
     }
 }
@@ -213,15 +248,18 @@ pub static METRICS: &[Metric] = &[
     metric("hit_rate.min", "Lowest hit rate", Share, "Hit rate of the worst window. A window is about one second with at least 1,000 reads, or 5,000 reads of a replay (1,000 of a short one)", |v| {
         v.span.hit_rate_min
     })
+    .scales(Scaling::OfWindow)
     .better(Higher),
     metric("hit_rate.max", "Highest hit rate", Share, "Hit rate of the best window", |v| v.span.hit_rate_max),
     metric("is_steady", "The hit rate was steady", Flag, "The hit rate neither rose nor fell by more than chance", |v| {
         v.span.is_steady.map(f64::from)
-    }),
+    })
+    .scales(Scaling::OfChance),
     metric("baseline", "Hit rate before the change", Share, "Hit rate just before the event", |v| v.event?.baseline).of_change(),
     metric("minimum", "Lowest hit rate after the change", Share, "Hit rate of the worst window between the event and the recovery", |v| {
         v.event?.after.minimum
     })
+    .scales(Scaling::OfWindow)
     .of_change()
     .better(Higher),
     metric("extra_reads", "Extra database reads", Count, "Database reads until the next change, minus those of the same requests without any change. Reports show a saving as a negative number, and thresholds take it as 0. On a running cluster that evicts items, this is an estimate", |v| {
@@ -238,6 +276,7 @@ pub static METRICS: &[Metric] = &[
     metric("level.unchanged", "Hit rate at the end without the changes", Share, "Hit rate of the same requests without the changes, if it still differs at the end", |v| {
         Some(v.event?.after.effect?.lasting?[1])
     })
+    .scales(Scaling::OfChance)
     .of_change(),
     metric("extra_reads.seconds", "Time in which 90 % of the extra reads came", Seconds, "Time from the event until nine of ten extra database reads had come", |v| {
         match v.event?.after.extra_reads_within {
@@ -269,15 +308,19 @@ pub static METRICS: &[Metric] = &[
     .of_change()
     .better(Lower),
     metric("level", "Hit rate at the end", Share, "Hit rate of the last third until the next event or the end of the run, if it is steady", |v| v.event?.after.level)
+        .scales(Scaling::OfChance)
         .of_change()
         .better(Higher),
     metric("first_1k", "Hit rate in the first 1,000 requests after the change", Share, "Hit rate of the first 1,000 reads after the event", |v| v.event?.first_1k)
+        .scales(Scaling::IfEnoughReads)
         .of_change()
         .better(Higher),
     metric("first_5k", "Hit rate in the first 5,000 requests after the change", Share, "Hit rate of the first 5,000 reads after the event", |v| v.event?.first_5k)
+        .scales(Scaling::IfEnoughReads)
         .of_change()
         .better(Higher),
     metric("first_20k", "Hit rate in the first 20,000 requests after the change", Share, "Hit rate of the first 20,000 reads after the event", |v| v.event?.first_20k)
+        .scales(Scaling::IfEnoughReads)
         .of_change()
         .better(Higher),
     metric("peak", "Misses at the worst moment, compared with before", Factor, "Misses in the worst window, divided by the misses in a window before the event", |v| {
@@ -285,6 +328,7 @@ pub static METRICS: &[Metric] = &[
         let (baseline, minimum) = (after.earlier_baseline.or(v.event?.baseline)?, after.minimum?);
         (baseline < 1.0).then(|| (1.0 - minimum) / (1.0 - baseline))
     })
+    .scales(Scaling::OfWindow)
     .of_change()
     .better(Lower),
     metric("remapped", "Keys that moved to another server", Share, "Share of the keys that belong to another server than before the event", |v| v.event?.remapped)
@@ -353,14 +397,17 @@ pub static METRICS: &[Metric] = &[
     metric("mismatches", "Wrong values", Count, "Hits with a damaged value, another key's value, or a value that was never stored", |v| {
         count(v.span.totals.mismatches)
     })
+    .scales(Scaling::AsSeen)
     .better(Lower),
     metric("stale_reads", "Outdated values", Count, "Hits with an old value, although the newer write was acknowledged before the read was sent", |v| {
         count(v.span.totals.stale_reads)
     })
+    .scales(Scaling::AsSeen)
     .better(Lower),
     metric("lost_deletes", "Deleted values that came back", Count, "Outdated values of keys that had been deleted", |v| {
         count(v.span.totals.lost_deletes)
     })
+    .scales(Scaling::AsSeen)
     .better(Lower),
     metric("metastable", "The overload outlasted its cause", Flag, "The database stayed overloaded after the event that caused it was over", |v| {
         Some(f64::from(v.figures.metastable))

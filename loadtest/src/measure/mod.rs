@@ -15,4 +15,4 @@ pub mod outcome;
 pub mod recorder;
 pub mod recovery;
 pub(crate) mod remedy;
-mod scale;
+pub(crate) mod result;

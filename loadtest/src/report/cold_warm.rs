@@ -1,115 +1,49 @@
 //! What one change of servers cost, cold and warm: the figures and the sentences of `loadtest resize`.
 
-use serde::Serialize;
-
-use super::{costs, kept};
-use crate::measure::outcome::{Outcome, ratio};
-use crate::number::{count, percent};
-
-/// What the change of a run cost. Hit rates are fractions from 0 to 1.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub(crate) struct Cost {
-    /// The hits that the same requests have without the change, minus those with it. At least 0.
-    pub(crate) hits_lost: u64,
-    /// The same difference, if more memory has raised the number of hits.
-    pub(crate) hits_gained: u64,
-    pub(crate) hit_rate_before: Option<f64>,
-    pub(crate) lowest_hit_rate: Option<f64>,
-    pub(crate) hit_rate_after: Option<f64>,
-    /// The hit rates with and without the change, if they still differ at the end.
-    pub(crate) hit_rate_at_end: Option<f64>,
-    pub(crate) hit_rate_at_end_unchanged: Option<f64>,
-    /// The reads after the change. All counts refer to them.
-    pub(crate) reads_after: u64,
-    pub(crate) keys_moved: Option<f64>,
-    pub(crate) database_reads_after: u64,
-    pub(crate) failed_requests: u64,
-    pub(crate) wrong_values: u64,
-    pub(crate) outdated_values: u64,
-}
-
-impl Cost {
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "counts, saturating at 0"
-    )]
-    pub(crate) fn of(outcome: &Outcome) -> Self {
-        let (run, after) = (&outcome.measured.run.totals, outcome.measured.measured_totals());
-        let event = outcome.measured.events.first();
-        let balance = match costs::is_unmeasured(outcome) {
-            true => kept::lost(outcome) as f64,
-            false => costs::lost_hits(outcome),
-        };
-        let lasting = costs::lasting(outcome);
-        Self {
-            hits_lost: balance as u64,
-            hits_gained: -balance as u64,
-            hit_rate_before: event.and_then(|event| event.baseline),
-            lowest_hit_rate: event.and_then(|event| event.after.minimum).or(after.hit_rate()),
-            hit_rate_after: after.hit_rate(),
-            hit_rate_at_end: lasting.map(|[with, _]| with),
-            hit_rate_at_end_unchanged: lasting.map(|[_, without]| without),
-            reads_after: after.gets,
-            keys_moved: event.and_then(|event| event.remapped),
-            database_reads_after: after.backend_reads,
-            failed_requests: run.failed(),
-            wrong_values: run.mismatches,
-            outdated_values: run.stale_reads,
-        }
-    }
-
-    /// `span` says which time the figure covers, and may be empty.
-    fn balance(&self, span: &str) -> String {
-        let balance = match (self.hits_lost, self.hits_gained) {
-            (0, 0) => "loses no hits".to_owned(),
-            (0, gained) => format!("gains {} hits", count(gained)),
-            (1, _) => "loses 1 hit".to_owned(),
-            (lost, _) => format!("loses {} hits", count(lost)),
-        };
-        balance + span
-    }
-}
+use super::change::{self, Cost, Hits};
+use super::compare::Runs;
+use crate::measure::outcome::ratio;
+use crate::number::{count, percent, seconds};
 
 /// Says what a cold change costs with each hash.
-pub(crate) fn of_hashes(cold: &[(String, Cost)], span: &str) -> String {
+fn of_hashes(cold: &[(String, Cost)]) -> String {
     let of_hash = |(hash, cost): &(String, Cost)| {
         format!(
             "With {hash}, {} of the keys move, and the cache {}.",
             percent(cost.keys_moved),
-            cost.balance(span)
+            cost.balance()
         )
     };
     let all: Vec<String> = cold.iter().map(of_hash).collect();
     format!("Cold, keys move without their values. {}", all.join(" "))
 }
 
-/// The answer in a few sentences, the main one first. Each element is a paragraph.
-pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2], span: &str) -> Vec<String> {
-    let mut out = vec![
+/// The answer, with a paragraph for the change and for each way. `cold` has the cost with each hash.
+pub(crate) fn headline(from: u64, to: u64, cold: &[(String, Cost)], warm: &Cost) -> Vec<String> {
+    vec![
         format!(
             "From {from} to {to} {}:",
             if to == 1 { "server" } else { "servers" }
         ),
-        format!(
-            "Cold, where keys move without their values, the cache {}.",
-            cold.balance(span)
-        ),
+        match cold {
+            [(_, cold)] => format!(
+                "Cold, where keys move without their values, the cache {}.",
+                cold.balance()
+            ),
+            _ => of_hashes(cold),
+        },
         format!(
             "Warm, where Hearth's router copies the items, it {}.",
-            warm.balance(if warm.hits_lost + warm.hits_gained > 0 {
-                span
-            } else {
-                ""
-            })
+            warm.balance()
         ),
-        format!(
-            "The hit rate was {} before. Its lowest after the change was {} cold, and {} warm.",
-            percent(warm.hit_rate_before),
-            percent(cold.lowest_hit_rate),
-            percent(warm.lowest_hit_rate)
-        ),
-    ];
+    ]
+}
+
+/// The paragraphs that follow the [`headline`].
+pub(crate) fn details(by_hash: &[(String, Cost)], warm: &Cost) -> Vec<String> {
+    let (hash, cold) = &by_hash[0];
+    let mut out = Vec::from_iter((by_hash.len() > 1).then(|| format!("The next figures are for {hash}.")));
+    out.push(format!("Hit rate, cold: {}. Warm: {}.", cold.dip, warm.dip));
     let more = cold
         .database_reads_after
         .saturating_sub(warm.database_reads_after);
@@ -121,7 +55,7 @@ pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2], span: &str
         count(warm.database_reads_after),
         more.map_or_else(String::new, |more| match more {
             ..1.0 => format!(": cold has {:.0} % more", more * 100.0),
-            _ => format!(": cold has {} as many", costs::times_words(1.0 + more)),
+            _ => format!(": cold has {} as many", change::times_words(1.0 + more)),
         })
     ));
     if let (Some(with), Some(without)) = (warm.hit_rate_at_end, warm.hit_rate_at_end_unchanged) {
@@ -143,4 +77,25 @@ pub(crate) fn sentences(from: u64, to: u64, [cold, warm]: [&Cost; 2], span: &str
         ));
     }
     out
+}
+
+/// What an example has lost in its `after_seconds`. The first of `groups` is the cold run, and the last the warm one.
+pub(crate) fn example(groups: &[Runs], [cold, warm]: [&Cost; 2], after_seconds: f64) -> Vec<String> {
+    let runs = [0, groups.len() - 1].map(|group| &groups[group].runs[0]);
+    let mut lines = vec![format!(
+        "In its first {}, {} {}, and warm {}.",
+        seconds(after_seconds),
+        groups[0].name,
+        cold.balance(),
+        warm.balance()
+    )];
+    if runs.into_iter().any(change::is_late)
+        && let [Some(cold), Some(warm)] = runs.map(change::simulated)
+    {
+        let [cold, warm] = [cold, warm].map(|hits| Hits((hits.0 - warm.0.min(0.0)).max(0.0)).verb());
+        lines.push(format!(
+            "The machine was busy. Simulated, cold {cold}, warm {warm}."
+        ));
+    }
+    lines
 }

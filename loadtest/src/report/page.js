@@ -6,8 +6,8 @@ const rateOf = (row) => (readsOf(row) ? row.hits / readsOf(row) : null);
 const unknownOf = (row) => Object.values(row.misses_by_reason).reduce((left, known) => left - known, row.misses);
 /* A run has one count for the keys of a server that is away, has restarted or was flushed. The state of the servers and the
    last event tell which it is in a row. */
-const lossIn = (row, { measured: { events }, nodes }) => {
-  const hasLeft = ({ node }) => events.some(({ action, label }) => action === "warmup_route" || (action === "remove_node" && label.split(/,? /).includes(node)));
+const lossIn = (row, { measured: { events }, nodes, facts }) => {
+  const hasLeft = ({ node }) => events.some(({ action }, i) => action === "warmup_route" || (action === "remove_node" && facts.events[i].label.action?.target.servers?.includes(node)));
   const isAway = nodes.some((sample) => !sample.up && sample.t >= row.t && sample.t < row.t + Math.max(1, row.seconds) && !hasLeft(sample));
   const last = events.findLast(({ action, at_seconds: at }) => at < row.t + row.seconds && ["flush", "network", "stop_node", "replace_node", "seen"].includes(action));
   return isAway || last?.action === "network" ? "unavailable" : last?.action === "flush" ? "invalidated" : "node_cold";
@@ -120,6 +120,7 @@ function compare(data) {
     });
     if (runs.length <= 4) runs.forEach((run) => whyMissed(`Why reads missed (${run.name})`, run));
   }
+  if (!data.compared) return;
   const { heading, quiet, noise } = data.compared, note = words("p", noise);
   note.className = "dim";
   figures(card(heading), data.figures, quiet).append(note);
@@ -167,6 +168,14 @@ function report(data) {
   }
 }
 
+/* The limits of a site stand above its example. */
+function survival({ above, headings, rows, below }) {
+  const table = put(make("table", null, "figures narrow"), put(make("tr"), ...headings.map((text) => make("th", text))));
+  for (const [cells, isOverloaded] of rows) put(table.appendChild(make("tr")), ...cells.map((text, i) => make("td", tied(text), isOverloaded && i > 1 ? "bad" : "")));
+  const box = put(make("section", null, "card survival"), ...above.map((text) => words("h2", text)), put(make("div", null, "scroll"), table), ...below.map((text) => words("p", text)));
+  document.querySelector("header").after(box);
+}
+
 function draw(data) {
   document.title = data.title;
   byId("state").textContent = data.state;
@@ -182,7 +191,9 @@ function draw(data) {
   byId("notes").replaceChildren(...data.notes.map((note) => words("p", note)));
   byId("first").replaceChildren();
   byId("body").replaceChildren();
-  if (data.compared) compare(data); else report(data);
+  if (data.survival) survival(data.survival);
+  if (data.compared || data.survival) compare(data); else report(data);
+  if (data.late) byId("first").append(words("p", data.late));
   put(card("How this was measured", "closed"), ...data.method.map((text) => words("p", text)));
 }
 

@@ -3,17 +3,20 @@
 use serde::Serialize;
 
 use super::answers::{Answer, answers, answers_so_far, headline};
-use super::compare::{Comparison, Group, caveats, noise};
-use super::costs;
+use super::change;
+use super::compare::{Comparison, Group, Runs, caveats, lateness, noise};
 use super::expectations::Expectations;
-use super::large::{self, Large};
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
+use super::survival::Survival;
 use super::table;
+use super::tiles::{self, Tile};
 use super::verdict::Verdict;
+use crate::former::sentences;
 use crate::measure::caveat::Caveat;
-use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Outcome};
+use crate::measure::event::clause;
+use crate::measure::outcome::Outcome;
+use crate::measure::result::RunResult;
 use crate::text::lower_first;
 
 #[expect(deprecated, reason = "keeps the former paths")]
@@ -38,16 +41,20 @@ const PAGE: charts::Page<'_> = charts::Page {
 #[derive(Debug, Serialize)]
 struct Series<'a> {
     name: String,
-    outcome: &'a Outcome,
+    outcome: &'a RunResult,
     /// The chart label of each event, or `None` if the event is not marked.
     marks: Vec<Option<String>>,
 }
 
 impl<'a> Series<'a> {
-    fn new(name: String, outcome: &'a Outcome) -> Self {
+    fn new(name: String, outcome: &'a RunResult) -> Self {
         // Do not mark a rolling restart itself, because each server's stop follows as its own event.
-        let mark = |event: &EventSummary| (!event.is_announcement()).then(|| happened(event));
-        let marks = outcome.measured.events.iter().map(mark).collect();
+        let marks = outcome
+            .events()
+            .map(|(event, facts)| {
+                (!facts.label.is_announcement()).then(|| clause(&event.action, &facts.label))
+            })
+            .collect();
         Self { name, outcome, marks }
     }
 }
@@ -64,10 +71,14 @@ struct Compared {
 struct Data<'a> {
     title: String,
     headline: String,
+    /// Why the tiles say "late". It follows the chart, which it would otherwise push off a phone's screen.
+    late: String,
     /// The run's status label. `mood` selects its colour.
     state: &'static str,
     mood: &'static str,
-    large: Vec<Large>,
+    /// The table with which the page of an example begins.
+    survival: Option<serde_json::Value>,
+    large: Vec<Tile>,
     /// Whether the headline limits what the large figures mean, and so stands above them.
     is_doubtful: bool,
     answers: Vec<Answer>,
@@ -83,29 +94,34 @@ struct Data<'a> {
 }
 
 /// The label and the colour of a run's state. A run can meet its thresholds, and still have news that they do not cover.
-fn state(outcome: &Outcome) -> (&'static str, &'static str) {
+fn state(outcome: &RunResult) -> (&'static str, &'static str) {
     match Verdict::of(outcome) {
-        Verdict::Passed if costs::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
-        Verdict::Passed if costs::down_from_start(outcome).is_some() => ("A server was down", "bad"),
-        Verdict::Passed if costs::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
+        Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
+        Verdict::Passed if change::down_from_start(outcome).is_some() => ("A server was down", "bad"),
+        Verdict::Passed if change::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
         verdict @ Verdict::Passed => (verdict.state(), "good"),
         verdict @ (Verdict::Void | Verdict::Interrupted) => (verdict.state(), "warn"),
         verdict => (verdict.state(), "bad"),
     }
 }
 
-fn is_doubtful(outcome: &Outcome) -> bool {
-    state(outcome).1 != "good" || Caveat::UnlikeRecording.of(outcome).is_some()
+fn is_doubtful(outcome: &RunResult) -> bool {
+    state(outcome).1 != "good"
+        || outcome.caveat(Caveat::Unsure).is_some()
+        || outcome.caveat(Caveat::UnlikeRecording).is_some()
 }
 
-fn of_run(outcome: &Outcome) -> Data<'_> {
+fn of_run(outcome: &RunResult) -> Data<'_> {
     let (state, mood) = state(outcome);
+    let late = change::lateness(outcome).unwrap_or_default();
     Data {
         title: outcome.scenario.clone(),
-        headline: headline(outcome),
+        headline: headline(outcome).replace(&late, ""),
+        late,
         state,
         mood,
-        large: large::of_run(outcome),
+        survival: None,
+        large: tiles::of_run(outcome),
         is_doubtful: is_doubtful(outcome),
         answers: answers(outcome),
         notes: notes(outcome),
@@ -114,7 +130,7 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
         expectations: Expectations::of(outcome),
         compared: None,
         method: method(outcome),
-        is_replay: outcome.is_replay(),
+        is_replay: outcome.facts.is_replay,
         runs: vec![Series::new(String::new(), outcome)],
     }
 }
@@ -122,6 +138,10 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
 /// Renders a run's report as an HTML page.
 #[must_use]
 pub fn report(outcome: &Outcome) -> String {
+    of_result(&sentences::read(outcome))
+}
+
+pub(crate) fn of_result(outcome: &RunResult) -> String {
     PAGE.html(&of_run(outcome))
 }
 
@@ -131,6 +151,10 @@ pub fn report(outcome: &Outcome) -> String {
 /// There is no group, or a group has no run.
 #[must_use]
 pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
+    of_comparison(&Runs::from_sentences(groups), comparison)
+}
+
+pub(crate) fn of_comparison(groups: &[Runs], comparison: &Comparison) -> String {
     let runs = groups
         .iter()
         .map(|group| Series::new(group.name_of_first_run(), &group.runs[0]));
@@ -139,14 +163,14 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         .filter(|note| !comparison.notes.contains(note));
     PAGE.html(&Data {
         title: comparison.title.clone(),
-        headline: comparison.sentence.clone(),
+        headline: comparison.sentence.replace(&lateness(groups), ""),
+        late: lateness(groups),
         state: "Comparison",
         mood: "dim",
         answers: comparison.answers(groups),
         figures: comparison.table(),
-        large: large::of_groups(groups, comparison),
-        is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful)
-            || Caveat::UnlikeRecording.begins(&comparison.sentence),
+        large: tiles::of_groups(groups, comparison),
+        is_doubtful: groups.iter().flat_map(|group| &group.runs).any(is_doubtful) || comparison.has_warning,
         notes: comparison.notes.iter().cloned().chain(further_notes).collect(),
         compared: Some(Compared {
             heading: comparison.heading(),
@@ -158,12 +182,44 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
     })
 }
 
+/// The table of a site, and below it the charts of an example. Its further figures would read as those of the site.
+pub(crate) fn of_example(
+    title: String,
+    table: &Survival,
+    headline: String,
+    groups: &[Runs],
+    notes: &[String],
+) -> String {
+    let first = &groups[0].runs[0];
+    PAGE.html(&Data {
+        title,
+        headline,
+        late: String::new(),
+        state: "Limits",
+        mood: "dim",
+        survival: Some(table.page_data()),
+        large: Vec::new(),
+        answers: Vec::new(),
+        notes: Vec::new(),
+        changes: table::Table::default(),
+        figures: table::Table::default(),
+        method: [notes, &method(first)].concat(),
+        runs: groups
+            .iter()
+            .map(|group| Series::new(group.name.clone(), &group.runs[0]))
+            .collect(),
+        ..of_run(first)
+    })
+}
+
 /// The report of the first run, with the curves of all runs. A comparison replaces its headline and figures.
-fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Comparison>) -> String {
-    let series = runs.iter().map(|&(name, run)| Series::new(name.to_owned(), run));
+fn of_named_runs(runs: &[(&str, RunResult)], comparison: Option<&Comparison>) -> String {
+    let series = runs
+        .iter()
+        .map(|(name, run)| Series::new((*name).to_owned(), run));
     let mut data = Data {
         runs: series.collect(),
-        ..of_run(runs[0].1)
+        ..of_run(&runs[0].1)
     };
     if let Some(comparison) = comparison {
         data = Data {
@@ -195,7 +251,12 @@ pub fn live() -> String {
 /// Returns the results so far as JSON, which the [`live`] page polls.
 #[must_use]
 pub fn json_so_far(outcome: &Outcome) -> String {
+    live_json(&sentences::read(outcome))
+}
+
+pub(crate) fn live_json(outcome: &RunResult) -> String {
     let data = Data {
+        late: String::new(),
         state: "Running",
         mood: "warn",
         headline: format!("So far: {}", lower_first(&headline(outcome))),
@@ -255,14 +316,17 @@ mod former {
     #[deprecated(note = "use `page::report` or `page::comparison`")]
     #[must_use]
     pub fn of_runs(runs: &[Run<'_>], comparison: Option<&Comparison>) -> String {
-        let runs: Vec<_> = runs.iter().map(|run| (run.name, run.outcome)).collect();
+        let runs: Vec<_> = runs
+            .iter()
+            .map(|run| (run.name, super::sentences::read(run.outcome)))
+            .collect();
         of_named_runs(&runs, comparison)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Series, report};
+    use super::{Series, report, sentences};
     use crate::measure::outcome::{EventSummary, Outcome, ThresholdEnd, ThresholdResult};
 
     #[test]
@@ -273,7 +337,7 @@ mod tests {
             label: label.to_owned(),
             ..EventSummary::default()
         }));
-        let marks = Series::new(String::new(), &outcome).marks;
+        let marks = Series::new(String::new(), &sentences::read(&outcome)).marks;
         assert_eq!(marks, [None, Some("node1 stopped".to_owned())]);
     }
 
@@ -298,7 +362,11 @@ mod tests {
                 end: ThresholdEnd::Held,
                 ..ThresholdResult::default()
             }];
-            assert_eq!(super::state(&outcome).0, expected, "{errors}, {action}, {expr}");
+            assert_eq!(
+                super::state(&sentences::read(&outcome)).0,
+                expected,
+                "{errors}, {action}, {expr}"
+            );
         }
     }
 

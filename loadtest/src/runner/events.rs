@@ -7,7 +7,7 @@ use protocol::Exptime;
 use rand::RngExt as _;
 
 use super::RunError;
-use super::jitter::client_jitter;
+use super::herd::Herd;
 use super::run::Run;
 use super::timeline::{Fired, Later, Step};
 use super::world::World;
@@ -17,6 +17,7 @@ use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::label::{Label, Restart, Target};
 use crate::measure::outcome::EventSummary;
+use crate::model::jitter::client_jitter;
 use crate::number::seconds;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
 use crate::workload::popularity::Shift;
@@ -67,6 +68,9 @@ impl<W: World> Run<'_, W> {
         let place = self.fired.len();
         if let Err(error) = self.carry_out(actions, &mut fired).await {
             fired.summary.error = Some(error.to_string());
+        }
+        if !matches!(action, Action::Mark { .. }) {
+            self.world.with(|core, now| core.note_event(now));
         }
         fired.summary.label = fired.label.to_string();
         let failed = fired
@@ -196,6 +200,18 @@ impl<W: World> Run<'_, W> {
                     Some(lasts) => self.schedule_step(lasts.0, Step::Open(number)).await,
                     None => Ok(()),
                 }
+            }
+            Action::Expire { rank: Some(rank) } if self.prepared.one_in() > 1.0 => {
+                self.begin_epoch(fired);
+                let herd = Herd::new(
+                    self.scenario,
+                    self.prepared,
+                    &self.world.core(),
+                    *rank,
+                    self.fired.len(),
+                );
+                self.herds.push(herd);
+                Ok(())
             }
             Action::Expire { rank: Some(rank) } => {
                 let key = self.key_of_rank(*rank);
@@ -623,17 +639,18 @@ impl<W: World> Run<'_, W> {
             core.map_mut().unreachable[number] = false;
             core.assign(owners);
         });
-        let label = Label::Back(Target::server(&self.fleet.nodes[number].name)).to_string();
-        self.world.log(&label);
+        let label = Label::Back(Target::server(&self.fleet.nodes[number].name));
+        self.world.log(&label.to_string());
         let at_get = self.world.core().recorder.totals().gets;
-        self.returns.push(EventSummary {
+        let summary = EventSummary {
             action: "mark".to_owned(),
-            label,
+            label: label.to_string(),
             phase: self.phase.clone(),
             at_seconds: self.world.now() as f64 / 1e9,
             at_get,
             ..EventSummary::default()
-        });
+        };
+        self.returns.push((summary, label));
         Ok(())
     }
 }

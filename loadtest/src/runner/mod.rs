@@ -8,16 +8,16 @@
 mod attribution;
 mod build;
 mod events;
-mod jitter;
+mod herd;
 mod meter;
 mod observer;
 mod periods;
 mod real;
 mod recording;
 mod run;
-mod sample;
+#[cfg(test)]
+mod sample_tests;
 mod simulated;
-mod site;
 mod timeline;
 mod warmth;
 mod watch;
@@ -34,24 +34,23 @@ use tokio::sync::watch as tokio_watch;
 
 pub(crate) use self::build::prepare_for;
 pub use self::build::{Prepared, prepare};
-pub(crate) use self::jitter::range as jitter_range;
 pub(crate) use self::meter::Meter;
 use self::real::Real;
 pub(crate) use self::recording::memory_bytes as recorded_memory_bytes;
 use self::run::Run;
-pub(crate) use self::sample::Purpose;
 use self::simulated::Simulated;
-pub(crate) use self::site::{item_bytes, mean_life};
 use self::timeline::Pool;
 use self::world::World;
 use crate::access::Access;
 use crate::clock;
 use crate::cluster::{Behaviour, Cluster, ClusterError};
 use crate::drive::io_driver::ConnectError;
-use crate::measure::caveat::Caveat;
+use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::effect::Stretch;
 use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
 use crate::measure::recorder::Curves;
+use crate::measure::result::{Facts, RunResult};
+use crate::model::scale::Purpose;
 use crate::scenario::{Action, Mode, OnError, RouterSpec, Routers, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::trace::TraceError;
@@ -66,7 +65,18 @@ pub trait Observer {
         false
     }
     fn outcome(&self, _so_far: Outcome) {}
+    /// Like [`Observer::outcome`], for the observers of this crate.
+    #[doc(hidden)]
+    fn snapshot(&self, so_far: Snapshot) {
+        self.outcome(so_far.0.outcome);
+    }
 }
+
+/// The result of a run so far.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Snapshot(pub(crate) RunResult);
 
 /// The current progress of a run.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -130,7 +140,9 @@ pub enum RunError {
 /// Runs a scenario. Must be called inside a `LocalSet` on a thread that lives as long as the cluster, because
 /// the kernel terminates our child processes when the thread that started them exits.
 pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError> {
-    run_prepared(scenario, prepare_for(scenario, Purpose::RealRun)?, stage).await
+    run_prepared(scenario, prepare_for(scenario, Purpose::RealRun)?, stage)
+        .await
+        .map(|result| result.outcome)
 }
 
 /// Like [`run`], with keys that were prepared before.
@@ -138,7 +150,7 @@ pub(crate) async fn run_prepared(
     site: &Scenario,
     prepared: Prepared,
     stage: &Stage,
-) -> Result<Outcome, RunError> {
+) -> Result<RunResult, RunError> {
     let scenario = &*prepared.sized(site);
     let (began, started_unix) = (clock::now(), clock::unix_now().as_secs());
     let behaviour = Behaviour::of(scenario).map_err(|why| RunError::Outside {
@@ -155,11 +167,16 @@ pub(crate) async fn run_prepared(
     let unpredictable = match simulated {
         Ok((outcome, curves, course)) => {
             predicted = course;
-            run.predict(Arc::new(curves), outcome.measured);
+            run.predict(Arc::new(curves), outcome.outcome.measured);
             None
         }
         Err(why) => Some(why),
     };
+    prepared
+        .meter
+        .iter()
+        .filter(|meter| meter.is_overall())
+        .for_each(|meter| meter.begin());
     run.drive().await;
     let remarks = attribution::explain(&mut run);
     // Node restart times depend on the machine and the routers. Simulate again with the measured times.
@@ -169,7 +186,7 @@ pub(crate) async fn run_prepared(
         && let Ok((outcome, curves, course)) = simulate_in_background(scenario, &prepared, returns).await?
     {
         predicted = course;
-        run.predict(Arc::new(curves), outcome.measured);
+        run.predict(Arc::new(curves), outcome.outcome.measured);
     }
     let mut outcome = run.outcome();
     run.add_warmth(&mut outcome);
@@ -179,8 +196,8 @@ pub(crate) async fn run_prepared(
     }
     outcome.started_unix_seconds = started_unix;
     outcome.unpredictable = unpredictable;
-    outcome.caveats.extend(remarks);
-    outcome.caveats.extend(run.world.left_changed().await);
+    outcome.add_caveats(remarks);
+    outcome.add_caveats(run.world.left_changed().await);
     let (course, has_moved_cold) = (Course::of(&run), run.has_moved_cold);
     run.world.end(outcome.interrupted).await;
     let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
@@ -201,6 +218,7 @@ pub(crate) async fn run_prepared(
         outcome.protected = simulation.await.map_err(|_panicked| RunError::Helper)?;
     }
     prepared.scale_back(site, &mut outcome);
+    herd::add(&run.herds, &mut outcome);
     outcome.elapsed_seconds = began.elapsed().as_secs_f64();
     Ok(outcome)
 }
@@ -221,6 +239,10 @@ async fn simulate_in_background(
 /// # Errors
 /// Returns the reason why the scenario cannot be simulated.
 pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, String> {
+    dry_run(scenario, prepared).map(|result| result.outcome)
+}
+
+pub(crate) fn dry_run(scenario: &Scenario, prepared: &Prepared) -> Result<RunResult, String> {
     let (began, sized) = (clock::now(), prepared.sized(scenario));
     simulated(&sized, prepared, Vec::new()).map(|(mut outcome, _, course)| {
         outcome.simulated = true;
@@ -232,6 +254,7 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
             outcome.protected = protected(Scenario::clone(&sized), prepared);
         }
         prepared.scale_back(scenario, &mut outcome);
+        herd::add(&course.herds, &mut outcome);
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })
@@ -239,14 +262,14 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
 
 /// Simulates scenarios whose items expire for several times to live, so that they can be compared over whole
 /// periods. `None` if their items do not expire, or if one of them cannot be simulated for so long.
-pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<Outcome>> {
+pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<RunResult>> {
     let period = scenarios.iter().filter_map(|one| periods::period(one)).max()?;
     let long = scenarios.iter().map(|one| periods::lengthened(one, period));
     let long: Vec<Scenario> = long.collect::<Option<_>>()?;
     let priced = |scenario: &Scenario| {
         let mut prepared = prepare(scenario).ok()?;
         prepared.advises = false;
-        simulate(scenario, &prepared).ok()
+        dry_run(scenario, &prepared).ok()
     };
     long.iter().map(priced).collect()
 }
@@ -262,7 +285,10 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     scenario.cluster.router = Some(RouterSpec::Started(routers));
     scenario.workload.on_error = OnError::Fail;
     let (outcome, ..) = simulated(&scenario, prepared, Vec::new()).ok()?;
-    Some(outcome.measured)
+    outcome
+        .caveat(Caveat::Unsure)
+        .is_none()
+        .then_some(outcome.outcome.measured)
 }
 
 /// The gets of a run, and its servers at each time.
@@ -272,6 +298,7 @@ struct Course {
     pools: Vec<Pool>,
     /// Whether an event has moved keys without their items.
     has_moved_cold: bool,
+    herds: Vec<herd::Herd>,
 }
 
 impl Course {
@@ -280,12 +307,13 @@ impl Course {
             stretches: run.world.core().recorder.stretches(),
             pools: run.pools.clone(),
             has_moved_cold: run.has_moved_cold,
+            herds: run.herds.clone(),
         }
     }
 }
 
 /// A simulation's results, or the reason why it failed.
-type Simulation = Result<(Outcome, Curves, Course), String>;
+type Simulation = Result<(RunResult, Curves, Course), String>;
 
 /// Simulates the scenario. `returns` holds the duration of each node restart in order, and any further restarts
 /// take the usual time.
@@ -311,7 +339,7 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
 }
 
 /// Says what may change the hits of a real run and is not simulated.
-fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<String> {
+fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<Remark> {
     if scenario.cluster.mode == Mode::Attach {
         return Vec::new();
     }
@@ -327,11 +355,11 @@ fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<String> {
             .with(" of the network, and the timeouts that it causes. Its figures can be far too good."),
         false => Caveat::NoTimeouts.with(" of a cut network. Its figures can be far too good."),
     });
-    options.into_iter().chain(network).collect()
+    options.into_iter().map(Remark::from).chain(network).collect()
 }
 
 /// An outcome with only the run's metadata: scenario, cluster, workload and machine.
-fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
+fn facts(scenario: &Scenario, prepared: &Prepared) -> RunResult {
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu
         .lines()
@@ -339,7 +367,7 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
         .unwrap_or_default();
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let command: Vec<String> = std::env::args().collect();
-    Outcome {
+    let outcome = Outcome {
         schema: SCHEMA_VERSION,
         scenario: scenario.name.clone(),
         description: scenario.description.clone(),
@@ -348,11 +376,17 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
         workload: prepared.describe.clone(),
         search_end: scenario.search.map(|search| search.to),
         environment: format!(
-            "loadtest {}, {cpus} × {}; {}",
+            "hearth {}, {cpus} × {}; {}",
             service::internal::version(),
             model.trim_start_matches([' ', '\t', ':']),
             command.join(" ")
         ),
         ..Outcome::default()
-    }
+    };
+    let facts = Facts {
+        cluster: Cluster::facts(&scenario.cluster),
+        is_replay: scenario.replays(),
+        ..Facts::default()
+    };
+    RunResult { outcome, facts }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::build::pace;
+use super::herd::Herd;
 use super::timeline::{Fired, Later, Pool};
 use super::world::{TICK, World};
 use super::{Prepared, Progress, facts, left_out};
@@ -14,10 +15,13 @@ use crate::cluster::Behaviour;
 use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::causes::Notice;
-use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Figures, Outcome, Probe, Recovery, Row, Span};
+use crate::measure::event::clause;
+use crate::measure::label::Label;
+use crate::measure::outcome::{EventSummary, Figures, Probe, Recovery, Row, Span};
 use crate::measure::recorder::{Curves, Recorder, STEP};
 use crate::measure::recovery::{Point, stands_still};
+use crate::measure::result::RunResult;
+use crate::model::scale;
 use crate::scenario::{Action, Event, Length, Offset, PhaseKind, Scenario, Search};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::{Random, stream};
@@ -52,7 +56,7 @@ pub(super) struct Run<'a, W> {
     pub(super) fleet: Fleet,
     pub(super) fired: Vec<Fired>,
     /// A mark for each server that has come back. In the outcome, they follow the scenario's events.
-    pub(super) returns: Vec<EventSummary>,
+    pub(super) returns: Vec<(EventSummary, Label)>,
     pub(super) later: Vec<Later>,
     pub(super) random: Random,
     pub(super) predicted: Option<Figures>,
@@ -68,6 +72,8 @@ pub(super) struct Run<'a, W> {
     pub(super) pools: Vec<Pool>,
     /// Whether an event has moved keys without their items.
     pub(super) has_moved_cold: bool,
+    /// The single keys that have expired beside a sample.
+    pub(super) herds: Vec<Herd>,
     probes: Vec<Probe>,
     /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
@@ -102,6 +108,7 @@ impl<'a, W: World> Run<'a, W> {
             told_notices: 0,
             not_warmed: 0.0,
             pools: Vec::new(),
+            herds: Vec::new(),
             probes: Vec::new(),
             phase_started: (0, 0),
             phase_number: 0,
@@ -132,6 +139,12 @@ impl<'a, W: World> Run<'a, W> {
             self.interrupted = self.world.is_interrupted();
         }
         self.note_pool(None);
+        if self.prepared.one_in() > 1.0 {
+            self.world.log(&format!(
+                "the run is a sample of 1 in {} of the keys and of the load",
+                self.prepared.one_in()
+            ));
+        }
         let (scenario, prepared) = (self.scenario, self.prepared);
         if prepared.warm_phase == Some(0) {
             self.start_warm().await;
@@ -257,9 +270,15 @@ impl<'a, W: World> Run<'a, W> {
     pub(super) async fn wait(&mut self, until: Nanos) {
         self.world.wait(until).await;
         let now = self.world.now();
-        if let Some(meter) = self.prepared.meter.as_ref().filter(|_| !W::IS_REAL) {
+        if let Some(meter) = self
+            .prepared
+            .meter
+            .as_ref()
+            .filter(|meter| !W::IS_REAL || meter.is_overall())
+        {
             let core = self.world.core();
             match core.warmed() {
+                Some(done) if meter.is_overall() => meter.show("", done / 4.0),
                 Some(done) => meter.show("warm start", done),
                 None => meter.show(&self.phase, self.done(now, core.issued()).min(1.0)),
             }
@@ -315,7 +334,7 @@ impl<'a, W: World> Run<'a, W> {
         };
         let mark = |notice: &Notice| EventSummary {
             action: "mark".to_owned(),
-            label: happened(&notice.summary()),
+            label: clause(notice.action, &notice.label),
             at_get: self.world.core().recorder.get_at(notice.at),
             ..notice.summary()
         };
@@ -335,7 +354,11 @@ impl<'a, W: World> Run<'a, W> {
         if let Some(requests) = requests {
             return share(issued, requests);
         }
-        if let Some(planned) = self.scenario.planned_time() {
+        if let Some(planned) = self
+            .scenario
+            .planned_time()
+            .filter(|_| self.prepared.warm_phase == self.scenario.warm_start())
+        {
             // The first row begins after the items of a warm start were stored.
             let core = self.world.core();
             let began = core
@@ -412,7 +435,7 @@ impl<'a, W: World> Run<'a, W> {
     }
 
     /// Builds the outcome from everything measured so far.
-    pub(super) fn outcome(&self) -> Outcome {
+    pub(super) fn outcome(&self) -> RunResult {
         let mut outcome = facts(self.scenario, self.prepared);
         let core = self.world.core();
         let (run, phases) = core.recorder.spans();
@@ -435,29 +458,48 @@ impl<'a, W: World> Run<'a, W> {
         }
         outcome.unpaced = !core.is_open_loop();
         outcome.measured = Figures {
-            events: [
-                summaries(&self.fired, &core.recorder, self.prepared.one_in()),
-                self.returns.clone(),
-                self.seen(),
-            ]
-            .concat(),
+            events: Vec::new(),
             metastable: is_metastable(
                 &outcome.series,
                 &phases,
                 self.fired.last(),
-                core.backend_capacity(),
+                core.backend_capacity()
+                    .map(|capacity| capacity / self.prepared.one_in().max(1.0)),
             ),
             miss_limit: None,
             run,
             phases,
         };
+        let summaries = summaries(&self.fired, &core.recorder, self.prepared.one_in());
+        for (summary, fired) in summaries.into_iter().zip(&self.fired) {
+            outcome.add_event(summary, fired.label.clone(), fired.began_seconds);
+        }
+        let seen = self
+            .seen()
+            .into_iter()
+            .map(|mark| (mark.clone(), Label::Text(mark.label)));
+        for (mark, label) in self.returns.iter().cloned().chain(seen) {
+            let at_seconds = mark.at_seconds;
+            outcome.add_event(mark, label, at_seconds);
+        }
         self.prepared.add_caveats(&mut outcome, core.issued());
-        outcome.caveats.extend(left_out(self.scenario, self.behaviour));
-        outcome
-            .caveats
-            .extend(super::jitter::range(self.scenario, self.behaviour));
+        outcome.add_caveats(left_out(self.scenario, self.behaviour));
+        outcome.add_caveats(crate::model::jitter::range(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);
+        if self.prepared.one_in() > 1.0 {
+            let core = self.world.core();
+            let protects = self
+                .behaviour
+                .router
+                .as_ref()
+                .is_some_and(|router| router.protect_database != router::ProtectDatabase::Off);
+            let is_needed = core.has_sample_overloaded_backend()
+                || outcome.measured.miss_limit.is_some()
+                || !self.herds.is_empty();
+            let limited = (protects && is_needed).then_some("`--protect-database` acts on the whole load");
+            outcome.add_caveats(scale::doubt(self.scenario, limited.or(core.doubt_of_sample())));
+        }
         outcome
     }
 }

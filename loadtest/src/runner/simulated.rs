@@ -26,6 +26,7 @@ use crate::forecast::{Cache, Capacity};
 use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Curves;
+use crate::measure::result::RunResult;
 use crate::scenario::{RouterSpec, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
@@ -565,8 +566,9 @@ impl World for Simulated {
                     Answer::Failed => core.failed(at, ticket, Failure::Refused),
                 }
             }
-            // A warm start takes no time, so only this lets the run show its progress.
-            if core.is_warming() {
+            // A warm start takes no time, so only this lets the run show its progress. A closed loop that hits
+            // is never without answers.
+            if core.is_warming() || (!core.is_open_loop() && self.now.get() >= until) {
                 return;
             }
         }
@@ -703,7 +705,7 @@ impl World for Simulated {
         false
     }
 
-    fn report_progress(&self, _progress: &Progress, _so_far: impl FnOnce() -> Outcome) {}
+    fn report_progress(&self, _progress: &Progress, _so_far: impl FnOnce() -> RunResult) {}
 
     async fn final_sample(&mut self) {}
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use cache_node::embedded::Jitter;
 
 use super::build::{pace, window_gets};
-use super::jitter::client_jitter;
 use super::{Prepared, Progress, RunError};
 use crate::cluster::proxy::Passage;
 use crate::cluster::{Behaviour, Memory};
@@ -18,6 +17,8 @@ use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Recorder;
+use crate::measure::result::RunResult;
+use crate::model::jitter::client_jitter;
 use crate::scenario::{Mode, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::stream;
@@ -63,7 +64,7 @@ pub(super) trait World {
     fn is_interrupted(&self) -> bool;
     fn log(&self, text: &str);
     fn is_watched(&self) -> bool;
-    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
+    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> RunResult);
     async fn final_sample(&mut self);
     /// What has happened so far on a cluster that the run did not start. `None` for other clusters.
     fn observations(&self) -> Option<Ref<'_, Observations>>;
@@ -104,6 +105,9 @@ pub(super) fn lookaside(
         random: stream(scenario.seed, "ttl", 0),
     });
     client.set_jitter(client_jitter(scenario).unwrap_or(Jitter::NONE));
+    if let Some(sample) = prepared.sample.filter(|sample| sample.one_in > 1.0) {
+        client.stand_for(sample.one_in, sample.in_flight(scenario));
+    }
     client.expect_pace(prepared.ttl_factor(scenario));
     if scenario.cluster.mode == Mode::Attach {
         client.keep_losses();

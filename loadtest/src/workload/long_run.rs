@@ -12,6 +12,8 @@ use super::seed::Random;
 
 /// The seconds that stand for "never" in a time to live or an idle limit: about 30 years.
 pub(crate) const NEVER: f64 = 1e9;
+/// After a change, the hit rate is *back* once the extra misses are at most this share of the usual ones.
+pub(crate) const BACK: f64 = 0.1;
 
 /// Requests per second, of one key or of all.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -162,16 +164,6 @@ impl Traffic {
     /// The share of the reads that miss on servers with this idle limit.
     pub(crate) fn miss_rate(&self, idle_limit: f64) -> f64 {
         let absent = |rates| 1.0 - self.presence(rates) + self.idle(rates, idle_limit);
-        (self.sum(|rates| rates.reads * absent(rates)) + self.lone_reads) / self.reads()
-    }
-
-    /// The share of the reads that miss `seconds` after the cache was empty. It holds until items expire or are
-    /// evicted.
-    pub(crate) fn cold_miss_rate(&self, seconds: f64) -> f64 {
-        let absent = |rates: Rates| {
-            let refills = self.refills(rates);
-            1.0 - refills * decayed(refills + rates.deletes, seconds)
-        };
         (self.sum(|rates| rates.reads * absent(rates)) + self.lone_reads) / self.reads()
     }
 

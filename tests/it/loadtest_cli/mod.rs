@@ -4,10 +4,13 @@
 mod advice;
 mod events;
 mod figures;
+mod numbers;
+mod outputs;
 mod own_cluster;
 mod playground;
 mod recorded;
 mod resize;
+mod results;
 mod warm;
 
 use std::{

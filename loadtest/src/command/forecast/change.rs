@@ -4,10 +4,12 @@ use cluster::{HashKind, PlacementError};
 
 use super::ForecastArgs;
 use super::evidence::Evidence;
-use super::words::{self, NoForecast, bar, for_each, its_reads, paragraph, reads, resized};
+use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model};
+use crate::model::limits::{is_modulo, moved_by_modulo};
 use crate::number::{bytes, percent, seconds, whole};
+use crate::report::survival::Back;
 use crate::table;
 
 /// Memory factors and row labels for the final table.
@@ -115,7 +117,12 @@ fn typical(fleet: &Fleet, name: &str) -> Member {
 }
 
 /// Formats the forecast: a summary, the recovery curve, a table of other fleets and the warnings.
-pub(super) fn answer(evidence: &Evidence, fleet: &Fleet, planned: &Planned) -> Result<String, NoForecast> {
+pub(super) fn answer(
+    evidence: &Evidence,
+    fleet: &Fleet,
+    planned: &Planned,
+    database: Option<f64>,
+) -> Result<String, NoForecast> {
     let (members, count) = (planned.members(fleet), fleet.members.len() as f64);
     let growth = memory(&members) / memory(&fleet.members);
     let progress = progress("computing", 12);
@@ -130,7 +137,30 @@ pub(super) fn answer(evidence: &Evidence, fleet: &Fleet, planned: &Planned) -> R
         .then(|| behind_router(fleet, &model, &members, &forecast));
     let copied = copied.transpose()?;
     progress.set_position(10);
-    let mut out = summary(evidence, fleet, planned, &forecast, growth);
+    let name = match planned {
+        Planned::Restart(number) => format!("{} restarts empty", fleet.members[*number].name),
+        Planned::Memory(factor) => format!("{factor} times the memory"),
+        Planned::Remove(_) | Planned::Add(_) => format!("{count} to {}", members.len()),
+    };
+    let rows = match &copied {
+        Some(copied) => vec![
+            (format!("{name}, warm with Hearth"), copied),
+            (format!("{name}, cold"), &forecast),
+        ],
+        None => vec![(name, &forecast)],
+    };
+    let mut table = words::survival(fleet, database, &rows);
+    let mut first_moment =
+        |name: &str, lost: f64| table.add(name.to_owned(), fleet.hit_rate * (1.0 - lost), Back::Calculated);
+    let [from, to] = [&fleet.members, &members].map(|servers| servers.len() as u64);
+    let has_modulo = evidence.about.hash.map(is_modulo);
+    if matches!(planned, Planned::Restart(_)) || (planned.moves_keys() && has_modulo != Some(true)) {
+        first_moment("its first moment", 1.0 / from.max(to) as f64);
+    }
+    if planned.moves_keys() && has_modulo != Some(false) {
+        first_moment("its first moment, by modulo", moved_by_modulo(from, to));
+    }
+    let mut out = table.text() + "\n" + &summary(evidence, fleet, planned, &forecast, growth);
     if let Some(copied) = &copied {
         let hash = evidence
             .about
@@ -140,7 +170,7 @@ pub(super) fn answer(evidence: &Evidence, fleet: &Fleet, planned: &Planned) -> R
             &format!(
                 "That is for clients and proxies that copy nothing.{hash} Hearth's router copies the items that \
                  move. Behind it, the database gets {} at first.",
-                its_reads(fleet, copied.windows[0].hit_rate)
+                usual(fleet).words(copied.windows[0].hit_rate)
             ),
             "",
         );
@@ -210,8 +240,8 @@ fn summary(
     let mut out = paragraph(&headline(fleet, planned, forecast), "");
     let database = format!(
         "The database gets {}, and {} right after (first {} gets).",
-        its_reads(fleet, forecast.for_good),
-        reads(fleet, first.hit_rate),
+        usual(fleet).words(forecast.for_good),
+        usual(fleet).cell(first.hit_rate),
         whole(first.until)
     );
     out += &paragraph(&database, "");
@@ -251,7 +281,7 @@ fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementErr
         "It is not known how your clients place keys. The figures are for consistent hashing. With modulo hashing, the \
          database gets {} at first. Give --servers in the order of your clients, as NAME=HOST:PORT if they have \
          names there, or add --client.",
-        its_reads(fleet, first.hit_rate)
+        usual(fleet).words(first.hit_rate)
     ))
 }
 
@@ -259,7 +289,7 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> Strin
     let rates = forecast.windows.iter().map(|window| window.hit_rate);
     let worst = rates.fold(forecast.for_good, f64::min);
     let row = |when: [String; 2], hit_rate: f64, with_copies: Option<f64>| {
-        let figures = |rate| format!("{} {}", percent(Some(rate)), reads(fleet, rate));
+        let figures = |rate| format!("{} {}", percent(Some(rate)), usual(fleet).cell(rate));
         let mut row = when.to_vec();
         row.extend([
             figures(hit_rate),
@@ -309,7 +339,7 @@ fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<S
             Ok::<_, PlacementError>(format!(
                 "{mark}{} {}",
                 percent(Some(hit_rate)),
-                reads(fleet, hit_rate)
+                usual(fleet).cell(hit_rate)
             ))
         })?;
         rows.push([vec![name.to_owned()], cells].concat());

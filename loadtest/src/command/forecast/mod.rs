@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use cluster::HashKind;
-use service::amount;
 
 use self::change::Planned;
 use super::observe;
 use super::refuse;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
+use crate::quantity;
 use crate::record::file::Recorded;
 
 /// The arguments of `loadtest forecast`.
@@ -50,10 +50,10 @@ pub struct ForecastArgs {
     #[arg(long, value_name = "2x", group = "change", value_parser = times)]
     pub memory: Option<f64>,
     /// Requests to observe. More requests give a better forecast. Example: --requests 1000000
-    #[arg(long, value_name = "N", default_value_t = 400_000)]
+    #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = quantity::any_count::<usize>)]
     pub requests: usize,
     /// Longest time to observe. Example: --for 10m [default: 1m, and 4m for a change]
-    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = amount::time)]
+    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = quantity::time)]
     #[arg(default_value_ifs = ["remove", "add", "restart", "memory"].map(|change| (change, ArgPredicate::IsPresent, "4m")))]
     pub length: Duration,
     /// Use this recording of `loadtest record` instead of observing the servers. Example: --recording recording.csv
@@ -63,8 +63,24 @@ pub struct ForecastArgs {
     pub access: AccessArgs,
 }
 
+/// The command line of `loadtest forecast`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct ForecastCommand {
+    #[command(flatten)]
+    args: ForecastArgs,
+    /// Reads a second that your database can take. The answer then says if it gets too many. Example: --database 4000
+    #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = None)]
+    database: Option<f64>,
+}
+
+impl ForecastCommand {
+    pub(crate) fn main(&self) -> Exit {
+        answer(&self.args, self.database).map_or_else(|exit| exit, |answer| super::print(&answer))
+    }
+}
+
 fn times(text: &str) -> Result<f64, String> {
-    let factor = text.strip_suffix('x').unwrap_or(text).parse().ok();
+    let factor = quantity::share(text.trim_end_matches(['x', '×']));
     factor
         .filter(|factor| (0.1..=10.0).contains(factor))
         .ok_or_else(|| "expected 0.1x to 10x, like 2x".to_owned())
@@ -73,13 +89,14 @@ fn times(text: &str) -> Result<f64, String> {
 /// Observes the servers, computes the forecast and prints it.
 #[must_use]
 pub fn main(args: &ForecastArgs) -> Exit {
-    match answer(args) {
-        Ok(answer) => super::print(&answer),
-        Err(exit) => exit,
+    ForecastCommand {
+        args: args.clone(),
+        database: None,
     }
+    .main()
 }
 
-fn answer(args: &ForecastArgs) -> Result<String, Exit> {
+fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
     let wrong = |problem: String| refuse(&problem, Exit::BadInput);
     let failed = |problem: String| refuse(&format!("no forecast: {problem}"), Exit::RunError);
     let servers = observe::resolve(&args.servers, &args.access.load().map_err(wrong)?).map_err(wrong)?;
@@ -118,8 +135,8 @@ fn answer(args: &ForecastArgs) -> Result<String, Exit> {
     let (mut evidence, contents) = observed.map_err(failed)?;
     let fleet = evidence.fleet().map_err(failed)?;
     let answer = match &planned {
-        Some(planned) => change::answer(&evidence, &fleet, planned),
-        None => sizing::answer(&evidence, &fleet, &contents),
+        Some(planned) => change::answer(&evidence, &fleet, planned, database),
+        None => sizing::answer(&evidence, &fleet, &contents, database),
     };
     answer.map_err(|error| failed(error.to_string()))
 }

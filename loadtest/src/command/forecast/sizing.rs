@@ -3,12 +3,13 @@
 use cluster::PlacementError;
 
 use super::evidence::Evidence;
-use super::words::{self, NoForecast, bar, for_each, its_reads, paragraph, reads, resized};
+use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::observe::Contents;
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Member, Model};
 use crate::number::{self, percent, seconds, three_digits, whole};
 use crate::record::Found;
+use crate::report::survival::Back;
 use crate::table;
 use crate::workload::trace::Op;
 
@@ -61,6 +62,7 @@ pub(super) fn answer(
     evidence: &Evidence,
     fleet: &Fleet,
     contents: &Result<Contents, String>,
+    database: Option<f64>,
 ) -> Result<String, NoForecast> {
     let progress = progress("computing", 8 + MEMORIES.len() as u64 + 3);
     let sizing = Sizing {
@@ -86,7 +88,7 @@ pub(super) fn answer(
         ),
         (
             "What does the loss of one server cost?",
-            text(sizing.loss(curve[1].1)?),
+            sizing.loss(curve[1].1, database)?,
         ),
         (
             "Which prefixes take the memory, and which earn the hits?",
@@ -240,7 +242,7 @@ impl Sizing<'_> {
                 bytes(memory * self.memory),
                 format!("{}{}", self.mark(memory), percent(Some(hit_rate))),
                 bar(hit_rate, BAR),
-                reads(self.fleet, hit_rate),
+                usual(self.fleet).cell(hit_rate),
             ]
         }));
         format!("\n{}", indented(&rows))
@@ -248,14 +250,14 @@ impl Sizing<'_> {
 
     /// Describes what losing the busiest server costs. `half` is the hit rate with half the memory, which
     /// equals that of storing each item twice.
-    fn loss(&self, half: f64) -> Result<String, PlacementError> {
+    fn loss(&self, half: f64, database: Option<f64>) -> Result<String, PlacementError> {
         let (fleet, about) = (self.fleet, &self.evidence.about);
         let servers = about.servers.iter().enumerate();
         let (number, busiest) = servers
             .max_by(|one, other| one.1.hits.total_cmp(&other.1.hits))
             .expect("a server");
         let down = fleet.hit_rate - busiest.hits / about.sum(|server| server.gets);
-        let first = self.model.windows(&Change::Restart(number))?[0];
+        let restart = self.model.forecast(&Change::Restart(number))?;
         let copies = match fleet.members.len() {
             1 => "With a copy of each item on a second server, the loss costs nothing.".to_owned(),
             _ => format!(
@@ -263,16 +265,19 @@ impl Sizing<'_> {
                  two copies hit {}{}, and the database always gets {}.",
                 self.mark(0.5),
                 percent(Some(half)),
-                its_reads(fleet, half)
+                usual(fleet).words(half)
             ),
         };
-        Ok(format!(
-            "While {} is away, the database gets {}. When it returns empty, the database gets {} during the first {}. {copies}",
-            busiest.name,
-            its_reads(fleet, down),
-            its_reads(fleet, first.hit_rate),
-            seconds(first.until / fleet.traffic.gets_per_second())
-        ))
+        let mut table = words::survival(
+            fleet,
+            database,
+            &[("the busiest restarts empty".to_owned(), &restart)],
+        );
+        table.add("the busiest is away".to_owned(), down.max(0.0), Back::Never);
+        table
+            .below
+            .push(format!("The busiest server is {}. {copies}", busiest.name));
+        Ok(table.text())
     }
 
     fn prefixes(&self, contents: &Result<Contents, String>) -> String {
@@ -379,7 +384,7 @@ impl Sizing<'_> {
             let (mark, rate) = (self.mark(1.1), percent(Some(rates[0])));
             let same = format!(
                 "With the same memory, {mark}{rate}: the database gets {}.",
-                its_reads(fleet, rates[0])
+                usual(fleet).words(rates[0])
             );
             (same, rates[1])
         };
@@ -388,7 +393,7 @@ impl Sizing<'_> {
             three_digits(WITH_FLASH - 1.0),
             self.mark(WITH_FLASH),
             percent(Some(flash)),
-            its_reads(fleet, flash)
+            usual(fleet).words(flash)
         ))
     }
 }

@@ -3,15 +3,16 @@
 
 use cluster::PlacementError;
 
-use crate::forecast::{Capacity, Fleet, Member, Model};
-use crate::number::{factor, percent, seconds, three_digits, whole};
+use crate::forecast::{Capacity, Fleet, Forecast, Member, Model};
+use crate::number::{factor, percent, seconds, three_digits};
 use crate::record::about::{About, Server};
+use crate::report::change::Usual;
+use crate::report::survival::{Back, Survival};
 use crate::report::table::wrapped;
+use crate::workload::long_run::BACK;
 
 const WIDTH: usize = 80;
-/// If today's miss rate is below this, database load is shown in reads per second, not as a multiple of
-/// today's.
-const MISSES_MIN: f64 = 0.0005;
+
 /// The forecast warns if the simulated hit rate of today's fleet differs from the measured one by more than
 /// this.
 const MISSING_MAX: f64 = 0.015;
@@ -31,24 +32,47 @@ pub(super) fn paragraph(text: &str, indent: &str) -> String {
     lines.iter().map(|line| format!("{indent}{line}\n")).collect()
 }
 
-/// Formats the database load at `hit_rate` for a table: as a multiple of today's, or in reads per second if
-/// there are hardly any today.
-pub(super) fn reads(fleet: &Fleet, hit_rate: f64) -> String {
-    match 1.0 - fleet.hit_rate {
-        today if today < MISSES_MIN => {
-            format!("{}/s", whole((1.0 - hit_rate) * fleet.traffic.gets_per_second()))
-        }
-        today => factor(Some((1.0 - hit_rate) / today)),
+pub(super) fn usual(fleet: &Fleet) -> Usual {
+    Usual {
+        hit_rate: fleet.hit_rate,
+        reads: fleet.traffic.gets_per_second(),
     }
 }
 
-/// Formats the database load at `hit_rate` for use in a sentence, such as `1.20× its reads`.
-pub(super) fn its_reads(fleet: &Fleet, hit_rate: f64) -> String {
-    let reads = reads(fleet, hit_rate);
-    match reads.strip_suffix("/s") {
-        Some(rate) => format!("{rate} reads a second instead of almost none"),
-        None => format!("{reads} its reads"),
+/// The table of `resize`, with a row for each forecast.
+pub(super) fn survival(fleet: &Fleet, database: Option<f64>, rows: &[(String, &Forecast)]) -> Survival {
+    let (mut table, rate) = (
+        Survival::new(usual(fleet), database),
+        fleet.traffic.gets_per_second(),
+    );
+    let is_low =
+        |hit_rate: f64| fleet.hit_rate - hit_rate > (BACK * (1.0 - fleet.hit_rate)).max(Usual::MISSES_MIN);
+    for (name, Forecast { windows, for_good }) in rows {
+        let back = match windows.iter().rposition(|window| is_low(window.hit_rate)) {
+            _ if is_low(*for_good) => Back::Never,
+            None => Back::AtOnce,
+            Some(last) => windows
+                .get(last + 1)
+                .map_or(Back::Later(windows[last].until / rate), |next| {
+                    Back::Within(next.until / rate)
+                }),
+        };
+        table.add(
+            name.clone(),
+            windows
+                .iter()
+                .map(|window| window.hit_rate)
+                .fold(*for_good, f64::min),
+            back,
+        );
     }
+    table.below.extend(rows.first().map(|(_, forecast)| {
+        format!(
+            "Simulated rows are means over {} or more. The first moment is worse.",
+            seconds(forecast.windows[0].until / rate)
+        )
+    }));
+    table
 }
 
 /// Draws a bar for a text chart that fills the fraction `share` of `width` characters.

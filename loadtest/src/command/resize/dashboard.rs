@@ -2,23 +2,25 @@
 
 use std::time::Duration;
 
-use service::amount;
-
+use crate::model::limits::Dashboard;
 use crate::number::count;
-use crate::scenario::{KEYS_MAX, Time};
+use crate::quantity;
+use crate::scenario::TIME_MAX;
 
 const HEADING: &str = "Your own numbers, in place of a trace";
-const RATE_MAX: u64 = 50_000_000;
+const NUMBER_MAX: u64 = 1_000_000_000_000_000;
+pub(super) const KEY_LEN: f64 = 16.0;
+pub(super) const VALUE_LEN: u64 = 1 << 10;
 const VALUE_LEN_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(conflicts_with = "trace", requires_all = ["items", "rate", "hit_rate"], multiple = true)]
 pub(super) struct DashboardArgs {
     /// Items that the cache holds now, without their copies. Example: --items 3.5M
-    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, KEYS_MAX), help_heading = HEADING)]
+    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, NUMBER_MAX), help_heading = HEADING)]
     pub(super) items: Option<f64>,
     /// Keys that clients read in a second, at all servers together. Example: --rate 20000
-    #[arg(long, value_name = "N", value_parser = |text: &str| number(text, RATE_MAX), help_heading = HEADING)]
+    #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = HEADING)]
     pub(super) rate: Option<f64>,
     /// Share of these reads that hit. Example: --hit-rate 95%
     #[arg(long, value_name = "SHARE", value_parser = share, help_heading = HEADING)]
@@ -26,37 +28,47 @@ pub(super) struct DashboardArgs {
     /// Mean size of a value. A number alone means bytes. Example: --value-size 2KB [default: 1KB]
     #[arg(long, value_name = "SIZE", value_parser = value_size, help_heading = HEADING)]
     pub(super) value_size: Option<u64>,
-    /// Time to live of most items. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
+    /// Longest usual time to live. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
     #[arg(long, value_name = "TIME", value_parser = ttl, help_heading = HEADING)]
     pub(super) ttl: Option<Duration>,
+    /// Reads a second that your database can take. The answer then names safe steps. Example: --database 4000
+    #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = HEADING)]
+    pub(super) database: Option<f64>,
+    /// Items that clients store in a second, also after a miss. It narrows the limits. Example: --sets 1200
+    #[arg(long, value_name = "N", value_parser = rate, help_heading = HEADING)]
+    sets: Option<f64>,
+    /// Items that all servers evict in a second. 0 means that they have room. Example: --evictions 800
+    #[arg(long, value_name = "N", value_parser = rate, help_heading = HEADING)]
+    evictions: Option<f64>,
+    /// Print only the table, without an example run
+    #[arg(long, help_heading = HEADING)]
+    pub(super) no_run: bool,
 }
 
-/// Reads a decimal number. A comma groups the digits if three follow each one. Otherwise it is the decimal point.
-fn decimal(text: &str) -> Option<f64> {
-    let text = text.trim().replace(['_', ' ', '\'', '\u{a0}', '\u{202f}'], "");
-    let is_grouped_by = |mark| {
-        let whole = if mark == ',' {
-            text.split('.').next()
-        } else {
-            Some(text.as_str())
-        };
-        whole.is_some_and(|whole| whole.split(mark).skip(1).all(|group| group.len() == 3))
-    };
-    let plain = match () {
-        () if text.matches('.').count() > 1 && is_grouped_by('.') => text.replace('.', ""),
-        () if is_grouped_by(',') && !text.starts_with("0,") => text.replace(',', ""),
-        () => text.replace(',', "."),
-    };
-    plain.parse().ok().filter(|number: &f64| number.is_finite())
+impl DashboardArgs {
+    /// `None` if the user has given no figures.
+    pub(super) fn site(&self) -> Option<Dashboard> {
+        Some(Dashboard {
+            items: self.items?,
+            reads: self.rate?,
+            hit_rate: self.hit_rate?,
+            ttl_seconds: self.ttl.filter(|ttl| !ttl.is_zero()).map(|ttl| ttl.as_secs_f64()),
+            sets: self.sets,
+            evictions: self.evictions,
+        })
+    }
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    quantity::number(text)
+        .filter(|rate| *rate >= 0.0)
+        .ok_or_else(|| "expected 0 or more a second, such as 800 or 2k".to_owned())
 }
 
 fn number(text: &str, most: u64) -> Result<f64, String> {
-    let lower = text.trim().trim_end_matches("/s").to_lowercase();
-    let units = [("k", 1e3), ("m", 1e6), ("g", 1e9), ("b", 1e9), ("", 1.0)];
-    let read = units
-        .iter()
-        .find_map(|(unit, size)| Some(decimal(lower.strip_suffix(unit)?)? * size));
-    read.filter(|number| (1.0..=most as f64).contains(number))
+    quantity::warn_of_point(text);
+    quantity::number(text)
+        .filter(|number| (1.0..=most as f64).contains(number))
         .ok_or_else(|| {
             format!(
                 "expected a number from 1 to {}, such as 20000 or 3.5M",
@@ -67,21 +79,16 @@ fn number(text: &str, most: u64) -> Result<f64, String> {
 
 /// Reads `95%`, `95` or `0.95`.
 fn share(text: &str) -> Result<f64, String> {
-    let text = text.trim();
-    let read = decimal(&text.trim_end_matches('%').replace(',', "."));
-    let read = read.map(|number| {
-        if text.ends_with('%') || number > 1.0 {
-            number / 100.0
-        } else {
-            number
-        }
+    let read = quantity::share(text).map(|share| match share > 1.0 && !text.contains('%') {
+        true => share / 100.0,
+        false => share,
     });
     read.filter(|share| (0.0..=1.0).contains(share))
         .ok_or_else(|| "expected a share from 0% to 100%, such as 95%".to_owned())
 }
 
 fn value_size(text: &str) -> Result<u64, String> {
-    let bytes = text.trim().parse().or_else(|_no_number| amount::bytes(text))?;
+    let bytes = quantity::length::<u64, { u64::MAX }>(text)?;
     (bytes <= VALUE_LEN_MAX)
         .then_some(bytes)
         .ok_or_else(|| "expected at most 1 MiB, the usual limit of an item".to_owned())
@@ -89,14 +96,10 @@ fn value_size(text: &str) -> Result<u64, String> {
 
 /// A time to live of 0 means that items do not expire, as in memcached.
 fn ttl(text: &str) -> Result<Duration, String> {
-    let text = text.trim().to_lowercase();
-    let text = match (text.strip_suffix('d').and_then(decimal), decimal(&text)) {
-        (Some(days), _) => format!("{}h", days * 24.0),
-        (_, Some(seconds)) => format!("{seconds}s"),
-        (None, None) => text,
-    };
-    let time = text.parse::<Time>().ok().map(|time| time.0);
-    time.filter(|time| time.is_zero() || time.as_secs() >= 1)
+    let time = quantity::seconds(text)
+        .ok()
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    time.filter(|time| time.is_zero() || (Duration::from_secs(1)..=TIME_MAX).contains(time))
         .ok_or_else(|| "expected a time from 1s to 30d, such as 5m or 1h".to_owned())
 }
 
