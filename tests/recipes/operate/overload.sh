@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 servers 127.0.0.1:11211
-enter 'router -p 11311 --sharded 127.0.0.1:11211 --admin 127.0.0.1:9311 --conn-limit 4 &'
+enter 'hearth router -p 11311 --sharded 127.0.0.1:11211 --admin 127.0.0.1:9311 --conn-limit 4 &'
 run 'hearth status'
 says 'All is well'
 

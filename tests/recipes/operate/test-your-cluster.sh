@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 servers 10.0.0.1:11211 10.0.0.2:11211 10.0.0.3:11211
-enter 'router -p 11311 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 127.0.0.1:9311 &'
+enter 'hearth router -p 11311 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 127.0.0.1:9311 &'
 router=$!
 start 'hearth run --router'
 eventually has_said 'phase steady'
@@ -13,7 +13,7 @@ addresses 10.0.0.9
 private /etc
 mkdir -p /etc/hearth
 echo 0123456789abcdef0123456789abcdef >/etc/hearth/admin-token
-enter 'router -l 10.0.0.9 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 10.0.0.9:9311 --admin-token /etc/hearth/admin-token &'
+enter 'hearth router -l 10.0.0.9 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 10.0.0.9:9311 --admin-token /etc/hearth/admin-token &'
 block 'name = "staging"' >staging.toml
 run 'hearth run staging.toml' 's/$/ --time-scale 0.1 --no-thresholds/'
 says 'add node c.*remove node c' ' 0 wrong, 0 outdated'

@@ -2,7 +2,7 @@
 needs jq
 servers 127.0.0.1:11211 127.0.0.1:11212
 options='-p 11311 --sharded a=127.0.0.1:11211 --admin 127.0.0.1:9311 --state state --coordinator own'
-enter "router $options &"
+enter "hearth router $options &"
 old=$!
 eventually store_keys 11311
 start --take-over "s/OLD_OPTIONS/$options/"
