@@ -1,4 +1,4 @@
-"""The blocks of docs/reference/performance.md that `tests/bench/all` writes. These functions only work on text."""
+"""The blocks of docs/reference/benchmarks.md that `tests/bench/all` writes. These functions only work on text."""
 
 import re
 from collections.abc import Sequence
