@@ -259,11 +259,12 @@ fn a_node_that_cannot_reserve_its_memory_says_so() {
         &[][..],
         &["--persist", folder.path().to_str().expect("a plain path")],
     ] {
-        let output = std::process::Command::new("sh")
+        let output = std::process::Command::new("/bin/sh")
             .args(["-c", r#"ulimit -v 2000000 && exec timeout 60 "$@""#, "sh"])
             .arg(Program::CacheNode.locate().expect("built"))
             .args(["-l", "127.0.0.1", "-p", "0", "-m", "64GB"])
             .args(more)
+            .env("PATH", "/usr/bin:/bin")
             .output()
             .expect("a shell");
         let said = String::from_utf8_lossy(&output.stderr);
