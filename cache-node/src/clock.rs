@@ -84,6 +84,11 @@ impl Clock {
         Some((id.trim().to_owned(), uptime.split('.').next()?.parse().ok()?))
     }
 
+    /// How long the clock has shown its present second. `None` for a manual clock.
+    pub(crate) fn part_of_second(&self) -> Option<Duration> {
+        matches!(self.0, Kind::System { .. }).then(|| Duration::new(0, self.since_epoch().subsec_nanos()))
+    }
+
     /// The current Unix time with millisecond precision.
     pub(crate) fn since_epoch(&self) -> Duration {
         match &self.0 {

@@ -47,6 +47,8 @@ pub(crate) struct Node {
     /// The time source. Only [`Node::refresh_clock`] reads it, and other code uses the cached time.
     clock: Clock,
     now: AtomicU64,
+    /// Wakes the control loop for work that must not wait for the next second.
+    pub(crate) needs_maintenance: tokio::sync::Notify,
     pub(crate) started: UnixSeconds,
     /// Certificates and TLS settings, if any listener uses TLS.
     pub(crate) tls: Option<Tls>,
@@ -235,6 +237,7 @@ impl Node {
             identity,
             clock,
             now: AtomicU64::new(now.0),
+            needs_maintenance: tokio::sync::Notify::new(),
             started: now,
             tls,
             users,
@@ -315,6 +318,7 @@ impl Node {
 
     /// Sets the node's memory limit, which the store shares with the flash tier's index and buffers.
     pub(crate) fn set_memory_limit(&self, bytes: u64) {
+        self.needs_maintenance.notify_one();
         self.memory_limit_bytes.store(bytes, Ordering::Relaxed);
         match &self.flash {
             Some(flash) => {
@@ -374,7 +378,11 @@ impl Node {
         UnixSeconds(self.now.load(Ordering::Relaxed))
     }
 
-    /// Updates the cached time, and passes it on to the flash tier. The control loop calls this ten times per second.
+    pub(crate) fn part_of_second(&self) -> Option<std::time::Duration> {
+        self.clock.part_of_second()
+    }
+
+    /// Updates the cached time, and passes it on to the flash tier, which needs that ten times per second.
     pub(crate) fn refresh_clock(&self) {
         let now = self.clock.now();
         let before = self.now.swap(now.0, Ordering::Relaxed);
@@ -428,11 +436,12 @@ impl Node {
     /// exceeds the connection memory limit.
     pub(crate) fn hold_for(&self, client: &Client, kept: Option<ParkedBuffers>) {
         if self.connection_memory.hold(client, kept) {
+            self.needs_maintenance.notify_one();
             self.enforce_connection_memory();
         }
     }
 
-    /// Passes the room of stalled connections on. The control loop calls this ten times per second.
+    /// Passes the room of stalled connections on. While there are any, call this ten times per second.
     pub(crate) fn tick_connection_memory(&self) {
         let clients = self.workers.iter().map(|worker| &worker.clients);
         let closed = self

@@ -71,6 +71,10 @@ impl LongBuffers {
         Ok(buffer)
     }
 
+    pub(super) fn has_any(&self) -> bool {
+        self.stock.lock().resident_bytes > 0
+    }
+
     /// Frees the spare buffers if long requests have ceased. Call it ten times a second.
     pub(crate) fn tick(&self) {
         self.change(|stock| stock.unused_ticks = stock.unused_ticks.saturating_add(1));

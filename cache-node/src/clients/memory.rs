@@ -168,6 +168,13 @@ impl ConnectionMemory {
         client.holding.lock().kept.take()
     }
 
+    /// Whether connections hold memory whose time [`Self::tick`] must count.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.room.is_in_use()
+            || self.long_buffers.has_any()
+            || self.tolerated_bytes.load(Ordering::Relaxed) > 0
+    }
+
     /// Lets waiting connections go on, and closes the stalled clients whose memory they need. Returns how many were
     /// closed. Call it ten times a second.
     pub(crate) fn tick<'c>(

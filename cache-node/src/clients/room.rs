@@ -117,6 +117,10 @@ impl Room {
         }
     }
 
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.0.lock().admitted.is_empty()
+    }
+
     /// Passes on the shares of slow connections. Call it ten times a second.
     pub(super) fn tick(&self) -> Option<Shortage> {
         let mut queue = self.0.lock();

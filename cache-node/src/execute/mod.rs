@@ -283,6 +283,7 @@ pub(crate) fn flush_all(cx: &Context<'_>, delay: Option<Exptime>) -> bool {
         Some(Expiry::At(at)) => cx.store().seconds(at),
     };
     cx.store().flush(at, cx.at);
+    cx.node.needs_maintenance.notify_one();
     cx.node.reuse.flushed();
     cx.node.miss_reasons.flushed(cx.at, at);
     true

@@ -10,7 +10,7 @@ use std::time::Duration;
 use gossip::{GossipConfig, Membership, Role, Standing};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::worker::{INBOX_CLIENTS, Worker};
@@ -21,12 +21,12 @@ use crate::clock::Stopwatch;
 use crate::node::Node;
 use crate::recorder::Recorder;
 
-/// Interval at which the control loop refreshes the cached time and runs store maintenance.
+/// Interval of the maintenance while it has work. A node at rest only wakes for the sweep.
 const TICK: Duration = Duration::from_millis(100);
 /// How many items one step of store maintenance examines, and how many steps run per tick of the control loop.
 const TICK_ITEMS: usize = 256;
 const TICK_BITES: usize = 64;
-/// Interval of the check for idle clients.
+/// Interval of the check for idle clients. It runs when the node's clock shows the next second.
 const SWEEP: Duration = Duration::from_secs(1);
 /// The least time between two log lines about clients that were closed to free memory.
 const MEMORY_REPORT: Duration = Duration::from_secs(10);
@@ -195,8 +195,10 @@ async fn leave(node: &Node, membership: &Membership) {
 async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Recorder>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut sweeps = interval(SWEEP);
-    sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let passed = node.part_of_second();
+    let mut sweeps = interval_at(Instant::now() - passed.unwrap_or_default(), SWEEP);
+    sweeps.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut has_work = true;
     let mut reports = interval(MEMORY_REPORT);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = node.memory_kicks.load(Ordering::Relaxed);
@@ -210,12 +212,14 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
                     "closed clients to free --connection-memory: look for clients that stop in a request or do not read, or raise the limit"
                 );
             }
-            _ = ticks.tick() => {
-                node.refresh_clock();
-                node.tick_connection_memory();
-                tick_store(node).await;
+            () = node.needs_maintenance.notified(), if !has_work => {
+                has_work = true;
+                ticks.reset();
             }
+            // A manual clock can advance at any moment.
+            _ = ticks.tick(), if has_work => has_work = maintain(node).await || passed.is_none(),
             _ = sweeps.tick() => {
+                has_work = has_work || maintain(node).await;
                 end_silent_clients(node);
                 if let Some(recorder) = recorder {
                     recorder.tick(node);
@@ -257,14 +261,22 @@ async fn keep_time(node: &Node) {
     }
 }
 
-async fn tick_store(node: &Node) {
+/// Returns whether work remains for the next tick.
+async fn maintain(node: &Node) -> bool {
+    node.refresh_clock();
+    node.tick_connection_memory();
+    tick_store(node).await || node.flash.is_some() || node.connection_memory.is_busy()
+}
+
+async fn tick_store(node: &Node) -> bool {
     for _bite in 0..TICK_BITES {
         let now = node.store.seconds(node.now());
         if !node.store.tick(now, TICK_ITEMS) {
-            return;
+            return false;
         }
         tokio::task::yield_now().await;
     }
+    true
 }
 
 /// Timeout for a client's TLS handshake.

@@ -76,9 +76,9 @@ impl Worker {
             node,
             tcp,
             unix,
-            mut inbox,
+            inbox,
             inboxes,
-            mut phase,
+            phase,
             stop,
             retry_accept,
             room,
@@ -93,7 +93,6 @@ impl Worker {
             gone: Notify::new(),
             agenda: Arc::default(),
         });
-        let rounds = tokio::spawn(serve_rounds(Arc::clone(&shared)));
         let mut accepting = JoinSet::new();
         for BoundListener { listener, transport } in tcp {
             let listener = TcpListener::from_std(listener)?;
@@ -103,24 +102,38 @@ impl Worker {
             let listener = UnixListener::from_std(listener)?;
             accepting.spawn(accept_unix(listener, path, Arc::clone(&shared)));
         }
-        loop {
-            tokio::select! {
-                accepted = inbox.recv() => match accepted {
-                    Some(accepted) => shared.take_in(accepted),
-                    None => break,
-                },
-                changed = phase.changed() => if changed.is_err() || *phase.borrow() > Phase::Serving { break },
-            }
+        let rest = tokio::spawn(take_clients(Arc::clone(&shared), accepting, inbox, phase));
+        // The rounds are the runtime's main future, which it wakes with less work than a task.
+        tokio::select! {
+            biased;
+            () = serve_rounds(shared) => Ok(()),
+            ended = rest => Ok(ended?),
         }
-        accepting.shutdown().await;
-        inbox.close();
-        while let Ok(accepted) = inbox.try_recv() {
-            shared.take_in(accepted);
-        }
-        drain(&shared, &mut phase).await;
-        rounds.abort();
-        Ok(())
     }
+}
+
+/// Takes the clients that other workers hand over. At shutdown, it waits until the last client has disconnected.
+async fn take_clients(
+    shared: Arc<Shared>,
+    mut accepting: JoinSet<()>,
+    mut inbox: mpsc::Receiver<Accepted>,
+    mut phase: watch::Receiver<Phase>,
+) {
+    loop {
+        tokio::select! {
+            accepted = inbox.recv() => match accepted {
+                Some(accepted) => shared.take_in(accepted),
+                None => break,
+            },
+            changed = phase.changed() => if changed.is_err() || *phase.borrow() > Phase::Serving { break },
+        }
+    }
+    accepting.shutdown().await;
+    inbox.close();
+    while let Ok(accepted) = inbox.try_recv() {
+        shared.take_in(accepted);
+    }
+    drain(&shared, &mut phase).await;
 }
 
 async fn serve_rounds(shared: Arc<Shared>) {

@@ -427,6 +427,7 @@ impl<S: Socket> Connection<'_, S> {
     #[cold]
     fn await_memory<T>(&mut self, task: &task::Context<'_>) -> Poll<T> {
         self.node.store.waits().add_writer(task.waker());
+        self.node.needs_maintenance.notify_one();
         if let Some(reservation) = &self.reservation {
             reservation.ticket.note_waiting();
         }
@@ -527,6 +528,7 @@ impl<S: Socket> Connection<'_, S> {
     /// Returns `Ready` when the connection has room for a buffer of `bytes`.
     fn reserve(&mut self, task: &task::Context<'_>, bytes: usize) -> Poll<()> {
         let reservation = self.reservation.get_or_insert_with(|| {
+            self.node.needs_maintenance.notify_one();
             Box::new(Reservation {
                 ticket: self
                     .node
