@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster::transition::Phase;
 use control::internal::Deployment;
 use coordination::records::PoolRecord;
-use servers::server::{Address, Server};
+use servers::server::{Address, Server, unpinned};
 
 use super::error::ChangeError;
 use super::layout::{Layout, Placement, Records, SCATTERED, special_kind};
@@ -176,12 +176,12 @@ impl Builder {
             transitions: Arc::new(self.transitions(base, layout, records)),
             ..self.shared.live.clone()
         };
-        let recorded = |pool: &str| {
+        let recorded = |pool: &str, written: &Placement| {
             let record = records.get(layout.record_of(pool)?)?;
-            Some(if is_fenced(record) {
-                Placement::before(record)
-            } else {
-                Placement::after(record)
+            Some(match record.phase {
+                _ if is_fenced(record) => Placement::before(record),
+                Phase::Steady => renamed_early(Placement::after(record), written, &self.machines),
+                _ => Placement::after(record),
             })
         };
         let mut config = self.check_with(base, live.clone())?;
@@ -190,7 +190,7 @@ impl Builder {
         for view in &config.pools {
             let (name, found) = (&view.pool.name, Placement::of(view, self.deployment));
             let listed = layout.shape.0.get(name).map(|shape| &shape.servers);
-            if let Some(placement) = recorded(name).filter(|placement| *placement != found) {
+            if let Some(placement) = recorded(name, &found).filter(|placement| *placement != found) {
                 patched = placement.put_into(patched, name, &self.settings);
                 differing.push((name.clone(), Some(placement)));
             } else if let Some(listed) =
@@ -281,6 +281,22 @@ impl Builder {
     pub(super) fn all_moving(&self) -> impl Iterator<Item = (&String, &Arc<Moving>)> {
         self.moving.iter().map(|(name, (.., moving))| (name, moving))
     }
+}
+
+/// Gives a server the address `HOST:PORT` for `HOST/IP:PORT` if another pool uses that machine so. The records are
+/// renamed one by one. With two addresses, a machine would have two connections and two lists of pending deletes.
+fn renamed_early(mut placement: Placement, written: &Placement, machines: &Machines) -> Placement {
+    let [members, written] = [&placement, written].map(|list| cluster::transition::addresses(&list.servers));
+    for server in &mut placement.servers {
+        if let Some((plain, ip)) = unpinned(&server.address)
+            && machines.get(&plain).is_some_and(|used| *used == [ip])
+            && !members.contains(&plain)
+            && !written.contains(&server.address)
+        {
+            server.address = plain;
+        }
+    }
+    placement
 }
 
 /// Fails if a pool of `layout` is configured with a different hash function than the one that the cluster has

@@ -8,7 +8,7 @@ use control::{Job, Outcome};
 use coordination::records::{DesiredState, PoolRecord};
 use servers::server::{pinned, unpinned};
 
-use super::facts::{Facts, members};
+use super::facts::Facts;
 
 /// The cause of the changes that this module requests.
 pub(in crate::control) const CAUSE: &str = "DNS";
@@ -75,8 +75,9 @@ pub(in crate::control) fn renames(facts: &Facts<'_>, written: &BTreeSet<String>)
     if !facts.leads() {
         return Vec::new();
     }
-    let members = members(&facts.seen.followed);
     let of_pool = |(pool, record): (&String, &PoolRecord)| {
+        // Another pool with the same server may have the plain address already.
+        let members = addresses(&record.new);
         let unwritten = record
             .new
             .iter()

@@ -402,3 +402,15 @@ fn a_request_that_meets_a_rename_means_the_same_machine() {
         assert_eq!(amended, expected, "{in_force} to {wanted}, entry {machine}");
     }
 }
+
+#[test]
+fn a_machine_gets_its_plain_address_in_each_pool_that_has_it() {
+    let (mut scene, _) = Scene::new();
+    let spare = ResizeRecord::first(2, String::new(), servers("a/10.0.0.3:1"), String::new());
+    scene.seen.followed.insert("spare".to_owned(), spare.into());
+    for (machine, renamed) in [(1, 0), (3, 1)] {
+        scene.set_entries([machine, 2], false);
+        let renames = super::renames(&scene.facts(), &BTreeSet::new());
+        assert_eq!(renames[1].new.len(), renamed, "entry {machine}");
+    }
+}
