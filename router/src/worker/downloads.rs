@@ -41,6 +41,9 @@ impl Core {
             return;
         }
         client.shrink_output();
+        // The client's buffer may take twice its contents, and must not get the client closed.
+        let round_bytes =
+            ROUND_MAX_BYTES.min(usize::try_from(self.settings.client_memory / 4).unwrap_or(usize::MAX));
         let (mut sum_bytes, mut next) = (0, client.queue.first());
         for gap in client.dropped.gaps().iter().take_while(|gap| !gap.is_asked) {
             // The slots between the gaps must not hold these values back.
@@ -53,9 +56,9 @@ impl Core {
                     .sessions
                     .multigets
                     .get(*id)
-                    .map_or(0, |retrieval| retrieval.dropped_bytes(ROUND_MAX_BYTES)),
+                    .map_or(0, |retrieval| retrieval.dropped_bytes(round_bytes)),
             };
-            if next != gap.seq || sum_bytes > 0 && sum_bytes + len_bytes > ROUND_MAX_BYTES {
+            if next != gap.seq || sum_bytes > 0 && sum_bytes + len_bytes > round_bytes {
                 break;
             }
             (sum_bytes, next) = (sum_bytes + len_bytes, next.wrapping_add(1));
