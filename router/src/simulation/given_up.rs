@@ -214,6 +214,42 @@ fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn a_router_that_stops_during_a_stall_frees_no_lock() {
+    // At the later time, the servers are marked as down.
+    for (server_kind, stops_ms) in [
+        (ServerKind::Node, 1200),
+        (ServerKind::Node, 3500),
+        (ServerKind::Memcached, 3500),
+    ] {
+        let cluster = Cluster {
+            server_kind,
+            ..with_workers(2, 1, Extra::Nothing)
+        };
+        in_cluster(cluster, async move |world| {
+            fill(&world, 0, "holder").await;
+            let stop = async {
+                let stops_at = elapsed() + stops_ms * MS;
+                while elapsed() < stops_at {
+                    drop(send(&world, 0, "add KEY 0 0 3~add~").await);
+                    sleep(300 * MS).await;
+                }
+                world.running(0).unwrap().terminate.notify_one();
+            };
+            stall_servers(&world, (stops_ms + 2000) * MS, stop).await;
+            sleep(2 * SECOND).await;
+            assert!(!world.routers[0].machine.is_alive(), "{cluster:?}");
+            sleep(8 * SECOND).await;
+            assert_eq!(
+                keys_with(&world, "holder").await,
+                KEYS.len(),
+                "{stops_ms}, {cluster:?}"
+            );
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn a_server_is_marked_down_after_two_timeouts_of_silence_and_not_before() {
     for (stall_ms, asked_at_ms, hits) in [(1500, 1200, KEYS.len()), (2700, 2400, 0)] {
         in_cluster(cluster(1, 1), async move |world| {

@@ -111,6 +111,8 @@ pub(crate) struct ServerConnection {
     pub window: Window,
     pub(super) backlog: Backlog,
     pub(super) second_tries: SecondTries,
+    /// Wakes the worker. Each closing connection that owes the reply to an `add` has a clone.
+    late_adds: Arc<Waker>,
     /// The send buffer, of which the first `sent` bytes are already written. It always starts at a request
     /// boundary.
     pub(super) out: BytesMut,
@@ -208,6 +210,7 @@ impl ServerConnection {
         let lanes = destination.connections.max(1);
         let account = ledger.replica(&destination);
         Self {
+            late_adds: Arc::new(Waker::from(Arc::clone(&ready))),
             window: Window::new(limits.window_max_bytes / lanes, destination.server_timeout),
             backlog: Backlog::default(),
             second_tries: SecondTries::default(),
@@ -601,14 +604,24 @@ impl ServerConnection {
         };
         named.timed_out(late);
         // Only its reply can show that an `add` has changed nothing.
-        let needs_replies = !named.can_be_fenced() || flight.tags().any(|asked| asked.op == Op::Add);
+        let has_add = flight.tags().any(|asked| asked.op == Op::Add);
+        let needs_replies = !named.can_be_fenced() || has_add;
         if error == UpstreamError::Timeout && named.has_late_writes() && needs_replies {
-            let replies = LateReplies { flight, partial };
+            let replies = LateReplies {
+                flight,
+                partial,
+                worker: has_add.then(|| Arc::clone(&self.late_adds)),
+            };
             return closing::close_with_quit(socket, (begun, replies), named, &self.counters);
         }
         // Reset the connection, so that buffered requests cannot reach the server after newer writes.
         socket.abort();
         named.end(Ending::Reset);
+    }
+
+    /// Whether the reply to an `add` is still to come, also after its timeout. It may show that a lock can stay.
+    pub(crate) fn awaits_add(&self) -> bool {
+        Arc::strong_count(&self.late_adds) > 1 || self.flight.tags().any(|asked| asked.op == Op::Add)
     }
 
     /// Whether the server was found unresponsive since the last call.

@@ -1,4 +1,7 @@
-//! Tells the ledger what the replies to writes say that have come after their timeout. This module does no I/O.
+//! Reads the replies to writes that have timed out, and reports them to the ledger. This module does no I/O.
+
+use std::sync::Arc;
+use std::task::Waker;
 
 use bytes::{Buf as _, BytesMut};
 use client::{ParsedReply, Pipeline};
@@ -28,10 +31,20 @@ pub(super) struct LateReplies {
     pub flight: Pipeline<PendingRequest, Micros>,
     /// The start of an incomplete reply.
     pub partial: BytesMut,
+    /// A worker that stops waits for these replies.
+    pub worker: Option<Arc<Waker>>,
+}
+
+impl Drop for LateReplies {
+    fn drop(&mut self) {
+        if let Some(worker) = &self.worker {
+            worker.wake_by_ref();
+        }
+    }
 }
 
 impl LateReplies {
-    /// Takes the next bytes of the server. Returns false if further ones can tell nothing.
+    /// Takes the next bytes of the server. Returns false if further ones need not be read.
     pub(super) fn read(&mut self, bytes: &[u8], named: &mut NamedConnection) -> bool {
         self.partial.extend_from_slice(bytes);
         while !self.partial.is_empty() && named.has_late_writes() {

@@ -24,7 +24,7 @@ const KEYS_MAX: usize = 65_536;
 /// The most keys that one search for a batch looks at.
 const SEARCHED_MAX: usize = 1024;
 
-/// Tells values apart.
+/// Identifies a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Content {
     checksum: u64,

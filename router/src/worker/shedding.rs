@@ -276,7 +276,10 @@ impl Core {
     pub(super) fn has_writes(&self) -> bool {
         self.cleaner.is_some()
             || !self.writers.is_empty()
-            || self.servers.iter().any(|(_, upstream)| upstream.has_writes())
+            || self
+                .servers
+                .iter()
+                .any(|(_, upstream)| upstream.has_writes() || upstream.awaits_add())
     }
 
     /// Leaves a pending delete for each write that a worker which ends at once has not finished.
