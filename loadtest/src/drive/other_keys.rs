@@ -16,7 +16,7 @@ const BACKLOG_MIN: f64 = 5.0;
 /// A limited queue takes this many further reads of the sample, which evens out their times. The overload is over
 /// when the database has had time for `QUEUE_SLACK.1` more.
 const QUEUE_SLACK: (f64, f64) = (8.0, 40.0);
-/// So many reads tell a rate to 3 %.
+/// So many reads measure a rate to 3 %.
 const MANY: f64 = 1_000.0;
 
 /// The limits of the whole database.
@@ -176,7 +176,7 @@ impl SiteQueue {
         reads >= MANY / 10.0 && (may_fall_behind || reads * self.one_in * (1.0 - load) * full > 0.5)
     }
 
-    /// Whether the database came so close to its limits that the sample cannot tell if reads fail.
+    /// Whether the database came so close to its limits that the sample cannot show if reads fail.
     pub(super) fn is_unsure(&self) -> bool {
         self.was_unsure || self.is_rush_unsure() || self.is_calm_unsure()
     }

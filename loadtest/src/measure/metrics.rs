@@ -58,7 +58,7 @@ pub(crate) enum Scaling {
     IfEnoughReads,
     /// The figure is that of the worst window, which is too good if a sample needs seconds to fill one.
     OfWindow,
-    /// The figure tells a change from chance, and a sample has more chance than its site.
+    /// The figure separates a change from chance, and a sample has more chance than its site.
     OfChance,
     /// The figure depends on the load of the servers.
     Unknown,

@@ -14,7 +14,7 @@ const EVICTING: (f64, f64) = (0.5, 0.9);
 pub(super) struct Memory {
     /// The share of the items for which the table has room.
     pub(super) kept: f64,
-    /// `None` if the numbers do not tell.
+    /// `None` if the numbers do not determine it.
     pub(super) fits: Option<bool>,
     /// What each server needs after the change.
     pub(super) needed_bytes: f64,

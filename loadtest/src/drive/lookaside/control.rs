@@ -54,7 +54,7 @@ impl Lookaside {
         self.backing.site.iter_mut().for_each(|site| site.note_event(now));
     }
 
-    /// Why a sample cannot tell whether requests of its site fail.
+    /// Why a sample cannot show whether requests of its site fail.
     pub(crate) fn doubt_of_sample(&self) -> Option<&'static str> {
         match (&self.backing.site, &self.site_in_flight) {
             (Some(queue), _) if queue.is_unsure() => Some("the database came too close to its limits"),
