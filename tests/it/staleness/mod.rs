@@ -119,6 +119,8 @@ struct Run {
     misses: AtomicU64,
     unanswered: AtomicU64,
     stale: Mutex<Vec<String>>,
+    /// Each write with its key, to explain a stale value.
+    writes: Mutex<Vec<(usize, String)>>,
 }
 
 fn name(key: usize) -> String {
@@ -140,6 +142,7 @@ impl Run {
             misses: AtomicU64::default(),
             unanswered: AtomicU64::default(),
             stale: Mutex::default(),
+            writes: Mutex::default(),
         }
     }
 
@@ -150,7 +153,7 @@ impl Run {
     }
 
     /// Checks a value returned by a get that began at `since`, and records it if it is stale.
-    fn judge(&self, key: usize, since: Since, value: &[u8], place: &str) {
+    fn judge(&self, key: usize, since: Since, value: &[u8], router: usize) {
         let text = String::from_utf8_lossy(value);
         let version = text.split_once(':').filter(|(named, _)| *named == name(key));
         let version = version.and_then(|(_, version)| version.parse().ok());
@@ -163,7 +166,14 @@ impl Run {
             Some(Verdict::Stale(why)) => why,
             None => format!("not its value: {text}"),
         };
-        let stale = format!("{:?}: {} at {place}: {why}", self.began.elapsed(), name(key));
+        let writes = self.writes.lock().expect("no holder panics");
+        let of_key = writes.iter().rev().filter(|(written, _)| *written == key);
+        let last = Vec::from_iter(of_key.take(4).map(|(_, write)| write.as_str())).join("; ");
+        let stale = format!(
+            "{:?}: {} at router {router}: {why}. Last writes: {last}",
+            self.began.elapsed(),
+            name(key)
+        );
         self.stale.lock().expect("no holder panics").push(stale);
     }
 }
@@ -172,6 +182,7 @@ impl Run {
 struct Clients<'r> {
     run: &'r Run,
     open: Vec<Option<Client>>,
+    last_router: usize,
     rng: SmallRng,
 }
 
@@ -180,6 +191,7 @@ impl<'r> Clients<'r> {
         let routers = run.routers.lock().expect("no holder panics").len();
         Self {
             run,
+            last_router: 0,
             open: (0..routers).map(|_| None).collect(),
             rng: SmallRng::seed_from_u64(seed),
         }
@@ -189,6 +201,7 @@ impl<'r> Clients<'r> {
     /// connection breaks.
     fn ask<T>(&mut self, ask: impl FnOnce(&mut Client) -> std::io::Result<T>) -> Option<std::io::Result<T>> {
         let router = self.rng.random_range(0..self.open.len());
+        self.last_router = router;
         // Reconnect occasionally, so that connections reach all of a router's threads.
         if self.open[router].is_none() || self.rng.random_ratio(1, 200) {
             let addr = self.run.routers.lock().expect("no holder panics")[router]?;
@@ -207,7 +220,7 @@ fn write(run: &Run, writer: usize, seed: u64) {
     while !run.ended.load(SeqCst) {
         let key = writer * KEYS_PER_WRITER + clients.rng.random_range(0..KEYS_PER_WRITER);
         let delete = clients.rng.random_bool(0.3);
-        let mut version = 0;
+        let (mut version, sent) = (0, run.began.elapsed());
         let answer = clients.ask(|client| {
             version = run.history.begin(key);
             if delete {
@@ -235,6 +248,9 @@ fn write(run: &Run, writer: usize, seed: u64) {
             Some(Err(_)) => (End::Unknown, &run.unknown),
         };
         counter.fetch_add(1, SeqCst);
+        let (router, ended) = (clients.last_router, run.began.elapsed());
+        let write = format!("{version} at router {router}, {sent:?} to {ended:?}, {answer:?}");
+        run.writes.lock().expect("no holder panics").push((key, write));
         run.history.end(key, version, end);
         pause(Duration::from_millis(clients.rng.random_range(0..4)));
     }
@@ -253,7 +269,7 @@ fn read(run: &Run, seed: u64) {
                 for ((key, since), value) in keys.into_iter().zip(values) {
                     let counter = if value.is_some() { &run.hits } else { &run.misses };
                     counter.fetch_add(1, SeqCst);
-                    value.inspect(|value| run.judge(key, since, value, "a router"));
+                    value.inspect(|value| run.judge(key, since, value, clients.last_router));
                 }
             }
             Some(Ok(Err(line))) => assert!(line.starts_with("SERVER_ERROR"), "{line}"),
