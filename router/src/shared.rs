@@ -242,6 +242,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Waits for `period` at most. All tasks with that period wake together.
+    pub(crate) async fn next_beat(&self, period: Duration) {
+        let due = servers::internal::next_beat(self.settings.started, period, clock::now());
+        tokio::time::sleep_until(due.into()).await;
+    }
+
     /// Why the load balancer should not send clients here, or `None` if it should.
     pub(crate) fn unready(&self) -> Option<Unready> {
         let awaits_hand_over = |cluster: &Cluster| {

@@ -25,6 +25,7 @@
 
 pub use host::clock;
 
+mod beat;
 mod host_name;
 pub mod login;
 mod process;
@@ -49,6 +50,7 @@ pub mod proxy;
 /// Items that only Hearth's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::beat::next_beat;
     pub use crate::key_list::probe::{exact_key_list, refuses_key_lists};
     pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};

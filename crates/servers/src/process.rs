@@ -28,6 +28,17 @@ pub struct Process {
 }
 
 impl Process {
+    /// The statistics that [`Self::of`] reads.
+    pub const NAMES: [&str; 7] = [
+        "pid",
+        "uptime",
+        "time",
+        "contents_id",
+        "contents_generation",
+        "contents_restored",
+        "libevent",
+    ];
+
     /// `stat` returns the value with a name.
     pub fn of<'s>(stat: impl Fn(&str) -> Option<&'s String>) -> Self {
         let number = |name| stat(name)?.parse::<u64>().ok();

@@ -52,7 +52,7 @@ impl Readings {
         tokio::spawn(async move {
             loop {
                 kept.add(reading(&shared.registry));
-                tokio::time::sleep(Duration::from_secs(1)).await;
+                shared.next_beat(Duration::from_secs(1)).await;
             }
         });
         readings

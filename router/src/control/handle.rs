@@ -203,7 +203,7 @@ impl Control {
         self.watches_files.store(true, Ordering::Relaxed);
         loop {
             self.reread(ReloadMode::IfChanged).await;
-            sleep(pause).await;
+            self.shared.next_beat(pause).await;
         }
     }
 

@@ -160,7 +160,7 @@ async fn compare_lists(shared: Arc<Shared>) {
 
 async fn sample_rates(shared: Arc<Shared>) {
     loop {
-        tokio::time::sleep(SAMPLE_EVERY).await;
+        shared.next_beat(SAMPLE_EVERY).await;
         Figures::read(&shared);
     }
 }

@@ -396,6 +396,10 @@ impl Account {
 
     /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
+        if self.backlog.is_empty() && self.doubts.is_empty() && self.key_sets.is_empty() {
+            self.outgoing = Outgoing::default();
+            return None;
+        }
         let reaches = self.reaches && self.server.is_some();
         // Every router reads every change of every announcement. To bound that work, divide the limit of
         // listed keys among the routers that have pending deletes for this server.

@@ -182,8 +182,9 @@ impl Announcer {
         if reader.heard < records.to_acknowledge(process) {
             swaps.push(acknowledge(*revision, records.revision));
         }
+        let is_back = cluster.renewed.get().is_none() || cluster.is_out_of_touch(now);
         cluster.has_failed.set(false);
-        if cluster.renewed.replace(Some(renewed)) != Some(renewed) {
+        if cluster.renewed.replace(Some(renewed)) != Some(renewed) && is_back {
             state.wakers.server_poller.notify_one();
         }
         exchange.had_contact(&mut state, renewed);

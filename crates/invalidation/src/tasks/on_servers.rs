@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 
 use protocol::Exptime;
 use servers::clock;
+use servers::internal::next_beat;
 use servers::plain::Connection;
 use servers::server::Server;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::debug;
 
 use crate::keys::own_items;
@@ -61,6 +62,8 @@ struct Poller {
     /// When this router last reached none of its servers.
     alone_at: Cell<Option<Instant>>,
     heartbeat: RefCell<Heartbeat>,
+    /// Notified when all watchers rest. No poll can become overdue before their next one.
+    all_rest: Notify,
 }
 
 /// The state of the task that polls the routers' shared item on one server.
@@ -69,6 +72,8 @@ struct Watcher {
     post: RefCell<Post>,
     /// What the server says of the records in force, while this process has never reached its coordinator.
     found: RefCell<InForce>,
+    /// Whether the last poll has found no item, and the next one waits for the common beat.
+    rests: Cell<bool>,
     wake: Notify,
 }
 
@@ -95,21 +100,21 @@ pub(crate) async fn poll_servers(cluster: Rc<Cluster>) {
         overdue: Cell::new(None),
         alone_at: Cell::new(None),
         heartbeat: RefCell::default(),
+        all_rest: Notify::new(),
     });
     let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
     loop {
         server_poller.choose_servers(&mut tasks);
         server_poller.conclude();
         let due = ticks.back().map_or_else(clock::now, |last| *last + TICK);
-        if timeout_at(due.into(), ledger.wakers.server_poller.notified())
-            .await
-            .is_ok()
-        {
-            server_poller
-                .watchers
-                .borrow()
-                .iter()
-                .for_each(|watcher| watcher.wake.notify_one());
+        tokio::select! {
+            biased;
+            () = ledger.wakers.server_poller.notified() => {
+                for watcher in server_poller.watchers.borrow().iter() {
+                    watcher.wake.notify_one();
+                }
+            }
+            () = server_poller.tick(due) => {}
         }
         if due <= clock::now() {
             ticks.push_back(clock::now());
@@ -121,6 +126,23 @@ pub(crate) async fn poll_servers(cluster: Rc<Cluster>) {
 }
 
 impl Poller {
+    fn next_beat(&self) -> Instant {
+        next_beat(self.cluster.started, POLL_EVERY, clock::now())
+    }
+
+    fn is_at_rest(&self) -> bool {
+        self.watchers.borrow().iter().all(|watcher| watcher.rests.get())
+    }
+
+    /// Waits until `due`. At rest, it waits for the next polls instead.
+    async fn tick(&self, due: Instant) {
+        while timeout_at(due.into(), self.all_rest.notified()).await.is_ok() {
+            if self.is_at_rest() {
+                return sleep_until(self.next_beat().into()).await;
+            }
+        }
+    }
+
     /// Starts a polling task for each server that stores the routers' shared item. All routers choose the
     /// same servers, by a hash of the address.
     fn choose_servers(self: &Rc<Self>, tasks: &mut Vec<(Rc<Watcher>, Task)>) {
@@ -154,6 +176,7 @@ impl Poller {
                     post: RefCell::new(former.map(|former| former.post.take()).unwrap_or_default()),
                     server,
                     found: RefCell::default(),
+                    rests: Cell::new(false),
                     wake: Notify::new(),
                 });
                 tasks.push((Rc::clone(&watcher), Task::spawn(Rc::clone(self).watch(watcher))));
@@ -228,6 +251,7 @@ impl Poller {
         loop {
             let began = clock::now();
             watcher.post.borrow_mut().begin(began);
+            watcher.rests.set(false);
             let was_connected = link.is_some();
             let poll = self.poll(&watcher, &mut link);
             let mut polled = match was_connected && was_prompt {
@@ -258,8 +282,19 @@ impl Poller {
             watcher.post.borrow_mut().end(outcome, clock::now());
             self.conclude();
             match outcome {
-                Outcome::Answered { .. } => {
-                    if timeout(POLL_EVERY, watcher.wake.notified()).await.is_ok() {
+                Outcome::Answered { wrote, .. } => {
+                    let has_no_item =
+                        wrote.is_none() && link.as_ref().is_some_and(|link| link.item.is_none());
+                    watcher.rests.set(has_no_item && was_prompt);
+                    if self.is_at_rest() {
+                        self.all_rest.notify_one();
+                    }
+                    let next = match watcher.rests.get() {
+                        true => self.next_beat(),
+                        false => clock::now() + POLL_EVERY,
+                    };
+                    if timeout_at(next.into(), watcher.wake.notified()).await.is_ok() {
+                        watcher.rests.set(false);
                         sleep(POLL_PAUSE_MIN).await;
                     }
                 }

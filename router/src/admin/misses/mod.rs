@@ -137,6 +137,12 @@ impl<'e> Explainer<'e> {
         config.servers().count().div_ceil(servers::AT_ONCE).max(1) as u64
     }
 
+    /// How many routers are known to use the servers, with this one.
+    pub(super) fn routers(&self) -> usize {
+        let listed = (self.shared.cluster.as_ref()).map_or(0, |cluster| cluster.view.lock().routers.len());
+        listed.max(self.shared.server_lists.other_routers() + 1)
+    }
+
     /// Takes the misses for the next round.
     pub(super) fn take(&mut self) -> Taken {
         let registry = &self.shared.registry;
@@ -176,11 +182,7 @@ impl<'e> Explainer<'e> {
                 );
             }
         });
-        let listed = shared
-            .cluster
-            .as_ref()
-            .map_or(0, |cluster| cluster.view.lock().routers.len());
-        let routers = listed.max(shared.server_lists.other_routers() + 1);
+        let routers = self.routers();
         let has_peers = routers > 1;
         let is_active = taken.counts != self.counts || !taken.misses.is_empty() || has_peers;
         let is_busy = self.is_busy();

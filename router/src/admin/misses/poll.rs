@@ -1,6 +1,6 @@
 //! Asks one server for its statistics, and a `cache-node` also for what its sample of keys knows.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
 use std::time::Duration;
@@ -37,35 +37,25 @@ pub(in crate::admin) struct Figures {
 }
 
 impl Figures {
-    fn of(stats: &HashMap<String, String>) -> Self {
-        let number = |name: &str| {
-            stats
-                .get(name)
-                .and_then(|text| text.parse().ok())
-                .unwrap_or(0_u64)
-        };
-        let expirations = [
-            "get_expired",
-            "expired_unfetched",
-            "reclaimed",
-            "crawler_reclaimed",
-        ];
-        Self {
-            process: Process::of(|name| stats.get(name)),
-            sample_level: stats
-                .get("hearth_sample_level")
-                .and_then(|text| text.parse().ok()),
-            gets: number("cmd_get"),
-            misses: number("get_misses"),
-            stores: number("cmd_set"),
-            deletes: number("delete_hits"),
-            flushes: number("cmd_flush"),
-            evictions: number("evictions"),
-            expirations: expirations.into_iter().map(number).fold(0, u64::saturating_add),
-            items: number("curr_items"),
+    /// Takes one line of `stats`.
+    fn read(&mut self, name: &str, value: &str) {
+        let number = || value.parse().unwrap_or(0_u64);
+        match name {
+            "hearth_sample_level" => self.sample_level = value.parse().ok(),
+            "cmd_get" => self.gets = number(),
+            "get_misses" => self.misses = number(),
+            "cmd_set" => self.stores = number(),
+            "delete_hits" => self.deletes = number(),
+            "cmd_flush" => self.flushes = number(),
+            "evictions" => self.evictions = number(),
+            "get_expired" | "expired_unfetched" | "reclaimed" | "crawler_reclaimed" => {
+                self.expirations = self.expirations.saturating_add(number());
+            }
+            "curr_items" => self.items = number(),
             // A `cache-node` also reports the memory that its own page shows, with the index and free room in segments.
-            used_bytes: number("bytes").max(number("total_malloced")),
-            limit_bytes: number("limit_maxbytes"),
+            "bytes" | "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
+            "limit_maxbytes" => self.limit_bytes = number(),
+            _ => {}
         }
     }
 
@@ -126,11 +116,17 @@ impl Line {
     }
 
     pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
-        let mut stats = HashMap::new();
+        let (mut figures, mut of_process) = (Figures::default(), BTreeMap::new());
         self.0.ask_for_lines(b"stats\r\n").await?;
-        self.reply(|name, value| drop(stats.insert(name.to_owned(), value.to_owned())))
-            .await?;
-        Ok(Figures::of(&stats))
+        self.reply(
+            |name, value| match Process::NAMES.iter().find(|known| **known == name) {
+                Some(name) => drop(of_process.insert(*name, value.to_owned())),
+                None => figures.read(name, value),
+            },
+        )
+        .await?;
+        figures.process = Process::of(|name| of_process.get(name));
+        Ok(figures)
     }
 
     /// What a node has found at the last miss of each key.

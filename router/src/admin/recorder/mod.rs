@@ -19,7 +19,6 @@ use service::exposition::Exposition;
 use service::histogram::Totals;
 use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
 use super::forecast;
@@ -42,8 +41,9 @@ use watch::Watcher;
 const TICK: Duration = Duration::from_secs(1);
 /// The shortest time over which a server's evictions are counted.
 const MEMORY_SECONDS: u64 = 10;
-/// Seconds between two questions for the servers' forecasts.
+/// Seconds between two questions for the servers' forecasts. More than `FEW_ROUTERS` ask half as often.
 const FORECAST_SECONDS: u64 = 30;
+const FEW_ROUTERS: usize = 20;
 /// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
 /// The first save comes this early, so that the next start knows of the servers also after a crash.
@@ -237,12 +237,9 @@ impl Drop for SavedAtEnd {
 
 async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     let SavedAtEnd(recorder) = &recorder;
-    let mut tick = interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = Before::default();
     let mut save_at = clock::unix().as_secs() + FIRST_SAVE_SECONDS;
     loop {
-        tick.tick().await;
         let now = clock::unix().as_secs();
         if recorder.history.lock().is_due(now) {
             recorder.sample(&shared, now, &mut before);
@@ -254,6 +251,7 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
             let recorder = Arc::clone(recorder);
             let _is_stopping = spawn_blocking(move || recorder.save()).await;
         }
+        shared.next_beat(TICK).await;
     }
 }
 
@@ -389,11 +387,11 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
     let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained, past);
     let (mut watcher, mut forecast_at) = (Watcher::start(&shared), clock::unix().as_secs() + MEMORY_SECONDS);
     loop {
-        let (began, taken) = (Instant::now(), explainer.take());
+        let taken = explainer.take();
         let (config, events, warm) = watcher.poll(&shared).await;
         let now = clock::unix().as_secs();
         // The second condition is for a clock that was set back.
-        let wants_forecast = now >= forecast_at || now + FORECAST_SECONDS < forecast_at;
+        let wants_forecast = now >= forecast_at || now + 2 * FORECAST_SECONDS < forecast_at;
         let news = News {
             config: &config,
             events,
@@ -406,12 +404,12 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
             *recorder.reports.lock() = Some(Reports::of(&config, &visits, asked_at));
         }
         if wants_forecast {
-            forecast_at = now + FORECAST_SECONDS;
+            forecast_at = now + FORECAST_SECONDS * if explainer.routers() > FEW_ROUTERS { 2 } else { 1 };
             recorder.size_pools(&shared, now);
         }
         let period = Duration::from_secs(Explainer::period_seconds(&config));
         drop(config);
-        sleep_until(began + period).await;
+        shared.next_beat(period).await;
     }
 }
 
