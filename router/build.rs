@@ -1,0 +1,5 @@
+//! Orders the functions of the program.
+
+fn main() {
+    link_order::internal::apply();
+}
