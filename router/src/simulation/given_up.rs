@@ -214,6 +214,20 @@ fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn the_first_meta_add_of_a_connection_frees_no_lock_in_a_stall() {
+    for stall_ms in [1500, 6000] {
+        in_cluster(with_workers(2, 1, Extra::Nothing), async move |world| {
+            fill(&world, 0, "holder").await;
+            let adds = async { assert_eq!(count(send(&world, 0, "ms KEY 3 ME~add~").await, "HD").await, 0) };
+            stall_servers(&world, stall_ms * MS, adds).await;
+            sleep(8 * SECOND).await;
+            assert_eq!(keys_with(&world, "holder").await, KEYS.len(), "{stall_ms}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn a_router_that_stops_during_a_stall_frees_no_lock() {
     // At the later time, the servers are marked as down.
     for (server_kind, stops_ms) in [

@@ -582,7 +582,7 @@ impl ServerConnection {
         let mut flight = std::mem::replace(&mut self.flight, Pipeline::new(REPLY_LEN_BYTES));
         let mut late = Vec::new();
         while let Some((place, entry, note)) = flight.give_up(Micros(u64::MAX)) {
-            if entry.tag.op.may_land_late() && place < first_unsent {
+            if entry.tag.may_land_late() && place < first_unsent {
                 late.push(note.into());
             }
             if !matches!(entry.tag.to, ReplyTo::Probe) {

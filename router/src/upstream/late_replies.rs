@@ -11,15 +11,22 @@ use servers::clock::Micros;
 use super::PendingRequest;
 use crate::wire::fate::{Event, Fate};
 use crate::wire::reply::Kind;
-use crate::wire::request::Op;
+use crate::wire::request::ReplyFormat;
 
 /// Behind a longer reply, the replies of a closing connection are not examined.
 const REPLY_MAX_BYTES: usize = 16 << 20;
 
+impl PendingRequest {
+    /// The `version` that goes before a meta command has the operation of that command, but stores nothing.
+    pub(super) fn may_land_late(&self) -> bool {
+        self.op.may_land_late() && self.expect != ReplyFormat::Version
+    }
+}
+
 /// Notes the reply to the oldest request that has timed out on a connection.
-pub(super) fn note(named: &mut NamedConnection, op: Op, kind: Kind) {
-    if op.may_land_late() {
-        if kind == Kind::NotStored && Fate::of(op, Event::NotStoredLate) == Fate::Forgotten {
+pub(super) fn note(named: &mut NamedConnection, asked: &PendingRequest, kind: Kind) {
+    if asked.may_land_late() {
+        if kind == Kind::NotStored && Fate::of(asked.op, Event::NotStoredLate) == Fate::Forgotten {
             invalidation::internal::withdraw_oldest(named);
         }
         named.answered_late();
@@ -48,7 +55,7 @@ impl LateReplies {
     pub(super) fn read(&mut self, bytes: &[u8], named: &mut NamedConnection) -> bool {
         self.partial.extend_from_slice(bytes);
         while !self.partial.is_empty() && named.has_late_writes() {
-            let (op, kind, used) = match self.flight.next(&self.partial) {
+            let (asked, kind, used) = match self.flight.next(&self.partial) {
                 // A server that does not know a command also answers its data block.
                 ParsedReply::Reply {
                     kind: Kind::UnknownCommand,
@@ -57,10 +64,10 @@ impl LateReplies {
                 | ParsedReply::Broken(_) => return false,
                 ParsedReply::Reply {
                     entry, kind, body, ..
-                } => (entry.tag.op, kind, body.len()),
+                } => (entry.tag, kind, body.len()),
                 ParsedReply::NeedMore { .. } => return self.partial.len() <= REPLY_MAX_BYTES,
             };
-            note(named, op, kind);
+            note(named, &asked, kind);
             self.flight.clear_values();
             self.partial.advance(used);
         }

@@ -188,7 +188,7 @@ impl ServerConnection {
             }
             if *given_up {
                 if let Some(named) = &mut self.named {
-                    late_replies::note(named, entry.tag.op, *kind);
+                    late_replies::note(named, &entry.tag, *kind);
                 }
             } else if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.replies.count(*kind);

@@ -210,7 +210,7 @@ impl ServerConnection {
         let mut late = Vec::new();
         while let Some((place, entry, note)) = self.flight.give_up(before) {
             let error = if place < first_unsent {
-                late.extend(entry.tag.op.may_land_late().then(|| note.into()));
+                late.extend(entry.tag.may_land_late().then(|| note.into()));
                 UpstreamError::Timeout
             } else {
                 UpstreamError::Late
