@@ -44,9 +44,11 @@ pub(crate) struct Node {
     pub(crate) folder: Option<PersistDir>,
     /// Identifies the cache contents across restarts. Routers read the id and generation from `stats`.
     pub(crate) identity: Identity,
-    /// The time source. Only [`Node::refresh_clock`] reads it, and other code uses the cached time.
+    /// The time source. Only [`Node::read_clock`] reads it, and other code uses the cached time.
     clock: Clock,
     now: AtomicU64,
+    /// The time of the last [`Node::refresh_clock`].
+    refreshed: AtomicU64,
     /// Wakes the control loop for work that must not wait for the next second.
     pub(crate) needs_maintenance: tokio::sync::Notify,
     pub(crate) started: UnixSeconds,
@@ -237,6 +239,7 @@ impl Node {
             identity,
             clock,
             now: AtomicU64::new(now.0),
+            refreshed: AtomicU64::new(now.0),
             needs_maintenance: tokio::sync::Notify::new(),
             started: now,
             tls,
@@ -378,14 +381,25 @@ impl Node {
         UnixSeconds(self.now.load(Ordering::Relaxed))
     }
 
+    /// Updates the cached time. After a stall, requests can come before the control loop has run. With the old time, a new
+    /// lock would expire too early.
+    #[inline]
+    pub(crate) fn read_clock(&self) -> UnixSeconds {
+        let now = self.clock.now();
+        if now.0 > self.now().0 {
+            self.now.fetch_max(now.0, Ordering::Relaxed);
+        }
+        now
+    }
+
     pub(crate) fn part_of_second(&self) -> Option<std::time::Duration> {
         self.clock.part_of_second()
     }
 
     /// Updates the cached time, and passes it on to the flash tier, which needs that ten times per second.
     pub(crate) fn refresh_clock(&self) {
-        let now = self.clock.now();
-        let before = self.now.swap(now.0, Ordering::Relaxed);
+        let now = self.read_clock();
+        let before = self.refreshed.swap(now.0, Ordering::Relaxed);
         self.miss_reasons.tidy(self.store.seconds(now));
         if let Some(drives) = &self.flash {
             let time = self.store.flash_time(self.store.seconds(now));

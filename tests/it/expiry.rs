@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tests::{
     client::Client,
+    clock::pause,
     cluster::Cluster,
     eventually,
     process::{Process, Program},
@@ -203,4 +205,21 @@ fn a_delayed_flush_removes_items_stored_before_it() {
             client.get("after").map(|_| ()).ok_or_else(|| "a miss".into())
         },
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_request_that_has_waited_in_a_stall_sees_the_time_after_it() {
+    let nodes = [(); 8].map(|()| Process::start(Program::CacheNode, &["--ttl-jitter", "0"]));
+    let mut clients = nodes.each_ref().map(|node| Client::connect(node.addr()));
+    for (node, client) in nodes.iter().zip(&mut clients) {
+        store(client, "lock", 2);
+        node.signal(Signal::STOP);
+    }
+    pause(Duration::from_secs(3));
+    for (node, client) in nodes.iter().zip(&mut clients) {
+        client.send("add lock 0 60 1\r\nx\r\n");
+        node.signal(Signal::CONT);
+        client.expect("STORED\r\n");
+    }
 }

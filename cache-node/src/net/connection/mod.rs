@@ -196,6 +196,7 @@ impl<S: Socket> Future for Connection<'_, S> {
     type Output = ConnectionEnd;
 
     fn poll(self: Pin<&mut Self>, task: &mut task::Context<'_>) -> Poll<ConnectionEnd> {
+        self.node.read_clock();
         self.get_mut()
             .with_buffers(|this, scratch| this.advance(task, scratch))
     }

@@ -318,6 +318,7 @@ impl<'n> Rounds<'n> {
         let received = ring.receive(&mut transfers);
         drop(transfers);
 
+        self.node.read_clock();
         replies.clear();
         answered.clear();
         for (index, &number) in numbers.iter().enumerate() {
