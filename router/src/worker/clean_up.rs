@@ -113,6 +113,10 @@ impl CleanUp {
         self.has_only_pools.get()
     }
 
+    pub(super) const fn has_prefixes(&self) -> bool {
+        self.has_prefixes.get()
+    }
+
     /// The key without its routing prefix.
     #[inline]
     pub(super) fn bare<'k>(&self, key: &'k [u8]) -> &'k [u8] {

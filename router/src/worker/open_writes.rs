@@ -298,6 +298,17 @@ impl OpenWrites {
         waits == Some(true)
     }
 
+    /// Whether a `set` of the same key has arrived since, and has no reply yet.
+    pub(super) fn has_later_set(&self, ticket: Ticket) -> bool {
+        let slot = self.slot(ticket.key);
+        let mut later = slot
+            .writes
+            .iter()
+            .rev()
+            .take_while(|write| write.number > ticket.number);
+        later.any(|write| write.arrival.key == ticket.key && write.arrival.op == Op::Set)
+    }
+
     /// Whether a write of the same key may take longer than one reply of a server.
     pub(super) fn has_steps(&self, ticket: Ticket) -> bool {
         let has_steps = |write: &Write| matches!(write.stage, Stage::InSteps | Stage::InLine);
@@ -364,6 +375,14 @@ mod tests {
         fn waits(&self, ticket: Ticket) -> bool {
             self.writes.with(ticket, |slot, place| slot.writes[place].stage) == Some(Stage::Waiting)
         }
+    }
+
+    #[test]
+    fn only_a_later_set_takes_care_of_what_a_refused_write_leaves() {
+        let table = Table::default();
+        let sets = [table.set(0, 0), table.set(1, 1)];
+        table.writes.begin(table.arrival(Op::Add, 0, 2));
+        assert_eq!(sets.map(|set| table.writes.has_later_set(set)), [true, false]);
     }
 
     #[test]

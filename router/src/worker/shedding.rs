@@ -242,7 +242,13 @@ impl Core {
         );
         let is_clients = request.from != FROM_ROUTER && !is_own_name(request.key) && !request.key.is_empty();
         let is_checked = Fate::of(request.op, Event::RefusedByRoutes) == Fate::Checked;
-        if is_open && is_final && is_checked && is_clients && !request.has_condition() && !request.is_claim()
+        if is_open
+            && is_final
+            && is_checked
+            && is_clients
+            && !request.has_condition()
+            && !request.is_claim()
+            && !self.is_superseded(to)
         {
             self.clean_up_later(request);
         }

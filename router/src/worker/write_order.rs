@@ -106,6 +106,14 @@ impl Core {
         }
     }
 
+    /// Whether a newer `set` is under way, whose value the clean-up of this write could delete. The open writes do not
+    /// distinguish routing prefixes.
+    pub(super) fn is_superseded(&mut self, to: ReplyTo) -> bool {
+        !self.clean_up.has_prefixes()
+            && (self.own_writes.get_mut(to))
+                .is_some_and(|own| self.common.open_writes.has_later_set(own.ticket))
+    }
+
     fn advance(&self, ticket: Ticket, stage: Stage) {
         (self.common.open_writes).advance(ticket, (stage, ConfigId::of(&self.config)), self.now_us());
     }
