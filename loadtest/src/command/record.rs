@@ -87,7 +87,10 @@ fn resolve(args: &RecordArgs) -> Result<(Vec<Observed>, Vec<Observed>), String> 
         .iter()
         .find(|node| fleet.iter().all(|server| server.name != node.name))
     {
-        Some(node) => Err(format!("`{}` is none of --servers", node.name)),
+        Some(node) => Err(format!(
+            "`{}` is none of --servers. Write it as there, with its name if it has one",
+            node.name
+        )),
         None => Ok((nodes, fleet)),
     }
 }
