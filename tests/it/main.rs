@@ -78,6 +78,7 @@ mod restart;
 mod reused_values;
 mod route_handles;
 mod router_administration;
+mod router_restart;
 mod router_tls;
 mod routing;
 mod row_changes;

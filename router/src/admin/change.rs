@@ -186,7 +186,11 @@ pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
         .clone_from(&shared.settings.coordinating_router);
     if cluster.trouble.is_none() {
         let (view, peers) = (known.asked_view(), shared.invalidations.peers());
-        let is_unregistered = |process: &&String| !view.routers.contains_key(*process);
+        // The servers still show the former process of a router for some seconds after its restart.
+        let is_unregistered = |process: &&String| {
+            let router = process.split('-').next();
+            view.routers.keys().all(|known| known.split('-').next() != router)
+        };
         cluster.unregistered_routers = peers.borrow().out_of_touch.iter().filter(is_unregistered).count();
     }
     let apply_error = shared.status.lock().apply_error.clone();
