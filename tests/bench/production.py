@@ -32,7 +32,7 @@ def routers(stack: ExitStack, count: int, servers: Sequence[kit.Backend], *flags
     for number in range(count):
         admin = f"127.0.0.1:{kit.free_port()}"
         own = ["--admin", admin, "--state", f"{folder}/{number}", "--coordinator", coordinator]
-        started.append(start(stack, kit.ours("router"), "--sharded", ",".join(kit.named(servers)), *own, *flags))
+        started.append(start(stack, kit.ours("hearth"), "router", "--sharded", ",".join(kit.named(servers)), *own, *flags))
         if number == 0:
             coordinator = f"http://{admin}"
     return started
