@@ -51,6 +51,8 @@ fn is_inside(hosts: &str, resolv: &str) -> bool {
         let mut command = Command::new("unshare");
         command
             .args(["-rmn", "sh", "-euc", ENTER, "sh"])
+            // Inside, any user seems to be root, but cannot open root's locks for ports.
+            .env("TMPDIR", folder.path())
             .env(INSIDE, folder.path());
         command
     };

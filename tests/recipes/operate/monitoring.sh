@@ -8,7 +8,7 @@ prints '<html' curl -fsS http://127.0.0.1:9111/
 
 needs nginx
 cat >nginx.conf <<CONF
-daemon off; master_process off; pid nginx.pid; events {}
+daemon off; master_process off; user root; pid nginx.pid; events {}
 http {
   access_log off;
   $(for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path nginx-$kind;"; done)
