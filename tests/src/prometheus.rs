@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::{eventually, scrape};
 
-const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The path of the repository's `ops/` folder, which has the files shipped to operators.
 pub fn ops() -> PathBuf {
@@ -31,7 +31,7 @@ pub struct Prometheus {
 
 impl Prometheus {
     /// Starts Prometheus with `ops/prometheus/prometheus.yml` and its rules, but with shorter intervals and
-    /// the given targets.
+    /// the given targets. Returns when it has scraped each of them.
     pub fn start(targets: &[(&str, Vec<SocketAddr>)]) -> Result<Self, String> {
         let targets = targets
             .iter()
@@ -85,6 +85,16 @@ impl Prometheus {
             scratch,
         };
         eventually(START_DEADLINE, "prometheus is ready", || prometheus.look());
+        // Each target has its own moment for scrapes, so the figures of one say nothing about another.
+        let count: usize = targets.iter().map(|(.., addresses)| addresses.len()).sum();
+        eventually(START_DEADLINE, "each target was scraped", || {
+            let scraped = prometheus
+                .query("max_over_time(up{namespace=\"cache\"}[5m]) == 1")?
+                .len();
+            (scraped == count)
+                .then_some(())
+                .ok_or(format!("{scraped} of {count}"))
+        });
         Ok(prometheus)
     }
 
