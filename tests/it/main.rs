@@ -58,6 +58,7 @@ mod narrow_doubt;
 mod operator;
 mod operator_mistakes;
 mod overload;
+mod overtaken_copies;
 mod own_requests;
 mod packages;
 mod pipelining;

@@ -313,8 +313,10 @@ impl RequestSink for Core {
 }
 
 /// Whether nothing is left of the old item if the server stores this. The claim of a write to copies counts as a delete.
+/// A copy does not count, because its value can be older than the write that the server has missed.
 fn replaces_item(request: &RequestRef<'_>) -> bool {
-    request.op == Op::Set || request.op == Op::Delete && request.expect == ReplyFormat::MetaSet
+    request.op == Op::Set && !request.is_copy()
+        || request.op == Op::Delete && request.expect == ReplyFormat::MetaSet
 }
 
 /// Checks whether a server accepts a request now.

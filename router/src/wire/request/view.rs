@@ -120,6 +120,11 @@ impl<'a> RequestRef<'a> {
         self.op == Op::Cas || may_have && self.read(has_cas) == Some(true)
     }
 
+    /// Whether this is an [`OwnedRequest::store_copy`], the only `set` with a condition.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.op == Op::Set && matches!(self.body, Body::Owned(request) if request.has_condition())
+    }
+
     /// See [`OwnedRequest::is_repeat`].
     #[inline]
     pub(crate) fn is_repeat(&self) -> bool {
