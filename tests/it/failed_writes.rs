@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
+use serde_json::json;
 use tempfile::TempDir;
 use tests::{
     client::Client,
@@ -10,7 +11,8 @@ use tests::{
     cluster::server_list,
     etcd::Etcd,
     eventually,
-    process::{DEFAULT_TIMEOUTS, Process},
+    process::{DEFAULT_TIMEOUTS, Process, Program},
+    scrape,
 };
 
 use crate::operator::hearth;
@@ -67,6 +69,54 @@ fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
         let status = binary.try_read_exact(24).expect("a reply")[7];
         assert_eq!(status, if setting == "miss" { 0x01 } else { 0x86 }, "{setting}");
     }
+}
+
+#[test]
+fn a_refused_set_costs_no_newer_value_whichever_routing_prefix_names_the_item() {
+    let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-I", "1k"]));
+    let route = |prefix: &str, pool: &str, delay_ms: u32| {
+        let child = format!("PoolRoute|{pool}");
+        json!({"aliases": [prefix], "route": {"type": "LatencyInjectionRoute", "child": child, "after_latency_ms": delay_ms}})
+    };
+    // The delays let each refusal arrive while the newer set is under way.
+    let config = json!({
+        "pools": {"a": {"servers": [servers[0].addr()]}, "b": {"servers": [servers[1].addr()]}},
+        "routes": [route("/quick/a/", "a", 20), route("/slow/a/", "a", 300), route("/slow/b/", "b", 300)],
+    });
+    let folder = TempDir::new().expect("a scratch folder");
+    let router = router_with_state(
+        &folder,
+        &["-c", &config.to_string(), "--route-prefix", "/quick/a/"],
+    );
+    let mut client = Client::behind_router(router.addr());
+    let writes = [
+        ("one", "/slow/a/one"),
+        ("/quick/a/two", "/slow/a/two"),
+        ("apart", "/slow/b/apart"),
+    ];
+    for (refused, newer) in writes {
+        client.exchange(
+            format!(
+                "set {refused} 0 0 2000\r\n{:2000}\r\nset {newer} 0 0 3\r\nnew\r\n",
+                ""
+            ),
+            "SERVER_ERROR object too large for cache\r\nSTORED\r\n",
+        );
+    }
+    let deleted = || {
+        scrape::sum(
+            &scrape::metrics(router.admin()),
+            "router_refused_writes_deleted_total",
+            &[],
+        )
+    };
+    eventually(PATIENCE, "the item without a newer set is cleaned up", || {
+        (deleted() > 0.0).then_some(()).ok_or("no delete".to_owned())
+    });
+    for (_, newer) in writes {
+        assert_eq!(client.get(newer).as_deref(), Some(&b"new"[..]), "{newer}");
+    }
+    assert_eq!(deleted(), 1.0);
 }
 
 #[test]

@@ -113,10 +113,6 @@ impl CleanUp {
         self.has_only_pools.get()
     }
 
-    pub(super) const fn has_prefixes(&self) -> bool {
-        self.has_prefixes.get()
-    }
-
     /// The key without its routing prefix.
     #[inline]
     pub(super) fn bare<'k>(&self, key: &'k [u8]) -> &'k [u8] {
@@ -139,6 +135,15 @@ impl CleanUp {
             true => bare.into(),
             false => whole.into(),
         }
+    }
+
+    /// Whether the key of `refused` names the same item with this routing prefix.
+    pub(super) fn is_same_item(&self, refused: &Refused, prefix: &[u8]) -> bool {
+        let set = Rc::new(OwnedRequest::sample(
+            Op::Set,
+            &[prefix, self.bare(&refused.key)].concat(),
+        ));
+        *self.name_of(&(&set).into()) == *refused.name
     }
 
     /// Stops waiting for room at the servers, because the router stops.

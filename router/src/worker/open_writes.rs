@@ -59,6 +59,8 @@ pub(super) enum Stage {
 
 struct Write {
     arrival: Arrival,
+    /// The routing prefix of a `set`, as its client has spelled it.
+    prefix: Box<[u8]>,
     number: u64,
     stage: Stage,
     has_left: bool,
@@ -213,7 +215,11 @@ impl OpenWrites {
 
     /// Notes a write. It is [`Stage::Waiting`] or [`Stage::Sent`].
     #[inline]
-    pub(super) fn begin(&self, arrival: Arrival) -> (Ticket, Stage) {
+    pub(super) fn begin(&self, arrival: Arrival, prefix: &[u8]) -> (Ticket, Stage) {
+        let prefix = match arrival.op == Op::Set && !prefix.is_empty() {
+            true => prefix.into(),
+            false => Box::default(),
+        };
         let mut slot = self.slot(arrival.key);
         let waits = slot.must_wait(arrival);
         let stage = if waits { Stage::Waiting } else { Stage::Sent };
@@ -222,6 +228,7 @@ impl OpenWrites {
         let (key, number) = (arrival.key, slot.last_number);
         slot.writes.push_back(Write {
             arrival,
+            prefix,
             number,
             stage,
             has_left: false,
@@ -283,7 +290,7 @@ impl OpenWrites {
 
     /// Notes a write of the router's own. All later writes of its key wait until the result is dropped.
     pub(super) fn block(&self, arrival: Arrival) -> Block<'_> {
-        let (ticket, _) = self.begin(arrival);
+        let (ticket, _) = self.begin(arrival, b"");
         self.leave(ticket);
         Block(self, ticket)
     }
@@ -298,15 +305,20 @@ impl OpenWrites {
         waits == Some(true)
     }
 
-    /// Whether a `set` of the same key has arrived since, and has no reply yet.
-    pub(super) fn has_later_set(&self, ticket: Ticket) -> bool {
+    /// Calls `note`, unless a `set` of the same item has arrived since and has no reply yet. No write of the key begins
+    /// meanwhile. `is_same_item` gets the routing prefix of such a `set`.
+    pub(super) fn unless_superseded<R>(
+        &self,
+        ticket: Ticket,
+        is_same_item: impl Fn(&[u8]) -> bool,
+        note: impl FnOnce() -> R,
+    ) -> Option<R> {
         let slot = self.slot(ticket.key);
-        let mut later = slot
-            .writes
-            .iter()
-            .rev()
-            .take_while(|write| write.number > ticket.number);
-        later.any(|write| write.arrival.key == ticket.key && write.arrival.op == Op::Set)
+        let is_superseded = (slot.writes.iter().rev())
+            .take_while(|write| write.number > ticket.number)
+            .filter(|write| write.arrival.key == ticket.key && write.arrival.op == Op::Set)
+            .any(|set| is_same_item(&set.prefix));
+        (!is_superseded).then(note)
     }
 
     /// Whether a write of the same key may take longer than one reply of a server.
@@ -369,7 +381,7 @@ mod tests {
         }
 
         fn set(&self, worker: usize, at_ms: u64) -> Ticket {
-            self.writes.begin(self.arrival(Op::Set, worker, at_ms)).0
+            self.writes.begin(self.arrival(Op::Set, worker, at_ms), b"").0
         }
 
         fn waits(&self, ticket: Ticket) -> bool {
@@ -381,8 +393,15 @@ mod tests {
     fn only_a_later_set_takes_care_of_what_a_refused_write_leaves() {
         let table = Table::default();
         let sets = [table.set(0, 0), table.set(1, 1)];
-        table.writes.begin(table.arrival(Op::Add, 0, 2));
-        assert_eq!(sets.map(|set| table.writes.has_later_set(set)), [true, false]);
+        table.writes.begin(table.arrival(Op::Add, 0, 2), b"");
+        table.writes.begin(table.arrival(Op::Set, 0, 2), b"/far/away/");
+        let keeps_writes_out = || table.writes.slots[7].is_locked();
+        let noted = sets.map(|set| {
+            table
+                .writes
+                .unless_superseded(set, <[u8]>::is_empty, keeps_writes_out)
+        });
+        assert_eq!(noted, [None, Some(true)]);
     }
 
     #[test]
@@ -398,14 +417,17 @@ mod tests {
             (Op::Incr, true, (Op::Incr, 7, 1, 250), false),
         ] {
             let table = Table::default();
-            let (first, _) = table.writes.begin(table.arrival(earlier, 0, 0));
+            let (first, _) = table.writes.begin(table.arrival(earlier, 0, 0), b"");
             if has_left {
                 table.writes.leave(first);
             }
-            let (second, _) = table.writes.begin(Arrival {
-                key,
-                ..table.arrival(later, worker, at_ms)
-            });
+            let (second, _) = table.writes.begin(
+                Arrival {
+                    key,
+                    ..table.arrival(later, worker, at_ms)
+                },
+                b"",
+            );
             assert_eq!(
                 table.waits(second),
                 waits,
@@ -444,10 +466,13 @@ mod tests {
         let table = Table::default();
         let [first, second] = [table.set(0, 0), table.set(1, 250)];
         let [old, routes] = table.configs.each_ref().map(ConfigId::of);
-        let (reloaded, _) = table.writes.begin(Arrival {
-            routes,
-            ..table.arrival(Op::Set, 2, 250)
-        });
+        let (reloaded, _) = table.writes.begin(
+            Arrival {
+                routes,
+                ..table.arrival(Op::Set, 2, 250)
+            },
+            b"",
+        );
         table.writes.advance(first, (Stage::InLine, old), 300 * MS);
         assert!(!table.waits(second) && table.waits(reloaded));
     }

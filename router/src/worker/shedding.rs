@@ -242,15 +242,9 @@ impl Core {
         );
         let is_clients = request.from != FROM_ROUTER && !is_own_name(request.key) && !request.key.is_empty();
         let is_checked = Fate::of(request.op, Event::RefusedByRoutes) == Fate::Checked;
-        if is_open
-            && is_final
-            && is_checked
-            && is_clients
-            && !request.has_condition()
-            && !request.is_claim()
-            && !self.is_superseded(to)
+        if is_open && is_final && is_checked && is_clients && !request.has_condition() && !request.is_claim()
         {
-            self.clean_up_later(request);
+            self.clean_up_later(to, request);
         }
     }
 
@@ -258,9 +252,20 @@ impl Core {
         Refused::new(request, &self.clean_up.name_of(request), unix(), self.now_us())
     }
 
-    fn clean_up_later(&mut self, request: &RequestRef<'_>) {
+    /// Leaves the key to a newer `set` that is under way, because the clean-up could delete its value.
+    fn clean_up_later(&mut self, to: ReplyTo, request: &RequestRef<'_>) {
+        let ticket = self.own_writes.get_mut(to).map(|own| own.ticket);
         let refused = self.refused(request);
-        if !self.common.refused_writes.add(refused.clone()) {
+        let is_same_item = |prefix: &[u8]| self.clean_up.is_same_item(&refused, prefix);
+        let add = || self.common.refused_writes.add(refused.clone());
+        let has_room = match ticket {
+            Some(ticket) => self
+                .common
+                .open_writes
+                .unless_superseded(ticket, is_same_item, add),
+            None => Some(add()),
+        };
+        if has_room == Some(false) {
             self.clean_up.save(&refused);
         }
         self.begin_clean_up();

@@ -41,13 +41,16 @@ impl Core {
             let number = self.own_writes.last_unread.wrapping_add(1);
             (self.own_writes.last_unread, to, awaited_by) = (number, ReplyTo::Unread { id, number }, None);
         }
-        let (ticket, stage) = self.common.open_writes.begin(Arrival {
-            key: self.common.open_writes.hash(self.clean_up.bare(request.key)),
+        let bare = self.clean_up.bare(request.key);
+        let arrival = Arrival {
+            key: self.common.open_writes.hash(bare),
             op: request.op,
             sender: (self.number, id),
             routes: ConfigId::of(&self.config),
             at_us: self.now_us(),
-        });
+        };
+        let prefix = &request.key[..request.key.len() - bare.len()];
+        let (ticket, stage) = self.common.open_writes.begin(arrival, prefix);
         // The ticket comes first. A worker that has overtaken this one in a pause has then noticed that pause.
         if self.is_catching_up() && self.was_left_in_pause(id, request.op, (to, quiet)) {
             self.common.open_writes.end(ticket, self.now_us());
@@ -104,14 +107,6 @@ impl Core {
             }
             _ => {}
         }
-    }
-
-    /// Whether a newer `set` is under way, whose value the clean-up of this write could delete. The open writes do not
-    /// distinguish routing prefixes.
-    pub(super) fn is_superseded(&mut self, to: ReplyTo) -> bool {
-        !self.clean_up.has_prefixes()
-            && (self.own_writes.get_mut(to))
-                .is_some_and(|own| self.common.open_writes.has_later_set(own.ticket))
     }
 
     fn advance(&self, ticket: Ticket, stage: Stage) {
