@@ -321,6 +321,21 @@ mod tests {
     }
 
     #[test]
+    fn nobody_is_told_to_remove_the_only_server_of_a_pool() {
+        for servers in [1, 2] {
+            let mut cluster = healthy();
+            cluster["pools"][0]["servers"]
+                .as_array_mut()
+                .unwrap()
+                .truncate(servers);
+            cluster["pools"][0]["servers"][0]["error"] = json!("refused");
+            let (_, screen) = status(cluster);
+            assert!(screen.contains("hearth replace"), "{screen}");
+            assert_eq!(screen.contains("hearth remove"), servers > 1, "{screen}");
+        }
+    }
+
+    #[test]
     fn all_is_not_well_while_the_database_causes_old_values_or_misses() {
         for (field, value, words) in [
             (

@@ -49,7 +49,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             if let Some(why) = error {
                 has_silent = true;
                 silent.insert(server.name.as_str());
-                let problem = of_silent_server(server, why, &change);
+                let problem = of_silent_server(server, why, &change, pool.servers.len() == 1);
                 if !found.contains(&problem) {
                     found.push(problem);
                 }
@@ -157,7 +157,7 @@ pub(super) fn is_at_limit(error: &str) -> bool {
     error.contains("Too many open connections")
 }
 
-fn of_silent_server(server: &Server, why: &str, change: &Change) -> Problem {
+fn of_silent_server(server: &Server, why: &str, change: &Change, is_alone: bool) -> Problem {
     let Server { name, address, .. } = server;
     if is_at_limit(why) {
         return problem(
@@ -173,6 +173,7 @@ fn of_silent_server(server: &Server, why: &str, change: &Change) -> Problem {
     let (kind, cure) = match (server.leaves, is_new) {
         (true, _) => ("leaving ", "Start it again, so that its items are copied. To go on without them, run `hearth confirm --cold`.".to_owned()),
         (_, true) => ("new ", "Start it again. To return to the former servers, run `hearth abort`.".to_owned()),
+        _ if is_alone => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT`.")),
         _ => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT` or `hearth remove {name}`.")),
     };
     problem(
