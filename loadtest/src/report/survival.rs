@@ -7,10 +7,6 @@ use super::table::wrapped;
 use crate::number::{three_digits, whole};
 
 const WIDTH: usize = 80;
-const HEADINGS: [[&str; 4]; 2] = [
-    ["", "hit rate", "database reads", "back"],
-    ["", "at worst", "at worst", "within"],
-];
 
 /// When the hit rate is back.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -45,6 +41,8 @@ pub(crate) struct Survival {
     /// The reads that the database can take in a second.
     capacity: Option<f64>,
     pub(crate) rows: Vec<Row>,
+    /// Whether rows are means over some time, which the worst moment exceeds.
+    pub(crate) has_means: bool,
     /// The paragraphs above and below the table.
     pub(crate) above: Vec<String>,
     pub(crate) below: Vec<String>,
@@ -63,6 +61,7 @@ impl Survival {
             usual,
             capacity,
             rows: Vec::new(),
+            has_means: false,
             above: vec![first],
             below: Vec::new(),
         }
@@ -81,6 +80,14 @@ impl Survival {
             database_reads: (self.usual.misses(hit_rate) * 1e6).round() / 1e6,
             back: if is_overloaded { Back::Overloaded } else { back },
         });
+    }
+
+    const fn headings(&self) -> [[&str; 4]; 2] {
+        let when = if self.has_means { "in a dip" } else { "at worst" };
+        [
+            ["", "hit rate", "database reads", "back"],
+            ["", when, when, "within"],
+        ]
     }
 
     fn cells(&self, row: &Row) -> [String; 4] {
@@ -108,7 +115,7 @@ impl Survival {
 
     /// For a terminal. A name that is too long for its column gets lines of its own.
     pub(crate) fn text(&self) -> String {
-        let headings = HEADINGS.map(|line| line.map(str::to_owned));
+        let headings = self.headings().map(|line| line.map(str::to_owned));
         let lines = Vec::from_iter(
             headings
                 .into_iter()
@@ -146,7 +153,7 @@ impl Survival {
             .rows
             .iter()
             .map(|row| (self.cells(row), row.back == Back::Overloaded));
-        let headings = [0, 1, 2, 3].map(|column| HEADINGS.map(|line| line[column]).join(" "));
+        let headings = [0, 1, 2, 3].map(|column| self.headings().map(|line| line[column]).join(" "));
         serde_json::json!({ "above": self.above, "headings": headings, "rows": Vec::from_iter(rows), "below": self.below })
     }
 }

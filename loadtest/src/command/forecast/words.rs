@@ -66,6 +66,7 @@ pub(super) fn survival(fleet: &Fleet, database: Option<f64>, rows: &[(String, &F
             back,
         );
     }
+    table.has_means = true;
     table.below.extend(rows.first().map(|(_, forecast)| {
         format!(
             "Simulated rows are means over {} or more. The first moment is worse.",
