@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
-use cluster::{HashKind, Placement, Topology};
+use cluster::HashKind;
 use futures_util::future::try_join_all;
 use indicatif::ProgressBar;
 use servers::key_list::{KeyList, listed_key};
@@ -13,9 +13,9 @@ use servers::stream::Stream;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::progress;
+use super::sightings::Sightings;
 use super::topology::target;
 use crate::access::{Access, Endpoint};
-use crate::number::percent;
 use crate::record::about::{About, Server};
 use crate::record::copies::Copies;
 use crate::record::{Names, Recording, leave_out_copies, prefix_of};
@@ -25,9 +25,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const LINE_LEN_MAX: u64 = 4096;
 /// The progress bar is updated each time this many more requests have been recorded.
 const TOLD_ROWS: usize = 1_000;
-/// A hash counts as the clients' hash if it predicts the server of at least this fraction of the sampled
-/// keys.
-const PLACED_MIN: f64 = 0.95;
 /// Maximum numbers of items and of distinct key prefixes to read when listing a server's keys.
 const LISTED_MAX: u32 = 1_000_000;
 const PREFIXES_MAX: usize = 1_000;
@@ -360,41 +357,12 @@ impl Capture {
     /// Checks that the hash function `client` explains which servers the sampled keys were seen on, or
     /// detects one that does. Returns `None` if it stays unknown.
     pub(super) fn hash(&self, client: Option<HashKind>) -> Result<Option<HashKind>, String> {
-        let keys: usize = self
-            .recordings
-            .iter()
-            .map(|recording| recording.sample.len())
-            .sum();
-        if keys < 20 || self.recordings.len() == 1 || self.copies != Copies::One {
+        if self.copies != Copies::One {
             return Ok(client);
         }
-        let placed = |hash: HashKind| {
-            let servers = self
-                .about
-                .servers
-                .iter()
-                .map(|server| cluster::Server::new(&server.name));
-            let placement = Placement::new(&Topology::new(hash, servers)).ok();
-            let right = self.recordings.iter().enumerate().map(|(number, recording)| {
-                let is_right = |key: &&Vec<u8>| placement.as_ref().is_some_and(|of| of.owner(key) == number);
-                recording.sample.iter().filter(is_right).count()
-            });
-            right.sum::<usize>() as f64 / keys as f64
-        };
-        let fits = |hash: &HashKind| placed(*hash) >= PLACED_MIN;
-        let mut known = HashKind::names().filter_map(|name| name.parse().ok());
-        match client {
-            None => Ok(known.find(fits)),
-            Some(client) if fits(&client) => Ok(Some(client)),
-            Some(client) => Err(format!(
-                "{} of the keys lie where {client} puts them; {}. Check the servers. {NAME_THE_SERVERS}",
-                percent(Some(placed(client))),
-                known.find(fits).map_or_else(
-                    || "no client that is known here places them so".to_owned(),
-                    |hash| format!("they lie as {hash} puts them")
-                )
-            )),
-        }
+        let names = self.about.servers.iter().map(|server| server.name.as_str());
+        let samples = self.recordings.iter().map(|recording| &recording.sample[..]);
+        Sightings(names.zip(samples).collect()).hash(client)
     }
 }
 
