@@ -1,8 +1,10 @@
 """What the bench scripts share: servers on free ports of loopback, one core each, and `loadtest bench` between them."""
 
 import atexit
+import fcntl
 import json
 import os
+import random
 import resource
 import shutil
 import signal
@@ -11,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -109,10 +111,30 @@ def peers(*wanted: tuple[str, str | None, str | None]) -> list[tuple[str, str]]:
     return found
 
 
+def reserved_ports() -> Iterator[int]:
+    """Ports that neither the system nor a test gives to another program. The locks are those of `tests/src/ports.rs`."""
+    folder = Path(tempfile.gettempdir(), f"hearth-test-ports-{os.geteuid()}")
+    folder.mkdir(exist_ok=True)
+    blocks = range(12_000, 32_000, 50)
+    for first in random.sample(blocks, len(blocks)):
+        lock = os.open(folder / str(first), os.O_WRONLY | os.O_CREAT, 0o644)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(lock)
+        else:
+            yield from range(first, first + blocks.step)
+
+
+PORTS = reserved_ports()
+
+
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    for port in PORTS:
+        with socket.socket() as probe:
+            if probe.connect_ex(("127.0.0.1", port)):
+                return port
+    sys.exit("no port is free")
 
 
 # A script that is told to stop takes its servers with it, as one that ends does.

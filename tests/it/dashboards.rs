@@ -292,19 +292,23 @@ fn named(expression: &str) -> BTreeSet<String> {
 }
 
 /// Checks that Prometheus reports every rule as healthy, and that every metric used by a rule exists.
-#[track_caller]
-fn rules_are_healthy(prometheus: &Prometheus) {
+fn rules_are_healthy(prometheus: &Prometheus) -> Result<(), String> {
     let names: BTreeSet<String> = prometheus.names().into_iter().collect();
     let received = prometheus.ask("rules", &[]).expect("rules");
     let groups = list(&received, "groups");
     assert!(!groups.is_empty());
     for rule in groups.iter().flat_map(|group| list(group, "rules")) {
-        assert_eq!(rule["health"], "ok", "{rule}");
+        assert_ne!(rule["health"], "err", "{rule}");
+        if rule["health"] != "ok" {
+            return Err(format!("not evaluated: {rule}"));
+        }
         for name in named(rule["query"].as_str().expect("a query")) {
-            let received = names.contains(&name) || WITH_TLS_ONLY.contains(&name.as_str());
-            assert!(received, "{}: nobody tells {name}", rule["name"]);
+            if !names.contains(&name) && !WITH_TLS_ONLY.contains(&name.as_str()) {
+                return Err(format!("{}: nobody tells {name}", rule["name"]));
+            }
         }
     }
+    Ok(())
 }
 
 #[test]
@@ -352,7 +356,9 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     });
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
-    rules_are_healthy(&prometheus);
+    eventually(PATIENCE, "each group of rules has had its turn", || {
+        rules_are_healthy(&prometheus)
+    });
     let of_load_test = include_str!("../../ops/grafana/dashboards/loadtest.json");
     for name in prometheus
         .names()
