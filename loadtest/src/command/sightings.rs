@@ -1,5 +1,7 @@
 //! Finds the hash that explains on which servers some keys were seen.
 
+use std::collections::BTreeSet;
+
 use cluster::{HashKind, Placement, Server, Topology};
 
 use super::observe::NAME_THE_SERVERS;
@@ -9,20 +11,13 @@ use crate::number::percent;
 const KEYS_MIN: usize = 20;
 /// A hash fits if it predicts the server of at least this share of the keys.
 const PLACED_MIN: f64 = 0.95;
-/// The keys of a single server prove nothing if the hash also puts this share of similar keys there.
-const SIMILAR_MAX: f64 = 0.8;
+/// A hash keeps similar keys together if this share of them stay on their server when the last byte changes.
+const TOGETHER_MIN: f64 = 0.8;
+/// For such a hash, keys count as one if they differ only in this many bytes at their end.
+const ENDING_BYTES: usize = 3;
 
 /// The name of each server, and the keys that were seen there.
 pub(super) struct Sightings<'a>(pub Vec<(&'a str, &'a [Vec<u8>])>);
-
-/// The key with another number at its end, if it has one there.
-fn renumbered(key: &[u8], step: u8) -> Option<Vec<u8>> {
-    let mut other = key.to_vec();
-    for digit in other.iter_mut().rev().take_while(|byte| byte.is_ascii_digit()) {
-        *digit = b'0' + (*digit - b'0' + step) % 10;
-    }
-    (other != key).then_some(other)
-}
 
 impl Sightings<'_> {
     /// Each key, with the number of its server.
@@ -43,10 +38,16 @@ impl Sightings<'_> {
 
     /// FNV gives hundreds of numbered keys one server, so it can fit whichever of them that server has.
     fn may_fit_by_chance(&self, hash: HashKind) -> bool {
-        let similar = (self.keys().zip((1..10).cycle()))
-            .filter_map(|((server, key), step)| Some((server, renumbered(key, step)?)));
+        let similar = self.keys().filter_map(|(server, key)| {
+            let (last, rest) = key.split_last()?;
+            Some((server, [rest, &[last ^ 1]].concat()))
+        });
+        let stems = self
+            .keys()
+            .map(|(_, key)| &key[..key.len().saturating_sub(ENDING_BYTES)]);
         self.0.iter().filter(|(_, keys)| !keys.is_empty()).count() == 1
-            && self.placed(hash, similar) >= SIMILAR_MAX
+            && BTreeSet::from_iter(stems).len() < KEYS_MIN
+            && self.placed(hash, similar) >= TOGETHER_MIN
     }
 
     /// Checks the hash `client`, or detects one. Returns `None` if it stays unknown.
