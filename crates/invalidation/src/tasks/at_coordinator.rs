@@ -80,6 +80,15 @@ impl Announcer {
     /// waiting for its acknowledgements.
     pub(crate) async fn leave(&mut self) -> Result<(), StoreError> {
         self.cluster.exchange.borrow_mut().is_leaving = true;
+        // An interrupted write of `run` can still arrive. If it stayed, the others would delete keys that are no
+        // longer in doubt.
+        if !self.try_to_leave().await? {
+            self.try_to_leave().await?;
+        }
+        Ok(())
+    }
+
+    async fn try_to_leave(&mut self) -> Result<bool, StoreError> {
         let (statement, records) = (self.cluster.statement(), self.read().await?);
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
         let marked = self.count_marks(&records, &statement, &mut self.cluster.ledger.state.lock());
@@ -104,17 +113,18 @@ impl Announcer {
         if swaps.is_empty() {
             return self.wait(&records, renewed).await;
         }
-        self.write(swaps).await
+        self.write(swaps).await.map(drop)
     }
 
-    /// Sends compare-and-swap writes to the coordinator in order, and stops at the first that is refused.
-    async fn write(&self, swaps: Vec<Swap>) -> Result<(), StoreError> {
+    /// Sends compare-and-swap writes to the coordinator in order, and stops at the first that is refused. Returns
+    /// whether all were made.
+    async fn write(&self, swaps: Vec<Swap>) -> Result<bool, StoreError> {
         for swap in swaps {
             if self.cluster.membership.store.swap(swap).await? == Swapped::Refused {
-                break;
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn session(&mut self) -> Result<(SessionId, Instant), StoreError> {

@@ -1,5 +1,7 @@
 //! Tests of loading pending deletes from the state folder, after a restart and from earlier releases.
 
+mod leaving;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
