@@ -324,7 +324,15 @@ impl FailoverRoute {
         let (mut behind, mut forgetting) = (Vec::new(), Vec::new());
         let answer = loop {
             if let Some((child, failed)) = &last {
-                if errors >= policy.max_error_tries() {
+                // Each further child would wait just as long for the other routers.
+                let is_unannounced = matches!(
+                    failed,
+                    Reply::Failed {
+                        error: UpstreamError::NotSpooled,
+                        ..
+                    }
+                );
+                if errors >= policy.max_error_tries() || *child > 0 && is_unannounced {
                     break None;
                 }
                 if !self.within_limit(*child, failed.as_ref()) {
