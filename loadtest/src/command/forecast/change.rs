@@ -28,6 +28,14 @@ pub(super) enum Planned {
 }
 
 impl Planned {
+    /// The share of all servers' `hits` that goes with a removed or restarted one, if that is known.
+    fn share_of_its_server(&self, hits: &[f64]) -> Option<f64> {
+        let (Self::Remove(number) | Self::Restart(number)) = self else {
+            return None;
+        };
+        Some(hits.get(*number)? / hits.iter().sum::<f64>()).filter(|share| share.is_finite())
+    }
+
     /// Returns `None` if the command line names no change.
     pub(super) fn read(args: &ForecastArgs, names: &[&str]) -> Result<Option<Self>, String> {
         let is_number = |name: &str| name.trim().parse::<u32>().is_ok();
@@ -155,7 +163,9 @@ pub(super) fn answer(
     let [from, to] = [&fleet.members, &members].map(|servers| servers.len() as u64);
     let has_modulo = evidence.about.hash.map(is_modulo);
     if matches!(planned, Planned::Restart(_)) || (planned.moves_keys() && has_modulo != Some(true)) {
-        first_moment("its first moment", 1.0 / from.max(to) as f64);
+        let hits = Vec::from_iter(evidence.about.servers.iter().map(|server| server.hits));
+        let lost = planned.share_of_its_server(&hits);
+        first_moment("its first moment", lost.unwrap_or(1.0 / from.max(to) as f64));
     }
     if planned.moves_keys() && has_modulo != Some(false) {
         first_moment("its first moment, by modulo", moved_by_modulo(from, to));
@@ -353,4 +363,17 @@ fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<S
     Ok(format!(
         "\nin the long run, hit rate and database reads{legend}:\n{table}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Planned;
+
+    #[test]
+    fn the_first_moment_without_a_busy_server_costs_all_its_hits() {
+        for planned in [Planned::Remove(1), Planned::Restart(1)] {
+            assert_eq!(planned.share_of_its_server(&[10.0, 60.0, 10.0]), Some(0.75));
+            assert_eq!(planned.share_of_its_server(&[0.0; 3]), None);
+        }
+    }
 }
