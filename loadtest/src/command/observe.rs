@@ -39,10 +39,6 @@ pub(super) struct Observed {
     endpoint: Endpoint,
 }
 
-/// The hint for servers whose keys no hash explains. A hash places keys by the names and the order of the servers.
-pub(super) const NAME_THE_SERVERS: &str =
-    "List them as your router or clients do, with NAME=HOST:PORT if they have names.";
-
 /// Resolves a list of `HOST:PORT` or `NAME=HOST:PORT`. Servers may be remote, because they are only read.
 pub(super) fn resolve(written: &[String], access: &Access) -> Result<Vec<Observed>, String> {
     let mut servers: Vec<Observed> = Vec::new();

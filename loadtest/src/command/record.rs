@@ -150,7 +150,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         Ok(None) if fleet.len() == 1 => String::new(),
         Ok(None) => format!(
             "no known hash places the keys on these servers\n{}\n",
-            observe::NAME_THE_SERVERS
+            super::sightings::NAME_THE_SERVERS
         ),
         Err(why) => format!("{why}\n"),
     };

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use cluster::{HashKind, Placement, Server, Topology};
 
-use super::observe::NAME_THE_SERVERS;
 use crate::number::percent;
 
+/// The hint for servers whose keys no hash explains. A hash places keys by the names and the order of the servers.
+pub(super) const NAME_THE_SERVERS: &str =
+    "List them as your router or clients do, with NAME=HOST:PORT if they have names.";
 /// Fewer keys say nothing about the hash.
 const KEYS_MIN: usize = 20;
 /// A hash fits if it predicts the server of at least this share of the keys.
