@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use host::simulation::{Direction, Link, elapsed};
 use tokio::time::sleep;
 
-use super::plan::{Cluster, Extra, Process, ServerKind};
+use super::plan::{Cluster, Coordinator, Extra, Process, ServerKind};
 use super::script::{SECOND, cluster, in_cluster, in_edited_cluster};
 use super::talk::Talk;
 use super::world::World;
@@ -260,6 +260,55 @@ fn a_router_that_stops_during_a_stall_frees_no_lock() {
             );
         });
     }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn no_router_acts_on_the_doubts_that_a_stopped_one_has_ended() {
+    let locks_left = |without: Option<&str>, (server_kind, coordinator, away_ms): (_, _, u32)| {
+        let cluster = Cluster {
+            server_kind,
+            coordinator,
+            ..with_workers(2, 1, Extra::Nothing)
+        };
+        in_edited_cluster(
+            without.map(str::to_owned),
+            (cluster, |_| {}),
+            async move |world| {
+                fill(&world, 0, "holder").await;
+                // The other servers get the notice of the doubts.
+                let (router, server) = (world.routers[0].machine, world.machine(Process::Server(0)));
+                server.pause();
+                count(send(&world, 0, "add KEY 0 0 3~add~").await, "").await;
+                world.running(0).unwrap().terminate.notify_one();
+                sleep(SECOND).await;
+                server.resume();
+                while router.is_alive() {
+                    sleep(MS).await;
+                }
+                sleep(away_ms * MS).await;
+                if coordinator == Coordinator::Separate {
+                    // The successor reads the servers first.
+                    router.set_link(world.machine(Process::Coordinator), Link::Slow(20 * MS));
+                }
+                world.start(Process::Router(0), None);
+                sleep(15 * SECOND).await;
+                keys_with(&world, "holder").await
+            },
+        )
+    };
+    let mut lost_without = 0;
+    for server_kind in [ServerKind::Node, ServerKind::Memcached] {
+        for coordinator in [Coordinator::Separate, Coordinator::FirstRouter] {
+            for case in [0, 3000].map(|away_ms| (server_kind, coordinator, away_ms)) {
+                let left = locks_left(Some("LastNoticeReachesTheServers"), case);
+                println!("{case:?}: {left} locks are left without the last notice");
+                lost_without += KEYS.len() - left;
+                assert_eq!(locks_left(None, case), KEYS.len(), "{case:?}");
+            }
+        }
+    }
+    assert!(lost_without > 0);
 }
 
 #[test]

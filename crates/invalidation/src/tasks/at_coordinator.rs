@@ -79,7 +79,6 @@ impl Announcer {
     /// Publishes this router's pending deletes a last time and deregisters it, so that other routers stop
     /// waiting for its acknowledgements.
     pub(crate) async fn leave(&mut self) -> Result<(), StoreError> {
-        self.cluster.exchange.borrow_mut().is_leaving = true;
         // An interrupted write of `run` can still arrive. If it stayed, the others would delete keys that are no
         // longer in doubt.
         if !self.try_to_leave().await? {

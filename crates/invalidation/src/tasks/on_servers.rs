@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use protocol::Exptime;
 use servers::clock;
 use servers::internal::next_beat;
@@ -53,7 +54,7 @@ const ITEM_MAX_BYTES: usize = 512 * 1024;
 const ITEM_SECONDS: i64 = 60;
 
 /// The state shared by the tasks that poll the cache servers for other routers' pending deletes.
-struct Poller {
+pub(crate) struct Poller {
     cluster: Rc<Cluster>,
     key: String,
     watchers: RefCell<Vec<Rc<Watcher>>>,
@@ -88,44 +89,60 @@ struct Link {
     told: InForce,
 }
 
-/// Polls the routers' shared item on the cache servers. This renews the read lease and publishes this router's
-/// pending deletes.
-pub(crate) async fn poll_servers(cluster: Rc<Cluster>) {
-    let key = own_items::lasting::notices_of(&cluster.membership.prefix);
-    let ledger = Arc::clone(&cluster.ledger);
-    let server_poller = Rc::new(Poller {
-        cluster,
-        key,
-        watchers: RefCell::default(),
-        overdue: Cell::new(None),
-        alone_at: Cell::new(None),
-        heartbeat: RefCell::default(),
-        all_rest: Notify::new(),
-    });
-    let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
-    loop {
-        server_poller.choose_servers(&mut tasks);
-        server_poller.conclude();
-        let due = ticks.back().map_or_else(clock::now, |last| *last + TICK);
-        tokio::select! {
-            biased;
-            () = ledger.wakers.server_poller.notified() => {
-                for watcher in server_poller.watchers.borrow().iter() {
-                    watcher.wake.notify_one();
+impl Poller {
+    pub(crate) fn new(cluster: Rc<Cluster>) -> Rc<Self> {
+        Rc::new(Self {
+            key: own_items::lasting::notices_of(&cluster.membership.prefix),
+            cluster,
+            watchers: RefCell::default(),
+            overdue: Cell::new(None),
+            alone_at: Cell::new(None),
+            heartbeat: RefCell::default(),
+            all_rest: Notify::new(),
+        })
+    }
+
+    /// Polls the routers' shared item on the cache servers. This renews the read lease and publishes this router's
+    /// pending deletes.
+    pub(crate) async fn run(self: &Rc<Self>) {
+        let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
+        loop {
+            self.choose_servers(&mut tasks);
+            self.conclude();
+            let due = ticks.back().map_or_else(clock::now, |last| *last + TICK);
+            tokio::select! {
+                biased;
+                () = self.cluster.ledger.wakers.server_poller.notified() => {
+                    for watcher in self.watchers.borrow().iter() {
+                        watcher.wake.notify_one();
+                    }
                 }
+                () = self.tick(due) => {}
             }
-            () = server_poller.tick(due) => {}
-        }
-        if due <= clock::now() {
-            ticks.push_back(clock::now());
-        }
-        if ticks.len() > TICKS_UNTIL_OVERDUE {
-            server_poller.overdue.set(ticks.pop_front());
+            if due <= clock::now() {
+                ticks.push_back(clock::now());
+            }
+            if ticks.len() > TICKS_UNTIL_OVERDUE {
+                self.overdue.set(ticks.pop_front());
+            }
         }
     }
-}
 
-impl Poller {
+    /// Publishes this router's pending deletes a last time. Its successor may read a server before the coordinator, and
+    /// the coordinator may stop with this router. An earlier entry would then cost keys that are no longer in doubt.
+    pub(crate) async fn leave(&self) {
+        if self.line().is_none() || host::without("LastNoticeReachesTheServers") {
+            return;
+        }
+        let watchers = self.watchers.take();
+        let publish = async |watcher: &Rc<Watcher>| {
+            self.exchange_lines(&mut self.connect(&watcher.server).await?)
+                .await
+        };
+        // The other servers stand in for one that does not answer.
+        let _ = timeout(STUCK_AFTER, join_all(watchers.iter().map(publish))).await;
+    }
+
     fn next_beat(&self) -> Instant {
         next_beat(self.cluster.started, POLL_EVERY, clock::now())
     }
@@ -325,25 +342,26 @@ impl Poller {
         })
     }
 
+    async fn connect(&self, server: &Arc<Server>) -> io::Result<Link> {
+        let (mut connection, kind) = self.cluster.ledger.open_connection(server, PATIENCE).await?;
+        if !kind.is_greeted() {
+            own_items::say_hello(&mut connection).await?;
+        }
+        Ok(Link {
+            connection,
+            checker: Checker::new(kind.is_greeted()),
+            item: None,
+            lines: Lines::new(),
+            told: InForce::default(),
+        })
+    }
+
     /// Polls the routers' shared item on one server, and updates it if needed. After an error, `kept` holds no
     /// connection.
     async fn poll(&self, watcher: &Watcher, kept: &mut Option<Link>) -> io::Result<Outcome> {
-        let server = &watcher.server;
         let mut link = match kept.take() {
             Some(link) => link,
-            None => {
-                let (mut connection, kind) = self.cluster.ledger.open_connection(server, PATIENCE).await?;
-                if !kind.is_greeted() {
-                    own_items::say_hello(&mut connection).await?;
-                }
-                Link {
-                    connection,
-                    checker: Checker::new(kind.is_greeted()),
-                    item: None,
-                    lines: Lines::new(),
-                    told: InForce::default(),
-                }
-            }
+            None => self.connect(&watcher.server).await?,
         };
         let outcome = self.exchange_lines(&mut link).await?;
         self.share_records(watcher, &mut link).await?;

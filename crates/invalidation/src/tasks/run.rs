@@ -19,7 +19,7 @@ use crate::tasks::at_coordinator::Announcer;
 use crate::tasks::cluster::{Cluster, Membership};
 use crate::tasks::deleter::Deleter;
 use crate::tasks::flagger::Flagger;
-use crate::tasks::on_servers::poll_servers;
+use crate::tasks::on_servers::Poller;
 use crate::tasks::task::Task;
 
 /// How often deadlines are checked while there are any.
@@ -56,6 +56,7 @@ impl Ledger {
         self.state.lock().process.clone_from(process);
         let cluster = cluster.map(|membership| Rc::new(Cluster::new(Arc::clone(&self), membership)));
         let mut announcer = cluster.clone().map(Announcer::new);
+        let poller = cluster.clone().map(Poller::new);
         let gutter_keys = self.gutter_keys();
         tokio::select! {
             biased;
@@ -66,17 +67,18 @@ impl Ledger {
             _ = gutter_keys.run() => {}
             () = optional(writer.as_ref().map(|writer| writer.run(&self))) => {}
             () = optional(announcer.as_mut().map(Announcer::run)) => {}
-            () = optional(cluster.map(poll_servers)) => {}
+            () = optional(poller.as_ref().map(Poller::run)) => {}
         }
         if let Some(writer) = &writer {
             writer.write_batch(&self).await;
             // Wait for a disk write that is still running, because it holds the lock on the state folder.
             writer.disk.run(|_| ()).await;
         }
-        if let Some(announcer) = &mut announcer {
+        if let (Some(cluster), Some(mut announcer), Some(poller)) = (cluster, announcer, poller) {
+            cluster.exchange.borrow_mut().is_leaving = true;
             // If deregistering fails, the other routers notice when this router's coordinator session
             // expires.
-            let _ = timeout(LEAVE_MAX, announcer.leave()).await;
+            let _ = tokio::join!(biased; timeout(LEAVE_MAX, announcer.leave()), poller.leave());
         }
     }
 
