@@ -619,12 +619,16 @@ impl Ledger {
     pub fn dismiss(&self, server: &Address) {
         let mut state = self.state.lock();
         let number = state.number(server);
+        let is_recorded = state.recorded.contains_key(&state.accounts[number].name);
         let account = &mut state.accounts[number];
         if account.is_dismissed {
             return;
         }
         account.is_dismissed = true;
-        account.forget_contents();
+        // An ejected server is still probed. It would be judged by the record, which may lack its last restart.
+        if !(account.is_in_use() && is_recorded) {
+            account.forget_contents();
+        }
         for foreign in account.foreign.values_mut() {
             foreign.notice.whole = false;
             foreign.done.upto = foreign.notice.upto;
