@@ -62,6 +62,8 @@ pub(super) struct Line<'m> {
     /// The server that counts this router as waiting.
     joined: Cell<Option<&'m Member>>,
     has_waited: Cell<bool>,
+    /// Whether this write has found another router at the turn or in the line.
+    has_met_rival: Cell<bool>,
 }
 
 impl<'m> Line<'m> {
@@ -73,6 +75,7 @@ impl<'m> Line<'m> {
             cx,
             joined: Cell::new(None),
             has_waited: Cell::new(false),
+            has_met_rival: Cell::new(false),
         }
     }
 
@@ -81,6 +84,7 @@ impl<'m> Line<'m> {
     }
 
     pub(super) fn note_rival(&self) {
+        self.has_met_rival.set(true);
         self.rivals.note_rival(self.hash, self.cx.worker().unix_us());
     }
 
@@ -114,7 +118,7 @@ impl<'m> Line<'m> {
         let cx = self.cx;
         let (mut asked, mut reply) = (cx.now(), self.add(keeper, 1).await);
         let Some(first) = Count::of(&reply) else {
-            return note_failure(keeper, reply, missed);
+            return self.note_failure(keeper, reply, missed);
         };
         self.joined.set(Some(keeper));
         let due = (first.left + first.waiting).saturating_sub(1);
@@ -145,7 +149,16 @@ impl<'m> Line<'m> {
             reply = self.add(keeper, 0).await;
         }
         self.joined.set(None);
-        note_failure(keeper, reply, missed);
+        self.note_failure(keeper, reply, missed);
+    }
+
+    /// A server that has failed here would only make the write wait for another timeout. The next one keeps the line.
+    fn note_failure(&self, keeper: &'m Member, reply: Reply, missed: &mut Missed<'m>) {
+        if matches!(reply, Reply::Failed { .. }) {
+            keeper.has_failed.set(true);
+            missed.add(keeper, reply);
+            self.has_waited.set(false);
+        }
     }
 
     /// Lets the next router ask for the turn. This one joins anew if it has to wait again.
@@ -159,6 +172,10 @@ impl<'m> Line<'m> {
     /// Called when the write has ended.
     pub(super) fn end(&self) {
         self.leave();
+        // The key stays contested, however long a failing server has held up this turn.
+        if self.has_met_rival.get() {
+            self.note_rival();
+        }
         self.rivals.note_turn(self.hash, self.cx.worker().unix_us());
     }
 }
@@ -169,14 +186,6 @@ fn keeper<'m>(members: &[&'m Member], missed: &Missed<'m>) -> Option<&'m Member>
         .iter()
         .filter(|member| !missed.has(member) && !member.has_failed.get());
     answering.min_by_key(|member| member.rank).copied()
-}
-
-/// A server that has failed here would only make the write wait for another timeout.
-fn note_failure<'m>(keeper: &'m Member, reply: Reply, missed: &mut Missed<'m>) {
-    if matches!(reply, Reply::Failed { .. }) {
-        keeper.has_failed.set(true);
-        missed.add(keeper, reply);
-    }
 }
 
 /// The pause after `tries` questions of a router that has waited since `began`. Timers count whole milliseconds, which is

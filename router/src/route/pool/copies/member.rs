@@ -37,7 +37,7 @@ pub(super) struct Member {
     pub rank: usize,
     /// See [`uniques`](super::uniques).
     pub tag: u64,
-    /// Whether this worker's last request for a turn has failed here.
+    /// Whether this worker's last write has failed here.
     pub has_failed: Cell<bool>,
     /// Since when writes have found that the router has no read lease for the server.
     pub lease_lacks_since: Cell<Option<Micros>>,
@@ -127,6 +127,11 @@ impl<'m> Missed<'m> {
 
     pub(super) fn has(&self, member: &Member) -> bool {
         self.members.iter().any(|known| known.is(member))
+    }
+
+    /// Keeps the next write from choosing one of these servers as its leader, or for its line.
+    pub(super) fn mark_as_failed(&self) {
+        self.members.iter().for_each(|member| member.has_failed.set(true));
     }
 
     /// Announces the servers, unless none was added since the last time.

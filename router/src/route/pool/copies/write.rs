@@ -757,6 +757,7 @@ impl<'m> Write<'m, '_> {
         for reply in &mut self.replies {
             self.missed.answer(reply, self.owners.ledger());
         }
+        self.missed.mark_as_failed();
         let is_holder = |member: &&Member| self.survey.team.holders.iter().any(|holder| holder.is(member));
         self.lacking.retain(is_holder);
         Written {
