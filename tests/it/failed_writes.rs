@@ -12,6 +12,7 @@ use tests::{
     etcd::Etcd,
     eventually,
     process::{DEFAULT_TIMEOUTS, Process, Program},
+    relay::relay,
     scrape,
 };
 
@@ -117,6 +118,51 @@ fn a_refused_set_costs_no_newer_value_whichever_routing_prefix_names_the_item() 
         assert_eq!(client.get(newer).as_deref(), Some(&b"new"[..]), "{newer}");
     }
     assert_eq!(deleted(), 1.0);
+}
+
+#[test]
+fn the_clean_up_of_a_refused_set_spares_only_a_value_that_arrives_during_its_check() {
+    let pool = json!("PoolRoute|a");
+    for (route, key) in [
+        (pool.clone(), "login"),
+        (json!({"type": "NearCacheRoute", "target": pool}), "login"),
+        (
+            json!({"type": "ModifyKeyRoute", "target": pool, "ensure_key_prefix": "app:"}),
+            "app:login",
+        ),
+    ] {
+        for newer in [Some("newer"), None] {
+            let server = Process::start(Program::CacheNode, &["-I", "1k"]);
+            let (address, (deletes, has_deleted)) = (server.addr(), std::sync::mpsc::channel());
+            // These stores stand for those of another router.
+            let to_server = relay(address, move |_, text| {
+                if text.contains("too large") {
+                    Client::connect(address).set(key, "of unknown age");
+                } else if ["md", "delete"]
+                    .iter()
+                    .any(|verb| text.contains(&format!("{verb} {key}")))
+                {
+                    newer.inspect(|value| Client::connect(address).set(key, value));
+                    return deletes.send(()).is_ok();
+                }
+                true
+            });
+            let config = json!({"pools": {"a": {"servers": [to_server]}}, "route": route});
+            let mut router = router(&["-c", &config.to_string(), "--server-timeout", "60s"]);
+            Client::behind_router(router.addr()).exchange(
+                format!("set login 0 0 2000\r\n{:2000}\r\n", ""),
+                "SERVER_ERROR object too large for cache\r\n",
+            );
+            has_deleted
+                .recv_timeout(PATIENCE)
+                .expect("the clean-up sends a delete");
+            // A router that stops ends its clean-up first.
+            router.signal(Signal::TERM);
+            assert!(router.wait(PATIENCE).success());
+            let left = Client::connect(address).get(key);
+            assert_eq!(left.as_deref(), newer.map(str::as_bytes), "{route}");
+        }
+    }
 }
 
 #[test]

@@ -26,6 +26,7 @@ pub mod old_memcached;
 pub mod ports;
 pub mod process;
 pub mod prometheus;
+pub mod relay;
 pub mod replicas;
 pub mod scrape;
 mod settle;

@@ -80,6 +80,7 @@ pub(super) struct CleanUp {
     /// What the latest routes are like.
     has_prefixes: Cell<bool>,
     has_only_pools: Cell<bool>,
+    has_one_item_per_key: Cell<bool>,
 }
 
 /// An item, and its cas unique if the server has one.
@@ -101,12 +102,14 @@ impl CleanUp {
             ends_at: Cell::new(None),
             has_prefixes: Cell::new(false),
             has_only_pools: Cell::new(false),
+            has_one_item_per_key: Cell::new(false),
         })
     }
 
     pub(super) fn configure(&self, config: &Config) {
         self.has_prefixes.set(config.has_routing_prefixes());
         self.has_only_pools.set(config.has_only_pools());
+        self.has_one_item_per_key.set(config.has_one_item_per_key());
     }
 
     pub(super) const fn has_only_pools(&self) -> bool {
@@ -249,7 +252,7 @@ impl CleanUp {
             needs_server: true,
             ..refused.sample()
         };
-        let read = if self.has_only_pools() {
+        let read = if self.has_one_item_per_key.get() {
             write.read_with_cas()
         } else {
             write.read_item()

@@ -103,6 +103,14 @@ impl<R: Clone> Effect<R> {
         Self::To(route.clone())
     }
 
+    pub(crate) const fn only_chooses_by_key(&self) -> bool {
+        use Effect::{ByKey, ByPrefix, ByRoutingPrefix, Pool, Server, To};
+        matches!(
+            self,
+            To(_) | Server | Pool { .. } | ByKey { .. } | ByPrefix { .. } | ByRoutingPrefix { .. }
+        )
+    }
+
     pub(crate) fn each<'r>(routes: impl IntoIterator<Item = &'r R>) -> Vec<Self>
     where
         R: 'r,

@@ -109,12 +109,19 @@ impl Config {
 
     /// Whether the key alone chooses a pool, and no handle keeps or copies items.
     pub(crate) fn has_only_pools(&self) -> bool {
-        use super::engine::effect::Effect::{ByKey, ByPrefix, ByRoutingPrefix, Pool, Server, To};
+        !self.has_effect(|effect| !effect.only_chooses_by_key())
+    }
+
+    /// Whether each key has its item in one pool, so that a cas unique guards a delete. Any write clears what the router
+    /// itself remembers.
+    pub(crate) fn has_one_item_per_key(&self) -> bool {
+        use super::engine::effect::Effect::{Breaks, HashesParts, OtherKey, Remembers};
         !self.has_effect(|effect| {
-            !matches!(
-                effect,
-                To(_) | Server | Pool { .. } | ByKey { .. } | ByPrefix { .. } | ByRoutingPrefix { .. }
-            )
+            !effect.only_chooses_by_key()
+                && !matches!(
+                    effect,
+                    OtherKey(..) | HashesParts(..) | Remembers(..) | Breaks(..)
+                )
         })
     }
 
