@@ -122,7 +122,8 @@ fn a_refused_set_costs_no_newer_value_whichever_routing_prefix_names_the_item() 
 
 #[test]
 fn the_clean_up_of_a_refused_set_spares_only_a_value_that_arrives_during_its_check() {
-    let pool = json!("PoolRoute|a");
+    // A server's refusal starts a clean-up only if a handle passes it on.
+    let pool = json!({"type": "LatencyInjectionRoute", "child": "PoolRoute|a", "after_latency_ms": 1});
     for (route, key) in [
         (pool.clone(), "login"),
         (json!({"type": "NearCacheRoute", "target": pool}), "login"),
