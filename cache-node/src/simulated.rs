@@ -122,6 +122,7 @@ impl Process {
         node.refresh_clock();
         // A real node removes forgotten items in the background.
         node.forget_some();
+        let replies = ReplyLimit::default();
         let mut cx = Context {
             node,
             counters: &node.workers[0].counters,
@@ -130,12 +131,14 @@ impl Process {
             client: 0,
             rng: &mut self.rng,
             fetches: None,
-            // No item is large enough to be borrowed.
-            replies: &ReplyLimit::default(),
+            replies: &replies,
             upload: None,
             awaits_memory: false.into(),
         };
         let served = connection.0.serve(&mut cx, input, 1, out);
+        if let Some(long) = replies.take_borrowed(out) {
+            long.copy_part(&node.store, usize::MAX, out);
+        }
         bytes::Buf::advance(input, served.consumed);
         match served.next {
             Next::Read { .. } => Served::NeedsInput,
@@ -149,6 +152,25 @@ impl Process {
                 }
                 Served::More
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BytesMut, Connection, Process, Served, UnixSeconds};
+
+    #[test]
+    fn values_of_all_sizes_come_back_whole() {
+        let now = UnixSeconds(1_800_000_000);
+        let (mut process, mut connection) = (Process::start(1, now, None), Connection::default());
+        for len in [10, 20_000, 33_000, 60_000] {
+            let value = "v".repeat(len);
+            let mut input = BytesMut::from(format!("set k 0 0 {len}\r\n{value}\r\nget k\r\n").as_str());
+            let mut out = BytesMut::new();
+            while process.serve(&mut connection, now, &mut input, &mut out) == Served::More {}
+            let expected = format!("STORED\r\nVALUE k 0 {len}\r\n{value}\r\nEND\r\n");
+            assert!(out == expected, "{} bytes for a value of {len}", out.len());
         }
     }
 }
