@@ -105,7 +105,13 @@ impl Backlog {
     /// The pending deletes, oldest first. Call [`Self::hand_out`] for those that are passed to the delete task
     /// or to other routers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &[u8])> {
-        self.entries.iter()
+        self.entries.iter().map(|(entry, key)| (entry.sequence, key))
+    }
+
+    /// The pending deletes that the disk has refused, each with its sequence number and Unix time.
+    pub(crate) fn unsaved(&self) -> impl Iterator<Item = (u64, u64, &[u8])> {
+        let unsaved = self.entries.iter().filter(|(entry, _)| entry.is_unsaved);
+        unsaved.map(|(entry, key)| (entry.sequence, entry.since_unix, key))
     }
 
     pub(crate) fn hand_out(&mut self, upto: u64) {

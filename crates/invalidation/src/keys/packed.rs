@@ -86,13 +86,13 @@ impl Packed {
     }
 
     /// The entries that are not void.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &[u8])> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Entry, &[u8])> {
         let all =
             (self.blocks.iter()).flat_map(|block| (0..block.entries.len()).map(move |place| (block, place)));
         let left = all
             .skip(self.removed)
             .filter(|(block, place)| !block.entries[*place].is_void);
-        left.map(|(block, place)| (block.entries[place].sequence, block.key(place)))
+        left.map(|(block, place)| (&block.entries[place], block.key(place)))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -133,6 +133,7 @@ mod tests {
             assert!(
                 packed
                     .iter()
+                    .map(|(entry, key)| (entry.sequence, key))
                     .eq(plain.iter().map(|(sequence, key)| (*sequence, &key[..])))
             );
             for (sequence, key) in &plain {

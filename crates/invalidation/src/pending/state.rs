@@ -461,6 +461,21 @@ impl LedgerState {
         }
     }
 
+    /// Queues the pending deletes again that the disk has refused. Their writes have failed, but may have been edits.
+    pub(crate) fn save_refused(&mut self) {
+        for (account, Account { backlog, .. }) in self.accounts.iter().enumerate() {
+            let changes = backlog
+                .unsaved()
+                .map(|(sequence, since_unix, key)| Change::Added {
+                    account,
+                    sequence,
+                    since_unix,
+                    key: key.into(),
+                });
+            self.journal.changes.extend(changes);
+        }
+    }
+
     pub(crate) fn save_doubts(&mut self) {
         self.journal.has_doubts = self.journal.is_saved && !host::without(host::Rule::LateWritesAreSaved);
         self.wakers.writer.notify_one();

@@ -71,6 +71,9 @@ impl Ledger {
         }
         if let Some(writer) = &writer {
             writer.write_batch(&self).await;
+            // These have a batch of their own, because the disk may still lack the room for them.
+            self.state.lock().save_refused();
+            writer.write_batch(&self).await;
             // Wait for a disk write that is still running, because it holds the lock on the state folder.
             writer.disk.run(|_| ()).await;
         }
