@@ -69,6 +69,12 @@ impl Member {
         self.is_filling.load(Ordering::Relaxed)
     }
 
+    /// Whether the server has pending deletes of any key. Several routers apply these, so a repeated one can still remove
+    /// a copy that may be read.
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.account.is_behind.load(Ordering::Acquire)
+    }
+
     pub(super) fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
         match self.account.is_set_aside() {
             true => cx.answered(self.failure(UpstreamError::Tko)),
@@ -127,6 +133,18 @@ impl<'m> Missed<'m> {
 
     pub(super) fn has(&self, member: &Member) -> bool {
         self.members.iter().any(|known| known.is(member))
+    }
+
+    /// The first of these servers, if its request has only waited in vain in this router's queue.
+    pub(super) fn busy(&self) -> Option<&'m Member> {
+        let is_unsent = matches!(
+            self.failure,
+            Some(Reply::Failed {
+                error: UpstreamError::Late,
+                ..
+            })
+        );
+        self.members.first().copied().filter(|_| is_unsent)
     }
 
     /// Keeps the next write from choosing one of these servers as its leader, or for its line.

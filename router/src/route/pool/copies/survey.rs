@@ -35,7 +35,8 @@ pub(super) struct Survey<'m> {
     pub team: Team<'m>,
     /// The holders that may be read and have answered, in order.
     pub seen: Vec<(&'m Member, Held)>,
-    /// The owner that runs the commands, and keeps its item meanwhile. It is the first one that has the item.
+    /// The owner that runs the commands, and keeps its item meanwhile. It is the first one that has the item, but
+    /// servers that are catching up come last.
     pub leader: &'m Member,
     /// What the leader holds. A set does not ask.
     pub held: Held,
@@ -188,6 +189,14 @@ impl<'m> Survey<'m> {
         Reads { team, replies }
     }
 
+    /// Whether an owner that has not answered may have the only lasting copy that `request` needs.
+    pub(super) fn may_lack_item(&self, request: &OwnedRequest) -> bool {
+        !matches!(request.op, Op::Set | Op::Delete)
+            && !request.key.ends_with(MARKER_SUFFIX)
+            && !self.seen.is_empty()
+            && (!self.held.is_item() || self.leader.is_catching_up())
+    }
+
     /// Whether the item may lie on a server that answers, but could not be read a moment ago.
     fn awaits_lease(&self, request: &OwnedRequest, missed: &Missed<'m>, now: Micros) -> bool {
         let is_unseen =
@@ -289,7 +298,15 @@ impl<'m> Reads<'m> {
                 }
             }
         }
-        let best = (found.iter()).min_by_key(|(_, held, _)| (!held.is_item(), *held != Held::Unknown));
+        // The copies of a marker can differ, so the first one always counts.
+        let may_lose_it = |member: &Member| member.is_catching_up() && !request.key.ends_with(MARKER_SUFFIX);
+        let best = found.iter().min_by_key(|(member, held, _)| {
+            (
+                !held.is_item(),
+                *held != Held::Unknown,
+                held.is_item() && may_lose_it(member),
+            )
+        });
         let answering = self
             .team
             .holders

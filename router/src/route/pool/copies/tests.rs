@@ -352,6 +352,56 @@ fn the_followers_get_the_result_if_the_leader_fails_or_loses_the_item() {
 }
 
 #[test]
+fn a_server_that_is_catching_up_leads_only_if_no_other_has_the_item() {
+    for (values, leader) in [(["5"; 3], "b"), (["5", "-", "-"], "a")] {
+        for line in ["incr k 1~", "replace k 0 0 1~6~"] {
+            let mut cluster = cluster(values);
+            cluster.tree.add_pending_delete("a", "other");
+            let story = cluster.play(line);
+            assert!(story.contains(&format!("{leader}: {line}")), "{story}");
+            assert_eq!(cluster.values(), ["6"; 3], "{story}");
+        }
+    }
+}
+
+#[test]
+fn a_counter_outlasts_a_leader_that_drops_out_before_the_command() {
+    for (values, server, beginning, fault) in [
+        (["5"; 3], "b", "ms k 0", Then::Announced("a")),
+        (["-", "5", "5"], "b", "mg k t f c v", Then::Dies),
+        (
+            ["-", "5", "5"],
+            "b",
+            "mg k t f c v",
+            Then::Another("b", "delete k~"),
+        ),
+    ] {
+        let mut cluster = cluster(values);
+        cluster.nodes.when(server, beginning, fault);
+        let story = cluster.play("incr k 1~");
+        assert!(story.contains("=> 6~"), "{story}");
+        assert_eq!(cluster.values()[2], "6", "{story}");
+    }
+}
+
+#[test]
+fn a_busy_server_keeps_the_only_copy() {
+    for (line, beginning, value) in [
+        ("incr k 1~", "ms hearth.turn.", "6"),
+        ("incr k 1~", "mg k", "6"),
+        ("incr k 1~", "incr", "5"),
+        ("add k 0 0 1~0~", "ms hearth.turn.", "5"),
+        ("touch k 60~", "mg k", "5"),
+    ] {
+        let mut cluster = cluster(["-", "5", "-"]);
+        cluster.nodes.when("b", beginning, Then::IsBusy);
+        let story = cluster.play(line);
+        assert!(!story.contains("is owed"), "{story}");
+        assert_eq!(cluster.values()[1], value, "{story}");
+    }
+}
+
+#[test]
 fn the_router_stores_no_result_of_its_own_where_another_write_has_come_between() {
     let mut cluster = cluster(["5"; 3]);
     for server in ["b", "z"] {

@@ -85,8 +85,8 @@ struct Write<'m, 't> {
     /// Whether the followers have been claimed, and whether the leader has got a command since.
     is_prepared: bool,
     has_run: bool,
-    /// Whether an owner has got an item from a write that takes no turns. The commands then need another turn.
-    is_overtaken: bool,
+    /// Whether the survey cannot be relied on, for example because of a write that takes no turns.
+    needs_new_turn: bool,
     /// Whether the value no longer depends on the one before the turn.
     is_replaced: bool,
     /// The cas unique that the client of the last command has chosen with the meta flag `E`.
@@ -122,6 +122,9 @@ pub(super) async fn write<'m>(
             drop(turn.release(&missed));
             return None;
         };
+        // A busy server would lose its copy to a pending delete. It is asked again if that leaves time for the steps.
+        let has_time = |busy: &Member| cx.now().after(2 * busy.server.server_timeout) < order.deadline;
+        let needs_new_turn = missed.busy().is_some_and(has_time) && survey.may_lack_item(request);
         let mut write = Write {
             owners,
             cx,
@@ -133,7 +136,7 @@ pub(super) async fn write<'m>(
             result: NewValue::AtLeader,
             is_prepared: false,
             has_run: false,
-            is_overtaken: false,
+            needs_new_turn,
             is_replaced: false,
             assigned: None,
             loss: None,
@@ -146,7 +149,7 @@ pub(super) async fn write<'m>(
                 write.prepare(Whom::Followers).await;
                 write
                     .replies
-                    .extend((!write.is_overtaken).then(|| Reply::nothing(request)));
+                    .extend((!write.needs_new_turn).then(|| Reply::nothing(request)));
             }
         }
         Some(write.finish().await)
@@ -208,7 +211,7 @@ impl<'m> Write<'m, '_> {
         while let rest @ [first, ..] = &batch[self.replies.len()..]
             && steps < STEPS_MAX
             && self.loss.is_none()
-            && !self.is_overtaken
+            && !self.needs_new_turn
             && !self.turn.may_have_ended()
         {
             let request = self.for_leader(first);
@@ -341,12 +344,12 @@ impl<'m> Write<'m, '_> {
         let open = team.everyone().into_iter().filter(is_open);
         let asked = claims::ask(open.map(with_held), self.request, self.cx);
         let claimed = asked.answered(self.request, &mut self.missed, self.cx).await;
-        self.is_overtaken = guarded.is_some_and(|(first, _)| {
+        self.needs_new_turn = guarded.is_some_and(|(first, _)| {
             !self.missed.has(first) && claimed.iter().all(|claimed| !claimed.member.is(first))
         });
         self.claimed.extend(claimed);
         self.is_prepared = true;
-        if !spares_leader && !self.is_overtaken {
+        if !spares_leader && !self.needs_new_turn {
             let own = self.claimed.iter().find(|claimed| claimed.member.is(leader));
             let claim = own.and_then(|own| own.claim);
             self.survey.held = claim.map_or(Held::Nothing, |claim| Held::Claim(claim.cas()));
@@ -475,7 +478,13 @@ impl<'m> Write<'m, '_> {
         let (first, leader, cx) = (&run[0], self.survey.leader, self.cx);
         let is_set = first.op == Op::Set;
         if needs_value(first) && self.survey.value.is_none() && self.survey.held.is_item() && !self.has_run {
-            self.survey.value = self.read_leader(None).await.ok().and_then(|(_, value)| value);
+            // Without the value, the claims would destroy the last copies.
+            let found = self.read_leader(None).await.ok();
+            let Some((_, value)) = found.filter(|(held, _)| !held.is_absent()) else {
+                self.needs_new_turn = true;
+                return;
+            };
+            self.survey.value = value;
         }
         let creates = !is_set && self.survey.held.is_absent();
         let mut error = self
@@ -487,6 +496,9 @@ impl<'m> Write<'m, '_> {
             .await;
         // Another router has announced this server, so it may have made another one the leader.
         if !is_set && !leader.may_read(&first.key) || self.missed.has(leader) {
+            if error.is_none() && self.keeps_copies() {
+                return;
+            }
             let failure = self.missed.failure.clone().filter(|_| self.missed.has(leader));
             error = error.or(failure).or_else(|| Some(leader.unreadable()));
         }
@@ -501,7 +513,7 @@ impl<'m> Write<'m, '_> {
                 .replies
                 .extend(run.iter().map(|_| error.clone().failing_as(gets)));
         }
-        if self.turn.may_have_ended() || self.is_overtaken {
+        if self.turn.may_have_ended() || self.needs_new_turn {
             return;
         }
         let ended = cx.connections_ended();
@@ -536,6 +548,21 @@ impl<'m> Write<'m, '_> {
             Ok((held, value)) if !held.is_absent() => self.note_result(run, &forms, replies, (held, value)),
             after => self.note_loss(run, replies, after.err()),
         }
+    }
+
+    /// Lets the followers have their value back, so that one of them leads the next turn. Returns false if a command has
+    /// run, or the value is unknown.
+    fn keeps_copies(&mut self) -> bool {
+        let is_unchanged = matches!(self.result, NewValue::AtLeader);
+        let Some(value) = self.survey.value.take_if(|_| is_unchanged) else {
+            return false;
+        };
+        self.result = NewValue::Known(Some(value));
+        self.loss = Some(Loss {
+            made_up: Vec::new(),
+            needs_item: true,
+        });
+        true
     }
 
     /// The command as the leader gets it. It must not take a claim for an item, nor create an item that was there.
@@ -598,16 +625,16 @@ impl<'m> Write<'m, '_> {
     /// all commands count as done.
     fn note_loss(&mut self, run: &[Rc<OwnedRequest>], replies: Vec<Reply>, failure: Option<Reply>) {
         let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
-        let has_followers = self.claimed.iter().any(|claimed| !claimed.member.is(leader));
-        let may_have_run = replies.iter().any(|reply| is_done(reply) || may_have_done(reply));
         let mut loss = Loss {
             made_up: Vec::new(),
             needs_item: !self.is_replaced && run[0].op != Op::Set,
         };
+        // The leader keeps the only copy, unless a command may still change it.
+        let takes_over =
+            |claimed: &Claimed<'_>| !claimed.member.is(leader) && (claimed.had_item || !loss.needs_item);
+        let is_outdated = self.claimed.iter().any(takes_over) || replies.iter().any(may_have_done);
         match failure {
-            Some(failure) if has_followers || may_have_run || run[0].op == Op::Set => {
-                self.missed.add(leader, failure)
-            }
+            Some(failure) if is_outdated || run[0].op == Op::Set => self.missed.add(leader, failure),
             _ => {}
         }
         let mut value = self.survey.value.take();

@@ -119,6 +119,12 @@ impl Recording {
         }
     }
 
+    pub(crate) fn add_pending_delete(&self, server: &str, key: &str) {
+        let found = self.destinations.iter().find(|(_, known)| known.name == server);
+        self.ledger
+            .miss(&found.expect("a server of the tree").1, key.as_bytes());
+    }
+
     fn account(&self, id: ServerId) -> Arc<invalidation::ServerBacklog> {
         let found = self.destinations.iter().find(|(known, _)| *known == id);
         self.ledger.replica(&found.expect("a server of the tree").1)

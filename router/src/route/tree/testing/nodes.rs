@@ -18,6 +18,10 @@ pub(crate) enum Then {
     DiesAfterIt,
     /// Another client first sends these requests to that server.
     Another(&'static str, &'static str),
+    /// This one request expires in the router's queue.
+    IsBusy,
+    /// The router learns of a pending delete of the key `k` at that server.
+    Announced(&'static str),
 }
 
 #[derive(Default)]
@@ -69,11 +73,13 @@ impl Nodes {
     }
 
     /// The reply to a router's request, or `timeout`.
-    pub(super) fn answer(&mut self, server: &str, request: &str) -> String {
+    pub(super) fn answer(&mut self, tree: &Recording, server: &str, request: &str) -> String {
         let is_meant = |name: &str, beginning: &str| name == server && request.starts_with(beginning);
         let place = (self.disturbances.iter()).position(|(name, beginning, _)| is_meant(name, beginning));
         match place.map(|place| self.disturbances.remove(place).2) {
             Some(Then::Another(other, requests)) => drop(self.ask(other, requests)),
+            Some(Then::IsBusy) => return "late".to_owned(),
+            Some(Then::Announced(other)) => tree.add_pending_delete(other, "k"),
             Some(then) => {
                 matches!(then, Then::DiesAfterIt).then(|| self.ask(server, request));
                 self.dead.push(server.to_owned());

@@ -206,7 +206,10 @@ impl<'t, 's> TestCall<'t, 's> {
         let says = match &mut self.script {
             Script::Replies(says) => *says,
             Script::Nodes(nodes) => {
-                return without_claims(reply(&nodes.answer(name, wire), sent.expect), sent.expect);
+                return without_claims(
+                    reply(&nodes.answer(self.tree, name, wire), sent.expect),
+                    sent.expect,
+                );
             }
         };
         let given = self.replies_given.entry(name.clone()).or_insert(0);
@@ -235,7 +238,7 @@ fn without_claims(reply: Reply, expect: ReplyFormat) -> Reply {
 
 fn reply(said: &str, expect: ReplyFormat) -> Reply {
     let gets = FailureReply::Miss;
-    for error in [UpstreamError::Timeout, UpstreamError::Tko] {
+    for error in [UpstreamError::Timeout, UpstreamError::Tko, UpstreamError::Late] {
         if said == error.name() {
             return Reply::Failed { error, gets };
         }
