@@ -10,6 +10,9 @@ use tokio::sync::Notify;
 
 use crate::pending::behind::RouterBehind;
 
+/// For how many microseconds after a server's last pending delete another router may still repeat one.
+const REPEATS_WITHIN_US: u64 = 2_000_000;
+
 /// A server in the ledger. It is known by its address, whatever its names and pools are.
 #[derive(Debug)]
 pub struct ServerBacklog {
@@ -29,6 +32,8 @@ pub struct ServerBacklog {
     pub(crate) readable_until: AtomicU64,
     /// See [`ServerBacklog::changes`].
     pub(crate) changes: AtomicU64,
+    /// See [`is_catching_up`]. In [`clock::micros`].
+    repeats_until: AtomicU64,
     /// Wakes the task that applies the server's pending deletes.
     pub(crate) work: Notify,
     /// Wakes the task that clears single keys ahead of a delete by pattern.
@@ -51,12 +56,19 @@ impl ServerBacklog {
             is_set_aside: AtomicBool::new(false),
             readable_until: AtomicU64::new(u64::MAX),
             changes: AtomicU64::new(0),
+            repeats_until: AtomicU64::new(0),
             work: Notify::new(),
             clearing: Notify::new(),
             changed: Notify::new(),
             exclusive: tokio::sync::Mutex::default(),
             client_queues: Arc::default(),
         }
+    }
+
+    pub(crate) fn note_change(&self) {
+        self.changes.fetch_add(1, Ordering::AcqRel);
+        self.repeats_until
+            .store(clock::micros() + REPEATS_WITHIN_US, Ordering::Release);
     }
 
     /// A new window for work of the router's own at this server.
@@ -101,4 +113,10 @@ impl ServerBacklog {
     pub fn is_readable(&self) -> bool {
         !self.is_behind.load(Ordering::Acquire) && self.has_read_lease()
     }
+}
+
+/// Whether the server has or just had pending deletes of any key. Several routers apply these, so a repeated one can
+/// still remove a copy that may be read.
+pub fn is_catching_up(server: &ServerBacklog) -> bool {
+    server.is_behind.load(Ordering::Acquire) || clock::micros() < server.repeats_until.load(Ordering::Acquire)
 }

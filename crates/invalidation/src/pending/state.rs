@@ -447,7 +447,7 @@ impl LedgerState {
         }
         let is_behind = is_blind || account.forbids_any();
         if account.gate.is_behind.swap(is_behind, Ordering::AcqRel) || is_behind {
-            account.gate.changes.fetch_add(1, Ordering::AcqRel);
+            account.gate.note_change();
         }
         account.gate.work.notify_one();
         account.gate.changed.notify_waiters();

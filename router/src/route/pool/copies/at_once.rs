@@ -15,6 +15,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use ahash::AHashMap;
 use bytes::Bytes;
@@ -68,7 +69,9 @@ impl MarkerStores {
     ) -> Option<Vec<Rc<OwnedRequest>>> {
         let last = self.last.borrow_mut().remove(&request.key);
         let is_well = |member: &&Member| {
-            !member.is_catching_up() && !member.is_filling() && member.may_read(&request.key)
+            !member.account.is_behind.load(Ordering::Acquire)
+                && !member.is_filling()
+                && member.may_read(&request.key)
         };
         if !holders.iter().all(is_well) {
             return None;

@@ -69,12 +69,6 @@ impl Member {
         self.is_filling.load(Ordering::Relaxed)
     }
 
-    /// Whether the server has pending deletes of any key. Several routers apply these, so a repeated one can still remove
-    /// a copy that may be read.
-    pub(super) fn is_catching_up(&self) -> bool {
-        self.account.is_behind.load(Ordering::Acquire)
-    }
-
     pub(super) fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
         match self.account.is_set_aside() {
             true => cx.answered(self.failure(UpstreamError::Tko)),

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
+use invalidation::internal::is_catching_up;
 use servers::clock::Micros;
 
 use super::claims::{self, Claimed};
@@ -191,10 +192,11 @@ impl<'m> Survey<'m> {
 
     /// Whether an owner that has not answered may have the only lasting copy that `request` needs.
     pub(super) fn may_lack_item(&self, request: &OwnedRequest) -> bool {
-        !matches!(request.op, Op::Set | Op::Delete)
+        !request.op.leaves_old()
+            && !request.op.is_get()
             && !request.key.ends_with(MARKER_SUFFIX)
             && !self.seen.is_empty()
-            && (!self.held.is_item() || self.leader.is_catching_up())
+            && (!self.held.is_item() || is_catching_up(&self.leader.account))
     }
 
     /// Whether the item may lie on a server that answers, but could not be read a moment ago.
@@ -299,7 +301,8 @@ impl<'m> Reads<'m> {
             }
         }
         // The copies of a marker can differ, so the first one always counts.
-        let may_lose_it = |member: &Member| member.is_catching_up() && !request.key.ends_with(MARKER_SUFFIX);
+        let may_lose_it =
+            |member: &Member| is_catching_up(&member.account) && !request.key.ends_with(MARKER_SUFFIX);
         let best = found.iter().min_by_key(|(member, held, _)| {
             (
                 !held.is_item(),

@@ -402,6 +402,21 @@ fn a_busy_server_keeps_the_only_copy() {
 }
 
 #[test]
+fn a_write_without_time_to_ask_a_busy_server_again_fails_and_leaves_its_copy() {
+    let pool = r#"{"servers": ["a=h:1", "b=h:2", "z=h:3"], "server_timeout": "5s"}"#;
+    let config =
+        format!(r#"{{"pools": {{"R": {pool}}}, "route": {{"type": "ReplicatedPoolRoute", "pool": "R"}}}}"#);
+    for line in ["incr k 1~", "add k 0 0 1~0~"] {
+        let mut cluster = cluster(["-", "5", "-"]);
+        cluster.tree = Recording::of(&config);
+        cluster.nodes.when("b", "ms hearth.turn.", Then::IsBusy);
+        let story = cluster.play(line);
+        assert!(story.contains("late") && !story.contains("is owed"), "{story}");
+        assert_eq!(cluster.values(), ["-", "5", "-"], "{story}");
+    }
+}
+
+#[test]
 fn the_router_stores_no_result_of_its_own_where_another_write_has_come_between() {
     let mut cluster = cluster(["5"; 3]);
     for server in ["b", "z"] {

@@ -123,8 +123,10 @@ pub(super) async fn write<'m>(
             return None;
         };
         // A busy server would lose its copy to a pending delete. It is asked again if that leaves time for the steps.
-        let has_time = |busy: &Member| cx.now().after(2 * busy.server.server_timeout) < order.deadline;
-        let needs_new_turn = missed.busy().is_some_and(has_time) && survey.may_lack_item(request);
+        let busy = missed.busy().filter(|_| survey.may_lack_item(request));
+        let failure = busy
+            .filter(|busy| order.deadline <= cx.now().after(2 * busy.server.server_timeout))
+            .map(|busy| busy.failure(UpstreamError::Late).failing_as(FailureReply::Error));
         let mut write = Write {
             owners,
             cx,
@@ -136,11 +138,11 @@ pub(super) async fn write<'m>(
             result: NewValue::AtLeader,
             is_prepared: false,
             has_run: false,
-            needs_new_turn,
+            needs_new_turn: busy.is_some(),
             is_replaced: false,
             assigned: None,
             loss: None,
-            replies: Vec::new(),
+            replies: Vec::from_iter(failure),
             lacking: Vec::new(),
         };
         match order.purpose {
