@@ -79,9 +79,9 @@ impl Clock {
         if matches!(self.0, Kind::Manual(_)) {
             return None;
         }
-        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let id = host::internal::boot_id()?;
         let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
-        Some((id.trim().to_owned(), uptime.split('.').next()?.parse().ok()?))
+        Some((id, uptime.split('.').next()?.parse().ok()?))
     }
 
     /// How long the clock has shown its present second. `None` for a manual clock.

@@ -14,6 +14,8 @@ pub mod simulation;
 
 pub mod clock;
 pub mod disk;
+#[doc(hidden)]
+pub mod internal;
 pub mod random;
 mod rules;
 

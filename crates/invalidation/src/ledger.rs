@@ -182,6 +182,8 @@ pub struct Ledger {
     pub limits: BacklogConfig,
     /// The id in the `--state` folder. Empty without a folder.
     pub router_id: String,
+    /// The boot id of the machine, unless each write to that folder is synced.
+    pub(crate) boot_id: Option<String>,
     /// A random id of this router process.
     pub(crate) run: String,
     /// How many processes of routers have answered as servers.
@@ -222,6 +224,7 @@ impl Ledger {
                 Storage::open(config.disk.files(), folder, config.sync, ledger.state.get_mut())?;
             ledger.lists_folder.clone_from(folder);
             ledger.router_id.clone_from(&storage.router_id);
+            ledger.boot_id = host::internal::boot_id().filter(|_| config.sync == SyncPolicy::Off);
             ledger.storage = Mutex::new(Some(storage));
             ledger.unassigned = Mutex::new(unassigned);
         }
@@ -259,6 +262,7 @@ impl Ledger {
             wakers: Arc::clone(&state.wakers),
             state: Mutex::new(state),
             router_id: String::new(),
+            boot_id: None,
             run: format!("{:016x}", host::random::u64()),
             routers_met: AtomicU64::new(0),
             own_keys: OwnKeys::default(),

@@ -102,7 +102,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn new(process: String, router: String) -> Self {
+    pub(crate) fn new(process: String, router: String, boot_id: Option<String>) -> Self {
         Self {
             process,
             is_out_of_touch: false,
@@ -111,6 +111,7 @@ impl Exchange {
             is_leaving: false,
             own: Arc::new(Statement {
                 router,
+                boot_id,
                 ..Statement::default()
             }),
             changed_at: None,
@@ -154,6 +155,7 @@ impl Exchange {
             .map(|(process, (version, _))| (process.clone(), *version));
         let mut next = Statement {
             router: self.own.router.clone(),
+            boot_id: self.own.boot_id.clone(),
             version: self.own.version,
             replaces: replaces.collect(),
             ..Statement::default()
@@ -179,6 +181,10 @@ impl Exchange {
                 let reports = next.reports.entry(process.clone()).or_default();
                 reports.insert(account.name.clone(), foreign.did.clone());
             }
+        }
+        if self.is_leaving && next.notices.values().any(|notice| notice.whole) {
+            // An orderly reboot keeps the folder complete, and must empty no server.
+            next.boot_id = None;
         }
         if std::mem::take(&mut self.must_repeat) || next != *self.own {
             next.version = terms.version;
@@ -260,9 +266,10 @@ impl Exchange {
             .iter()
             .for_each(|process| self.apply_notices(state, process, now));
         self.apply_reports(state);
+        let own = Arc::clone(&self.own);
         predecessors
             .iter()
-            .for_each(|process| self.take_over(state, process, true, now));
+            .for_each(|process| self.take_over(state, process, Some(&own), now));
         state.wakers.statement_changed();
     }
 
@@ -428,11 +435,11 @@ impl Exchange {
         };
         // Take over at once from an ended process that a new one has replaced, because the new process may
         // never have seen its last announcement.
-        let succeeded: BTreeSet<String> = self
+        let successors: BTreeMap<String, Statement> = self
             .others
             .keys()
-            .filter(|process| self.has_notices_of(process) && self.has_successor(process, sessions))
-            .cloned()
+            .filter(|process| self.has_notices_of(process))
+            .filter_map(|process| Some((process.clone(), self.successor(process, sessions)?.clone())))
             .collect();
         let mut gone = BTreeSet::new();
         for (process, other) in &mut self.others {
@@ -440,7 +447,7 @@ impl Exchange {
                 .missing_since
                 .or(Some(now))
                 .filter(|_| !sessions.contains(process));
-            let has_ended = succeeded.contains(process) || self.given_up.contains(process);
+            let has_ended = successors.contains_key(process) || self.given_up.contains(process);
             let is_overdue = other
                 .missing_since
                 .is_some_and(|since| has_ended || since + patience <= now);
@@ -453,27 +460,36 @@ impl Exchange {
             }
         }
         for process in &gone {
-            self.take_over(state, process, succeeded.contains(process), now);
+            self.take_over(state, process, successors.get(process), now);
         }
         gone
     }
 
-    /// Whether a running process other than `process` has the same state folder, and has announced its pending
-    /// deletes.
-    fn has_successor(&self, process: &str, sessions: &BTreeSet<&String>) -> bool {
-        let router_of = |process: &str| self.others.get(process).map(|other| &other.statement.router);
-        router_of(process).is_some_and(|router| {
-            let is_successor = |running: &&String| *running != process && router_of(running) == Some(router);
-            !router.is_empty() && (*router == self.own.router || sessions.iter().any(is_successor))
-        })
+    /// The announcement of a running process other than `process` that has the same state folder.
+    fn successor(&self, process: &str, sessions: &BTreeSet<&String>) -> Option<&Statement> {
+        let of = |process: &str| self.others.get(process).map(|other| &other.statement);
+        let router = &of(process)?.router;
+        let running = sessions.iter().filter(|running| **running != process);
+        std::iter::once(&*self.own)
+            .chain(running.filter_map(|running| of(running)))
+            .find(|statement| !router.is_empty() && statement.router == *router)
     }
 
-    /// Takes over the unfinished pending deletes of a router process that has ended. If it has a successor, that
-    /// one's state files hold the keys that were not announced.
-    fn take_over(&mut self, state: &mut LedgerState, process: &String, has_successor: bool, now: Instant) {
+    /// Takes over the unfinished pending deletes of a router process that has ended. The state files of its successor
+    /// hold the keys that were not announced, unless a power failure has come between.
+    fn take_over(
+        &mut self,
+        state: &mut LedgerState,
+        process: &String,
+        successor: Option<&Statement>,
+        now: Instant,
+    ) {
         let Some(other) = self.others.get_mut(process).filter(|other| other.has_notices()) else {
             return;
         };
+        let boot_id = &other.statement.boot_id;
+        let has_all_keys =
+            successor.is_some_and(|successor| boot_id.is_none() || successor.boot_id == *boot_id);
         other.replaced = other.statement.version;
         self.replaces.insert(process.clone(), (other.replaced, now));
         let now_unix = clock::unix().as_secs();
@@ -484,10 +500,10 @@ impl Exchange {
             for key in foreign.notice.keys.iter().filter(|_| foreign.has_keys()) {
                 state.carry_over(number, &key.0);
             }
-            if foreign.notice.whole && !has_successor {
+            if foreign.notice.whole && !has_all_keys {
                 warn!(
                     server = state.accounts[number].name,
-                    "a router with pending deletes for this server has disappeared: the server is emptied"
+                    "a router with pending deletes for this server has disappeared or lost its power: the server is emptied"
                 );
                 state.carry_over(number, EVERYTHING);
             }

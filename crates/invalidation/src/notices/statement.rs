@@ -150,6 +150,9 @@ impl Report {
 pub(crate) struct Statement {
     /// The id in the router's `--state` folder, which its next process has too. Empty without a folder.
     pub router: String,
+    /// The boot id of the router's machine, if a power failure can cost the last writes to that folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<String>,
     pub version: u64,
     /// The router's pending deletes, by server address.
     #[serde(default)]

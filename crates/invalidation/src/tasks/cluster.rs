@@ -52,6 +52,7 @@ impl Cluster {
             exchange: RefCell::new(Exchange::new(
                 membership.process.clone(),
                 ledger.router_id.clone(),
+                ledger.boot_id.clone(),
             )),
             ledger,
             membership,
