@@ -68,7 +68,7 @@ pub(super) fn in_edited_cluster<T: 'static>(
         seed: 0,
         latency_max_ms: 0,
         without,
-        prints_traffic: false,
+        prints_traffic: std::env::var_os("TRACE").is_some(),
     };
     simulation::run(setup, async move {
         let world = World::new(cluster, &mut Dice(0));

@@ -292,3 +292,61 @@ fn a_closed_server_is_emptied_only_if_a_reboot_may_have_cut_the_pending_deletes(
         assert_eq!(flushes, [is_emptied; 2], "{boot_id:?}, {is_whole}, {is_orderly}");
     }
 }
+
+/// The announcement of a router whose last delete has succeeded.
+fn reaching((process, mut statement): (String, Arc<Statement>)) -> (String, Arc<Statement>) {
+    let notices = Arc::make_mut(&mut statement).notices.values_mut();
+    notices.for_each(|notice| notice.reaches = true);
+    (process, statement)
+}
+
+#[test]
+fn a_router_gets_help_only_when_it_stops_making_progress() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    for key in ["a", "b", "c"] {
+        a.deletes();
+        a.state.add(0, key.as_bytes());
+        b.hears(&reaching(a.says()));
+        for _ in 0..2 {
+            b.deletes();
+            assert_eq!(b.refuses(), key);
+            b.now += Duration::from_millis(400);
+        }
+    }
+    b.deletes();
+    assert_eq!(b.refuses(), "");
+}
+
+#[test]
+fn after_an_outage_each_router_has_time_for_its_own_deletes() {
+    for has_failed in [false, true] {
+        let [mut a, mut b] = ["a", "b"].map(Router::new);
+        b.hears(&a.stalls());
+        let (outage, began) = (&mut b.state.accounts[0].outage, b.now);
+        has_failed.then(|| outage.note_failure(began));
+        b.now += Duration::from_millis(if has_failed { 20 } else { 900 });
+        outage.note_answer(began, b.now);
+        for refused in ["a", "a", ""] {
+            b.deletes();
+            assert_eq!(b.refuses(), refused);
+            b.now += Duration::from_secs(1);
+        }
+    }
+}
+
+#[test]
+fn a_notice_that_crosses_a_report_gets_no_key_deleted_twice() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    b.hears(&a.stalls());
+    b.deletes();
+    a.state.add(0, b"b");
+    b.hears(&a.says());
+    b.deletes();
+    a.hears(&b.says());
+    b.hears(&a.says());
+    let job = b.state.accounts[0].next_job(None, b.now);
+    assert!(
+        matches!(&job, Some(Job::Delete(keys, ..)) if *keys == [Text(b"b"[..].into())]),
+        "{job:?}"
+    );
+}

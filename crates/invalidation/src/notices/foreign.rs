@@ -1,11 +1,18 @@
 //! The pending deletes that another router has announced for one server, and which of them are applied. This
 //! module does no I/O.
+//!
+//! The first delete of a key lets clients use it again, so a second one could remove a new lock. This router therefore
+//! applies the other's deletes only if that one fails to.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::keys::scope::Pattern;
 use crate::notices::statement::{LateWrites, Notice, Report};
+
+/// How long a router that claims to reach the server may make no progress, before others do its work. It is shorter
+/// than [`STALLED_AFTER`](super::outgoing::STALLED_AFTER), so that the server is not blocked as a whole meanwhile.
+pub(crate) const HELP_AFTER: Duration = Duration::from_millis(750);
 
 #[derive(Debug, Default)]
 pub(crate) struct Foreign {
@@ -16,6 +23,8 @@ pub(crate) struct Foreign {
     pub did: Report,
     /// When the server first answered this router after each of the late writes.
     server_answered_at: BTreeMap<u64, Instant>,
+    /// When it first answered since one of the pending deletes was last applied.
+    stuck_since: Option<Instant>,
 }
 
 impl Foreign {
@@ -30,12 +39,30 @@ impl Foreign {
                 .matching
                 .keys()
                 .any(|id| !self.notice.matching.contains_key(id));
+        if notice.first != self.notice.first || !self.has_keys() {
+            self.stuck_since = None;
+        }
         self.notice = notice;
         covers_more
     }
 
     pub(crate) const fn has_keys(&self) -> bool {
         self.notice.upto > self.done.upto
+    }
+
+    /// Whether there are keys that this router may have to delete.
+    pub(crate) fn may_need_help(&self) -> bool {
+        self.has_keys() && !(self.notice.is_of_all() && self.notice.reaches)
+    }
+
+    /// When to delete them. `None` until the server has answered.
+    pub(crate) fn help_at(&self, now: Instant) -> Option<Instant> {
+        // The next notice leaves out the keys that are done.
+        let repeats_keys = self.notice.first.is_some_and(|first| first <= self.done.upto);
+        match (self.notice.reaches || repeats_keys) && !host::without("OwnerDeletesFirst") {
+            true => Some(self.stuck_since? + HELP_AFTER),
+            false => Some(now),
+        }
     }
 
     /// The late writes that may still arrive, with their ids and when the server has answered since.
@@ -55,6 +82,7 @@ impl Foreign {
     }
 
     pub(crate) fn note_answer(&mut self, now: Instant) {
+        self.stuck_since.get_or_insert(now);
         for id in self.notice.late.keys() {
             self.server_answered_at.entry(*id).or_insert(now);
         }
@@ -92,5 +120,6 @@ impl Foreign {
     pub(crate) fn carried_out(&mut self, report: &Report) {
         self.done.add(report);
         self.did.add(report);
+        self.stuck_since.take_if(|_| report.upto > 0);
     }
 }

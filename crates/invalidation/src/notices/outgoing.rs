@@ -1,7 +1,7 @@
 //! Decides which pending deletes of a server this router announces to the others, and when the announcement
 //! blocks the whole server. This module does no I/O.
 //!
-//! The announcement (notice) lists the oldest keys. Any router that reaches the server deletes them, and the
+//! The announcement (notice) lists the oldest keys. This router or [another](super::foreign) deletes them, and the
 //! next keys are listed. If that does not happen for [`STALLED_AFTER`], and this router's own deletes fail,
 //! no router reaches the server, and the list grows. A server that is only slow is never blocked.
 //!

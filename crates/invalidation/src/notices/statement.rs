@@ -99,10 +99,12 @@ pub(crate) struct Notice {
     /// than it lists.
     pub whole: bool,
     /// Whether the announcing router reaches the server. If so, the other routers leave flushes and deletes by
-    /// pattern to it.
+    /// pattern to it, and single keys while it makes progress.
     pub reaches: bool,
     /// The keys of the announcing router's oldest pending deletes. The empty key stands for all keys.
     pub keys: BTreeSet<Text>,
+    /// The sequence number of the first pending delete. Routers before 0.3.0 do not send it.
+    pub first: Option<u64>,
     /// The sequence number of the last pending delete in `keys`.
     pub upto: u64,
     /// The timed-out writes that the server may still execute, by an id that is unique in the announcing

@@ -9,7 +9,7 @@ use servers::server::Server;
 
 use crate::keys::backlog::Backlog;
 use crate::keys::scope::{Pattern, Rings};
-use crate::notices::foreign::Foreign;
+use crate::notices::foreign::{Foreign, HELP_AFTER};
 use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::notices::statement::{ConnectionName, Notice, Report, Text};
 use crate::pending::accepted::Acceptance;
@@ -18,6 +18,7 @@ use crate::pending::conduct::Conduct;
 use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
+use crate::pending::outage::Outage;
 use crate::pending::refusals::Refusals;
 use crate::pending::unanswered::{FENCE_AFTER, Unanswered};
 
@@ -104,7 +105,7 @@ pub(crate) enum Job {
     /// connection's timed-out writes.
     Fence(ConnectionName, Vec<Text>, Owner, Report),
     Delete(Vec<Text>, Owner, Report),
-    /// Check that the server answers. That starts the wait for these timed-out writes, and for those of other routers.
+    /// Check that the server answers. That starts the wait for these timed-out writes, and for other routers.
     Ping(Vec<u64>),
     Wait(Instant),
 }
@@ -135,6 +136,7 @@ pub(crate) struct Account {
     pub conduct: Conduct,
     /// Whether the last attempt to apply pending deletes reached the server.
     pub reaches: bool,
+    pub outage: Outage,
     /// Whether the last sweep failed because it needed `flush_all`, which `--own-keys` forbids.
     pub is_stuck: bool,
     /// The refusals that each of the two tasks meets: the one for single keys, and the one for key sets.
@@ -183,6 +185,7 @@ impl Account {
             gaps: None,
             conduct: Conduct::default(),
             reaches: true,
+            outage: Outage::default(),
             is_stuck: false,
             refusals: Default::default(),
             met: Vec::new(),
@@ -400,7 +403,7 @@ impl Account {
             self.outgoing = Outgoing::default();
             return None;
         }
-        let reaches = self.reaches && self.server.is_some();
+        let reaches = (self.reaches || self.outage.is_long_ago(terms.now)) && self.server.is_some();
         // Every router reads every change of every announcement. To bound that work, divide the limit of
         // listed keys among the routers that have pending deletes for this server.
         let stalled_max = terms.stalled_max / (1 + self.foreign.len());
@@ -416,6 +419,7 @@ impl Account {
         let mut notice = Notice {
             whole: listing.whole,
             keys: listing.keys,
+            first: self.backlog.first(),
             upto: listing.upto,
             ..Notice::default()
         };
@@ -459,25 +463,41 @@ impl Account {
             .doubts
             .iter()
             .filter_map(|(id, doubt)| Some((doubt.fence_at()?, None, *id)));
-        own.chain(self.foreign.iter().flat_map(|(process, foreign)| {
+        own.chain(self.foreign.iter().flat_map(move |(process, foreign)| {
             let named = foreign
                 .late()
                 .filter(|(_, writes, _)| writes.connection.is_some());
-            named
-                .filter_map(move |(id, _, answered_at)| Some((answered_at? + FENCE_AFTER, Some(process), id)))
+            let wait = FENCE_AFTER + HELP_AFTER * u32::from(foreign.notice.reaches);
+            named.filter_map(move |(id, _, answered_at)| {
+                Some((self.outage.put_off(answered_at? + wait), Some(process), id))
+            })
         }))
     }
 
-    /// Finds pending deletes that another router has announced for this server, and that this router should
-    /// apply for it.
-    fn to_help(&self) -> Option<(&String, &Foreign)> {
-        let needs_help =
-            |foreign: &Foreign| foreign.has_keys() && !(foreign.notice.is_of_all() && foreign.notice.reaches);
-        self.foreign.iter().find(|(_, foreign)| needs_help(foreign))
+    /// The next step towards applying the pending deletes of another router.
+    fn help(&self, now: Instant) -> Option<Job> {
+        let open = self.foreign.iter().filter(|(_, foreign)| foreign.may_need_help());
+        let due = open.map(|(process, foreign)| {
+            (
+                foreign.help_at(now).map(|at| self.outage.put_off(at)),
+                process,
+                &foreign.notice,
+            )
+        });
+        Some(
+            match due.min_by_key(|(at, ..)| (at.unwrap_or(now), at.is_none()))? {
+                (None, ..) => Job::Ping(Vec::new()),
+                (Some(at), ..) if now < at => Job::Wait(at),
+                (_, process, notice) => {
+                    let keys = notice.keys.iter().cloned().collect();
+                    Job::Delete(keys, Some(process.clone()), Report::of_keys(notice.upto))
+                }
+            },
+        )
     }
 
     pub(crate) fn has_job(&self) -> bool {
-        let has_deletes = !self.backlog.is_empty() || self.to_help().is_some();
+        let has_deletes = !self.backlog.is_empty() || self.foreign.values().any(Foreign::may_need_help);
         has_deletes && !self.gate.is_set_aside()
             || self.fences().next().is_some()
             || self.doubts.values().any(Unanswered::awaits_answer)
@@ -517,12 +537,14 @@ impl Account {
         }
         // Jobs alternate between this router's pending deletes and those of other routers.
         let may_help = !std::mem::take(&mut self.has_helped) || self.backlog.is_empty();
-        if let Some((process, foreign)) = self.to_help().filter(|_| may_help) {
-            let keys = foreign.notice.keys.iter().cloned().collect();
-            let job = Job::Delete(keys, Some(process.clone()), Report::of_keys(foreign.notice.upto));
-            self.has_helped = true;
-            return Some(job);
-        }
+        let help_at = match may_help.then(|| self.help(now)).flatten() {
+            Some(Job::Wait(at)) => Some(at),
+            Some(job) => {
+                self.has_helped = true;
+                return Some(job);
+            }
+            None => None,
+        };
         if self.is_early(0, known) {
             return Some(Job::Wait(now + EARLY_TICK));
         }
@@ -534,7 +556,11 @@ impl Account {
             .map(|(sequence, key)| (sequence, Text(key.into())))
             .unzip();
         let Some(last) = sequences.last() else {
-            return fence.map(|(at, ..)| Job::Wait(at));
+            return help_at
+                .into_iter()
+                .chain(fence.map(|(at, ..)| at))
+                .min()
+                .map(Job::Wait);
         };
         // A pending flush empties the server, so it also completes all pending deletes queued after it.
         let upto = if count == 1 { self.backlog.last() } else { *last };

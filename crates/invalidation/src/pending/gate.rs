@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 
 use crate::pending::behind::RouterBehind;
 
-/// For how many microseconds after a server's last pending delete another router may still repeat one.
-const REPEATS_WITHIN_US: u64 = 2_000_000;
+/// For how many microseconds after its last pending delete a server counts as catching up.
+const CATCHES_UP_US: u64 = 2_000_000;
 
 /// A server in the ledger. It is known by its address, whatever its names and pools are.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct ServerBacklog {
     /// See [`ServerBacklog::changes`].
     pub(crate) changes: AtomicU64,
     /// See [`is_catching_up`]. In [`clock::micros`].
-    repeats_until: AtomicU64,
+    catches_up_until: AtomicU64,
     /// Wakes the task that applies the server's pending deletes.
     pub(crate) work: Notify,
     /// Wakes the task that clears single keys ahead of a delete by pattern.
@@ -56,7 +56,7 @@ impl ServerBacklog {
             is_set_aside: AtomicBool::new(false),
             readable_until: AtomicU64::new(u64::MAX),
             changes: AtomicU64::new(0),
-            repeats_until: AtomicU64::new(0),
+            catches_up_until: AtomicU64::new(0),
             work: Notify::new(),
             clearing: Notify::new(),
             changed: Notify::new(),
@@ -65,10 +65,12 @@ impl ServerBacklog {
         }
     }
 
-    pub(crate) fn note_change(&self) {
-        self.changes.fetch_add(1, Ordering::AcqRel);
-        self.repeats_until
-            .store(clock::micros() + REPEATS_WITHIN_US, Ordering::Release);
+    pub(crate) fn set_has_deletes(&self, has_deletes: bool) {
+        let until = match has_deletes {
+            true => u64::MAX,
+            false => (self.catches_up_until.load(Ordering::Acquire)).min(clock::micros() + CATCHES_UP_US),
+        };
+        self.catches_up_until.store(until, Ordering::Release);
     }
 
     /// A new window for work of the router's own at this server.
@@ -115,8 +117,8 @@ impl ServerBacklog {
     }
 }
 
-/// Whether the server has or just had pending deletes of any key. Several routers apply these, so a repeated one can
-/// still remove a copy that may be read.
+/// Whether the server has or just had pending deletes of any key. It may then lack items, and a router that
+/// repeats a delete can still remove a copy.
 pub fn is_catching_up(server: &ServerBacklog) -> bool {
-    server.is_behind.load(Ordering::Acquire) || clock::micros() < server.repeats_until.load(Ordering::Acquire)
+    clock::micros() < server.catches_up_until.load(Ordering::Acquire)
 }

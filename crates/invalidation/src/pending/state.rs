@@ -447,8 +447,15 @@ impl LedgerState {
         }
         let is_behind = is_blind || account.forbids_any();
         if account.gate.is_behind.swap(is_behind, Ordering::AcqRel) || is_behind {
-            account.gate.note_change();
+            account.gate.changes.fetch_add(1, Ordering::AcqRel);
         }
+        let is_announced = account
+            .foreign
+            .values()
+            .any(|foreign| foreign.has_keys() || foreign.closes());
+        account
+            .gate
+            .set_has_deletes(!account.backlog.is_empty() || is_announced);
         account.gate.work.notify_one();
         account.gate.changed.notify_waiters();
         self.wakers.supervisor.notify_one();

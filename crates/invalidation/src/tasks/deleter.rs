@@ -24,6 +24,7 @@ use crate::notices::statement::{Report, Text};
 use crate::pending::account::{Due, Job, Owner};
 use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
+use crate::pending::outage::Outage;
 use crate::pending::refusals::Refusals;
 use crate::tasks::connections::is_outdated;
 use crate::tasks::contents::was_other_server;
@@ -247,6 +248,10 @@ impl Deleter {
         }
     }
 
+    fn with_outage(&self, change: impl FnOnce(&mut Outage)) {
+        change(&mut self.ledger.state.lock().accounts[self.gate.number].outage);
+    }
+
     fn end_refusals(&self, work: Work) {
         self.ledger.state.lock().accounts[self.gate.number].refusals[work as usize] = Refusals::default();
     }
@@ -263,6 +268,7 @@ impl Deleter {
 
     async fn rest(&self, work: Work, server: &Server, error: &Failure, failures: &mut u32) {
         debug!(server = %server.name, %error, "cannot send pending deletes");
+        self.with_outage(|outage| outage.note_failure(clock::now()));
         match error {
             Failure::Unusable(_) => self.end_refusals(work),
             Failure::Refused(why) => self.note_refusal(work, server, &why.to_string()),
@@ -281,8 +287,10 @@ impl Deleter {
             .server_timeout
             .max(PATIENCE_MIN * (1 << (*failures).min(2)));
         (self.ledger.expect_own_contents(&server.address)).map_err(Failure::Unusable)?;
+        let asked_at = clock::now();
         let opened = self.ledger.open_connection(server, patience).await;
         let (mut connection, _) = opened.map_err(Failure::Unusable)?;
+        self.with_outage(|outage| outage.note_answer(asked_at, clock::now()));
         let (window, mut has_weighed) = (self.gate.own_window(server), false);
         while self.server().as_ref() == Some(server) {
             if let Some(deletes) = self.long_backlog().filter(|_| !has_weighed) {
@@ -340,10 +348,12 @@ impl Deleter {
     }
 
     async fn ping(&self, connection: &mut Connection, doubts: &[u64]) -> io::Result<()> {
+        let asked_at = clock::now();
         connection.queue(&Request::Version);
         connection.expect(&[ReplyKind::Version]).await?;
         let (mut state, now) = (self.ledger.state.lock(), clock::now());
         let account = &mut state.accounts[self.gate.number];
+        account.outage.note_answer(asked_at, now);
         for id in doubts {
             if let Some(doubt) = account.doubts.get_mut(id) {
                 doubt.note_answer(now, self.ledger.limits.quiet_period);
