@@ -50,6 +50,7 @@ mod story;
 mod runner;
 mod script;
 
+mod after_stalls;
 mod busy;
 mod costs;
 mod dropped;

@@ -23,6 +23,7 @@ use invalidation::gutter_keys::GutterKeys;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
+use servers::health::ServerState;
 use servers::server::Server;
 use service::counter::Counter;
 
@@ -212,6 +213,12 @@ impl WorkerContext {
         {
             result(&counters.keys).add(1);
         }
+    }
+
+    /// Whether this worker has marked the server as down because connections fail, and not because of timeouts.
+    pub(crate) fn cannot_connect(&self, server: &Server) -> bool {
+        let counters = self.server_counters.borrow();
+        (counters.get(server)).is_some_and(|counters| counters.state.get() == ServerState::HardTko as u64)
     }
 
     /// Creates a worker's context and registers its counters in `registry`. `flushes` is the process-wide

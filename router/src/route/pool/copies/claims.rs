@@ -132,6 +132,11 @@ pub(super) async fn remove_foreign<'m>(
     missed: &mut Missed<'m>,
     cx: &TaskContext,
 ) {
+    // The leader's item stays, also if it cannot be read now. It may be the last copy.
+    let is_leader = leader.is_some_and(|leader| leader.is(member));
+    if is_leader && !member.may_read(&request.key) {
+        return;
+    }
     let Some(read) = request
         .read_with_cas()
         .map(Rc::new)
@@ -144,7 +149,7 @@ pub(super) async fn remove_foreign<'m>(
         let here = member.ask(&read, cx).await;
         let cas = match (Held::of(&here), leader) {
             (Ok(Held::Nothing), _) | (Ok(Held::Claim(_)), None) => return,
-            (Ok(Held::Item(_)), Some(leader)) if leader.is(member) => return,
+            (Ok(Held::Item(_)) | Err(_), _) if is_leader => return,
             (Ok(Held::Item(cas)), Some(leader)) => {
                 let content = |reply: &Reply| reply.item().map(|item| (item.flags, item.data));
                 if content(&here).is_some() && content(&here) == content(&leader.ask(&read, cx).await) {

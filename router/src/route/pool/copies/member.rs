@@ -111,6 +111,8 @@ pub(super) struct Missed<'m> {
     announced: usize,
     /// The first failure of a server.
     pub failure: Option<Reply>,
+    /// A server that may only be slow, and its error. One that is not marked down comes first.
+    pub slow: Option<(&'m Member, UpstreamError)>,
     /// Why a pending delete could not be saved, or the other routers could not be notified.
     pub unrecorded: Option<Reply>,
     /// Until when the request waits for its pending deletes, in all its steps together.
@@ -122,23 +124,20 @@ impl<'m> Missed<'m> {
         if !self.has(member) {
             self.members.push(member);
         }
+        if let Reply::Failed { error, .. } = failure
+            && matches!(
+                error,
+                UpstreamError::Late | UpstreamError::Timeout | UpstreamError::Tko
+            )
+            && self.slow.is_none_or(|(_, known)| known == UpstreamError::Tko)
+        {
+            self.slow = Some((member, error));
+        }
         self.failure.get_or_insert(failure);
     }
 
     pub(super) fn has(&self, member: &Member) -> bool {
         self.members.iter().any(|known| known.is(member))
-    }
-
-    /// The first of these servers, if its request has only waited in vain in this router's queue.
-    pub(super) fn busy(&self) -> Option<&'m Member> {
-        let is_unsent = matches!(
-            self.failure,
-            Some(Reply::Failed {
-                error: UpstreamError::Late,
-                ..
-            })
-        );
-        self.members.first().copied().filter(|_| is_unsent)
     }
 
     /// Keeps the next write from choosing one of these servers as its leader, or for its line.

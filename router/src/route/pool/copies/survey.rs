@@ -18,6 +18,7 @@ use super::uniques::tagged;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::held::Held;
+use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef, TURN_LEASE, Value};
 
@@ -190,13 +191,26 @@ impl<'m> Survey<'m> {
         Reads { team, replies }
     }
 
-    /// Whether an owner that has not answered may have the only lasting copy that `request` needs.
-    pub(super) fn may_lack_item(&self, request: &OwnedRequest) -> bool {
+    /// Whether an owner that has failed with `error` may have the only copy that `request` needs. The more it looks
+    /// dead, the more must speak for that, because clients must be able to create items without it.
+    pub(super) fn may_lack_item(
+        &self,
+        request: &OwnedRequest,
+        (slow, error): (&Member, UpstreamError),
+        cx: &TaskContext,
+    ) -> bool {
+        let may_lack_it = |(member, _): &(&Member, Held)| match error {
+            UpstreamError::Late => true,
+            _ if host::without("LastCopyStays") => false,
+            UpstreamError::Timeout => member.is_filling() || is_catching_up(&member.account),
+            _ => is_catching_up(&member.account) && !cx.worker().cannot_connect(&slow.server),
+        };
         !request.op.leaves_old()
             && !request.op.is_get()
             && !request.key.ends_with(MARKER_SUFFIX)
             && !self.seen.is_empty()
-            && (!self.held.is_item() || is_catching_up(&self.leader.account))
+            && self.held.is_absent()
+            && self.seen.iter().all(may_lack_it)
     }
 
     /// Whether the item may lie on a server that answers, but could not be read a moment ago.

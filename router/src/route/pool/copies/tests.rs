@@ -402,6 +402,26 @@ fn a_busy_server_keeps_the_only_copy() {
 }
 
 #[test]
+fn the_last_copy_stays_if_its_server_times_out_too() {
+    for (values, line, silent_from, value) in [
+        (["-", "-", "5"], "incr k 1~", ["none", "none", "incr"], "6"),
+        (["5"; 3], "incr k 1~", ["incr", "ms hearth.turn.", "ms k 1"], "6"),
+        (["5"; 3], "touch k 60~", ["touch"; 3], "5"),
+    ] {
+        let mut cluster = cluster(values);
+        for (server, beginning) in ROLES.into_iter().zip(silent_from) {
+            cluster.nodes.when(server, beginning, Then::DiesAfterIt);
+        }
+        let story = cluster.play(line);
+        assert!(
+            story.contains("timeout") && !story.contains("z is owed"),
+            "{story}"
+        );
+        assert_eq!(cluster.values()[2], value, "{story}");
+    }
+}
+
+#[test]
 fn a_write_without_time_to_ask_a_busy_server_again_fails_and_leaves_its_copy() {
     let pool = r#"{"servers": ["a=h:1", "b=h:2", "z=h:3"], "server_timeout": "5s"}"#;
     let config =

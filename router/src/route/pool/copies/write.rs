@@ -72,6 +72,12 @@ struct Loss {
     needs_item: bool,
 }
 
+impl Loss {
+    fn repeats_command(&self) -> bool {
+        self.made_up.iter().any(|(_, original)| original.is_none())
+    }
+}
+
 struct Write<'m, 't> {
     owners: &'m Owners,
     cx: &'m TaskContext,
@@ -122,11 +128,16 @@ pub(super) async fn write<'m>(
             drop(turn.release(&missed));
             return None;
         };
-        // A busy server would lose its copy to a pending delete. It is asked again if that leaves time for the steps.
-        let busy = missed.busy().filter(|_| survey.may_lack_item(request));
-        let failure = busy
-            .filter(|busy| order.deadline <= cx.now().after(2 * busy.server.server_timeout))
-            .map(|busy| busy.failure(UpstreamError::Late).failing_as(FailureReply::Error));
+        // A slow server would lose its copy to a pending delete. It is asked again if that leaves time for the steps.
+        let slow = missed
+            .slow
+            .filter(|slow| survey.may_lack_item(request, *slow, cx));
+        let failure = slow
+            .filter(|(slow, error)| {
+                *error == UpstreamError::Tko
+                    || order.deadline <= cx.now().after(2 * slow.server.server_timeout)
+            })
+            .map(|(slow, error)| slow.failure(error).failing_as(FailureReply::Error));
         let mut write = Write {
             owners,
             cx,
@@ -138,7 +149,7 @@ pub(super) async fn write<'m>(
             result: NewValue::AtLeader,
             is_prepared: false,
             has_run: false,
-            needs_new_turn: busy.is_some(),
+            needs_new_turn: slow.is_some(),
             is_replaced: false,
             assigned: None,
             loss: None,
@@ -458,7 +469,12 @@ impl<'m> Write<'m, '_> {
             self.replies.push(reply.with_cas_changed(|cas| tagged(cas, tag)));
         }
         for (member, reply) in others {
-            if let failed @ Reply::Failed { .. } = reply.await {
+            // The last copy stays. The client has got the reply of its server.
+            if let failed @ Reply::Failed { .. } = reply.await
+                && having
+                    .iter()
+                    .any(|other| !other.is(member) && !self.missed.has(other))
+            {
                 self.missed.add(member, failed);
             }
         }
@@ -631,10 +647,14 @@ impl<'m> Write<'m, '_> {
             made_up: Vec::new(),
             needs_item: !self.is_replaced && run[0].op != Op::Set,
         };
-        // The leader keeps the only copy, unless a command may still change it.
+        // The leader keeps the only copy, unless a command may still replace it. A late `incr` brings no value back.
         let takes_over =
             |claimed: &Claimed<'_>| !claimed.member.is(leader) && (claimed.had_item || !loss.needs_item);
-        let is_outdated = self.claimed.iter().any(takes_over) || replies.iter().any(may_have_done);
+        let only_counts = matches!(run[0].op, Op::Incr | Op::Decr)
+            && self.survey.held.is_item()
+            && !host::without("LastCopyStays");
+        let is_outdated =
+            self.claimed.iter().any(takes_over) || !only_counts && replies.iter().any(may_have_done);
         match failure {
             Some(failure) if is_outdated || run[0].op == Op::Set => self.missed.add(leader, failure),
             _ => {}
@@ -686,6 +706,7 @@ impl<'m> Write<'m, '_> {
             NewValue::AtLeader if self.missed.has(leader) || !leader.may_read(&request.key) => None,
             NewValue::AtLeader => self.read_leader(None).await.ok().and_then(|(_, value)| value),
         };
+        let is_last_copy = value.is_some() && self.has_last_copy_to_store();
         let ends = Vec::from_iter(
             self.claimed
                 .iter()
@@ -697,6 +718,7 @@ impl<'m> Write<'m, '_> {
             let reply = reply.await;
             match reply.kind() {
                 Kind::Stored => copies.push((member, reply.meta_flag(b'c'))),
+                _ if is_last_copy && may_have_done(&reply) => {}
                 _ if matches!(reply, Reply::Failed { .. }) => self.missed.add(member, reply),
                 Kind::Deleted | Kind::NotFound if value.is_some() => self.lacking.push(member),
                 Kind::Deleted | Kind::NotFound => {}
@@ -725,6 +747,15 @@ impl<'m> Write<'m, '_> {
         self.written()
     }
 
+    /// Whether the leader has failed, and one follower takes its place. If that one is slow too, it has its claim or the
+    /// result. Neither is old, so it needs no pending delete.
+    fn has_last_copy_to_store(&self) -> bool {
+        matches!(&self.claimed[..], [only] if only.had_item && only.claim.is_some())
+            && self.missed.has(self.survey.leader)
+            && !self.loss.as_ref().is_some_and(Loss::repeats_command)
+            && !host::without("LastCopyStays")
+    }
+
     /// Ends a claim, with the value if this server should have it.
     fn end(
         &self,
@@ -748,7 +779,12 @@ impl<'m> Write<'m, '_> {
         let end = match value.filter(|_| is_holder && is_current && claim.is_good(cx)) {
             Some(value) => {
                 let assigned = self.assigned.map(|assigned| tagged(assigned, self.tag(member)));
-                request.store_copy(claim.cas(), value, assigned)?
+                let store = request.store_copy(claim.cas(), value, assigned)?;
+                // A failed `cas` leaves no pending delete, but only a server that may be read gets one.
+                match self.has_last_copy_to_store() && member.ledger.may_read(&member.server, &request.key) {
+                    true => OwnedRequest { op: Op::Cas, ..store },
+                    false => store,
+                }
             }
             // A set that waits for the turn may have destroyed this copy. The claim makes other writes wait for it.
             None if self.loss.is_some() && self.missed.has(self.survey.leader) => return None,

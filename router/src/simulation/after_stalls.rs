@@ -1,0 +1,142 @@
+//! Pending deletes free no new lock, and spare the last copy of a counter.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use host::simulation::{Link, elapsed};
+use tokio::time::sleep;
+
+use super::plan::{Cluster, Process, ServerKind};
+use super::script::{SECOND, cluster, in_edited_cluster, set_links};
+use super::talk::Talk;
+use super::world::World;
+
+const MS: Duration = Duration::from_millis(1);
+const KEYS: u32 = 24;
+
+async fn stall(world: &World, server: usize, (from_ms, until_ms): (u32, u32)) {
+    let machine = world.machine(Process::Server(server));
+    sleep(from_ms * MS).await;
+    machine.pause();
+    sleep((until_ms - from_ms) * MS).await;
+    machine.resume();
+}
+
+/// Clients release their locks during a stall, and take them again as soon as they can. Returns how many are free then.
+async fn freed_locks(world: &World, stall_ms: u32) -> usize {
+    // The deletes of one router take longer than a report and a new `add` of another.
+    (world.routers[0].machine).set_link(world.machine(Process::Server(0)), Link::Slow(30 * MS));
+    let wakes_at = elapsed() + stall_ms * MS;
+    let is_freed = async |key: u32| {
+        let mut talk = Talk::with(world, key as usize % world.routers.len()).await;
+        sleep(10 * MS).await;
+        talk.ask(&format!("delete k{key}~"), 1).await;
+        sleep(wakes_at.saturating_sub(elapsed())).await;
+        let (mut talk, add) = (Talk::with(world, 1).await, format!("add k{key} 0 0 1~x~"));
+        while talk.ask(&add, 1).await.0 != ["STORED"] {
+            assert!(elapsed() < wakes_at + SECOND, "k{key} stays blocked");
+            sleep(2 * MS).await;
+        }
+        sleep(4 * SECOND).await;
+        talk.ask(&add, 1).await.0 != ["NOT_STORED"]
+    };
+    let (freed, ()) = tokio::join!(biased; join_all((0..KEYS).map(is_freed)), stall(world, 0, (0, stall_ms)));
+    freed.into_iter().filter(|is_freed| *is_freed).count()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_lock_that_is_taken_just_after_a_stall_stays() {
+    let freed = |without: Option<&str>| {
+        let mut freed = Vec::new();
+        for (routers, server_kind) in [
+            (2, ServerKind::Node),
+            (2, ServerKind::Memcached),
+            (3, ServerKind::Memcached),
+        ] {
+            let cluster = Cluster {
+                server_kind,
+                ..cluster(routers, 1)
+            };
+            freed.extend([1100, 1500, 2100, 3000, 5000, 9000].map(|stall_ms| {
+                in_edited_cluster(
+                    without.map(str::to_owned),
+                    (cluster, |_| {}),
+                    async move |world| freed_locks(&world, stall_ms).await,
+                )
+            }));
+        }
+        println!("without {without:?}: {freed:?}");
+        freed.iter().sum::<usize>()
+    };
+    assert!(freed(Some("OwnerDeletesFirst")) > 0);
+    assert_eq!(freed(None), 0);
+}
+
+/// Clients count while both servers stall. Returns how many counters have fallen or vanished.
+async fn lost_counters(world: &World, [first, second]: [(u32, u32); 2]) -> usize {
+    // A stall then begins in each step of some write.
+    (0..2).for_each(|server| set_links(world, server, Link::Slow(3 * MS)));
+    let is_over = Cell::new(false);
+    let is_lost = async |key: u32| {
+        let (mut talk, mut last) = (Talk::with(world, key as usize % world.routers.len()).await, 0);
+        assert_eq!(talk.ask(&format!("set k{key} 0 0 1~0~"), 1).await.0, ["STORED"]);
+        loop {
+            sleep((20 + 2 * key) * MS).await;
+            let reply = talk.ask(&format!("incr k{key} 1~"), 1).await.0.remove(0);
+            match reply.parse::<u64>() {
+                Ok(count) if count > last => last = count,
+                Err(_) if reply.starts_with("SERVER_ERROR") && !is_over.get() => {}
+                _ => {
+                    println!("at {:?}, k{key} was {last} and got {reply}", elapsed());
+                    return true;
+                }
+            }
+            if is_over.get() {
+                return false;
+            }
+        }
+    };
+    let stalls = async {
+        sleep(500 * MS).await;
+        tokio::join!(biased; stall(world, 0, first), stall(world, 1, second));
+        sleep(3 * SECOND).await;
+        is_over.set(true);
+    };
+    let (lost, ()) = tokio::join!(biased; join_all((0..KEYS).map(is_lost)), stalls);
+    lost.into_iter().filter(|is_lost| *is_lost).count()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_counter_outlasts_short_stalls_of_both_its_servers() {
+    let lost = |without: Option<&str>| {
+        let mut lost = Vec::new();
+        for (routers, server_kind) in [(1, ServerKind::Node), (2, ServerKind::Memcached)] {
+            let cluster = Cluster {
+                server_kind,
+                servers: 2,
+                ..cluster(routers, 2)
+            };
+            for stalls in [
+                [(0, 1500), (0, 1500)],
+                [(0, 1500), (1200, 2700)],
+                [(0, 1500), (1505, 3000)],
+                [(0, 5000), (3000, 4500)],
+                [(0, 4000), (3500, 5000)],
+                [(0, 4000), (2500, 5500)],
+            ] {
+                lost.push(in_edited_cluster(
+                    without.map(str::to_owned),
+                    (cluster, |_| {}),
+                    async move |world| lost_counters(&world, stalls).await,
+                ));
+            }
+        }
+        println!("without {without:?}: {lost:?}");
+        lost.iter().sum::<usize>()
+    };
+    assert!(lost(Some("LastCopyStays")) > 0);
+    assert_eq!(lost(None), 0);
+}
