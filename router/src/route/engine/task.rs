@@ -126,6 +126,8 @@ pub(crate) struct WorkerContext {
     pub counters: Arc<WorkerCounters>,
     /// The counters of one of this worker's connections to each server of the configuration.
     pub server_counters: RefCell<AHashMap<Arc<Server>, Arc<ServerCounters>>>,
+    /// How many requests have gone on to a later child of a failover route.
+    pub gutter_requests: Cell<u64>,
 }
 
 /// A worker's queue of tasks that other threads have woken.

@@ -232,6 +232,29 @@ pub(crate) fn past_claims_until(target: Handle, until: Micros) -> Handle {
     Rc::new(PastClaims { target, until })
 }
 
+/// The reply to a `replace`, `append` or `prepend` whose item a read has missed, or `None` if the item is there now.
+/// `gutter_requests` is the worker's count from before that read.
+///
+/// If the read has failed over, the first child may still have the item. The failover route deletes it only for a write,
+/// so it gets one that no item accepts.
+pub(crate) async fn refuse_missing(
+    target: &Handle,
+    request: &OwnedRequest,
+    gutter_requests: u64,
+    cx: &TaskContext,
+) -> Option<Reply> {
+    if cx.worker().gutter_requests.get() != gutter_requests
+        && let Some(futile) = request.change_under(u64::MAX)
+    {
+        match cx.ask(target, &Rc::new(futile)).await {
+            reply if reply.failed() => return Some(reply),
+            reply if reply.kind() == Kind::Exists => return None,
+            _ => {}
+        }
+    }
+    Some(Reply::plain(Kind::NotStored, request))
+}
+
 struct PastClaims {
     target: Handle,
     until: Option<Micros>,
@@ -258,8 +281,15 @@ impl PastClaims {
     async fn change(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let mut refused_cas = None;
         for read in std::iter::from_fn(|| request.read_metadata()).take(CHANGE_TRIES) {
+            let gutter_requests = cx.worker().gutter_requests.get();
             let found = cx.ask(&self.target, &Rc::new(read)).await;
-            if found.is_miss() || found.is_claim() {
+            if found.is_miss() {
+                match refuse_missing(&self.target, request, gutter_requests, cx).await {
+                    Some(refusal) => return refusal,
+                    None => continue,
+                }
+            }
+            if found.is_claim() {
                 return Reply::plain(Kind::NotStored, request);
             }
             // The same cas unique after a refusal means that reads and writes go to different servers.

@@ -7,6 +7,7 @@ use protocol::StoreVerb;
 use super::BigValueRoute;
 use super::index::{BIG, CHUNKS_MAX, Index};
 use crate::route::engine::TaskContext;
+use crate::route::pool::copy::refuse_missing;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{KeyRequest, Op, OwnedRequest};
 
@@ -123,6 +124,7 @@ impl BigValueRoute {
             let Some(look) = request.read_metadata() else {
                 break;
             };
+            let gutter_requests = cx.worker().gutter_requests.get();
             let seen = self.ask(&Rc::new(look), &cx).await;
             let may_be_index = seen
                 .meta_client_flags()
@@ -131,7 +133,10 @@ impl BigValueRoute {
                 return refusal();
             }
             if seen.is_miss() && !creates {
-                return Reply::plain(Kind::NotStored, &request);
+                match refuse_missing(&self.target, &request, gutter_requests, &cx).await {
+                    Some(refusal) => return refusal,
+                    None => continue,
+                }
             }
             let cas = seen.meta_flag(b'c').filter(|cas| *cas != 0);
             let Some(append) = cas.and_then(|cas| request.change_under(cas)) else {

@@ -348,6 +348,7 @@ impl FailoverRoute {
             };
             if last.is_some() {
                 cx.count_failover();
+                cx.worker().gutter_requests.update(|count| count + 1);
                 if self.settings.tag {
                     asked = tagged(&request).unwrap_or(asked);
                 }
@@ -457,6 +458,7 @@ impl Route for FailoverRoute {
         match self.children.get(cx.tried) {
             Some(next) => {
                 cx.count_failover();
+                cx.worker.gutter_requests.update(|count| count + 1);
                 Step::Try(next)
             }
             None => Step::Accept,

@@ -165,9 +165,10 @@ impl FailoverRoute {
     ) -> Reply {
         // After "not found", too, the client must not see the item that the first child still has.
         let is_missing = reply.is_miss() || reply.kind() == Kind::NotStored && request.op != Op::Add;
-        // Some servers of a child that has failed may have stored the value of an `add` that is now refused.
-        let may_remain =
-            request.op == Op::Add && !reply.failed() && behind.iter().any(|child| self.fans_out[*child]);
+        // Some servers of a child that has failed may have stored the value of an `add` or `cas` that is now refused.
+        let may_remain = (request.op == Op::Add || reply.kind() == Kind::Exists)
+            && !reply.failed()
+            && behind.iter().any(|child| self.fans_out[*child]);
         let is_answered = is_missing || may_remain || is_done(&reply);
         // The router, or a route above this one, may acknowledge a failed write that has left a pending delete.
         let may_count = !forgetting.is_empty() || request.op == Op::Delete;
@@ -351,6 +352,32 @@ mod tests {
                 story.contains("y: delete k~") && story.contains("z: delete k~"),
                 "{story}"
             );
+        }
+    }
+
+    #[test]
+    fn a_cas_that_a_gutter_refuses_stays_at_no_server_of_the_first_child() {
+        let route = r#"{"type": "FailoverRoute", "children": ["AllSyncRoute|Pool|R", "PoolRoute|B"]}"#;
+        let says: [(&str, &[&str]); 4] = [
+            ("x", &["tko"]),
+            ("y", &["STORED~", "DELETED~"]),
+            ("z", &["tko"]),
+            ("b", &["EXISTS~"]),
+        ];
+        let story = tree(route).play("cas k 0 0 1 7~x~", &says);
+        assert!(story.contains("y: delete k~"), "{story}");
+    }
+
+    #[test]
+    fn an_append_whose_read_misses_at_a_gutter_deletes_the_key_at_the_first_child() {
+        let failover = r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#;
+        for route in [
+            format!(r#"{{"type": "WarmUpRoute", "cold": {failover}, "warm": "NullRoute"}}"#),
+            format!(r#"{{"type": "BigValueRoute", "target": {failover}, "split_threshold": 64}}"#),
+        ] {
+            let says: [(&str, &[&str]); 2] = [("a", &["pending", "DELETED~"]), ("b", &["EN~", "NS~"])];
+            let story = tree(&route).play("append k 0 0 1~x~", &says);
+            assert!(story.contains("a: delete k~"), "{story}");
         }
     }
 
