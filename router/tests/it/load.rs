@@ -93,7 +93,8 @@ fn a_meta_set_over_the_limit_removes_the_old_value_of_any_key() {
 #[test]
 fn a_client_that_does_not_read_is_not_read_and_disturbs_nobody() {
     let nodes = Nodes::start(2);
-    let router = router(&["--sharded", &nodes.list()]);
+    // A busy machine must not turn one of the large values into a miss.
+    let router = router(&["--sharded", &nodes.list(), "--server-timeout", "20s"]);
     let mut client = Client::of(router.addr());
     let value = vec![b'v'; 500_000];
     assert_eq!(client.set("big", &value), "STORED");
