@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use servers::clock;
 use servers::internal::own_window::{ClientQueues, OwnWindow};
@@ -71,6 +72,12 @@ impl ServerBacklog {
             false => (self.catches_up_until.load(Ordering::Acquire)).min(clock::micros() + CATCHES_UP_US),
         };
         self.catches_up_until.store(until, Ordering::Release);
+    }
+
+    /// Whether the server has been [catching up](is_catching_up) at some moment of the last `span`.
+    pub(crate) fn has_caught_up_within(&self, span: Duration) -> bool {
+        let until = self.catches_up_until.load(Ordering::Acquire);
+        until > 0 && Duration::from_micros(clock::micros().saturating_sub(until)) < span
     }
 
     /// A new window for work of the router's own at this server.

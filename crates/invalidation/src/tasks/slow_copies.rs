@@ -31,6 +31,8 @@ const WATCH_FOR: Duration = Duration::from_secs(2);
 /// After a server had to be taken back, none is set aside for once to twice this time. Routers that disagree about
 /// the slow server then try again at different times.
 const REST: Duration = Duration::from_secs(10);
+/// A server that has caught up gets this time for its refill, which needs the other copies.
+const REFILL_TIME: Duration = Duration::from_secs(8);
 
 impl Ledger {
     /// Starts pinging the `owners` of a slow write. Only one of the first `suspects` may be set aside. A ping is late
@@ -156,7 +158,13 @@ impl LedgerState {
     }
 
     fn may_set_aside(&self, number: usize, now: Instant) -> bool {
-        self.no_aside_until.is_none_or(|until| until <= now) && self.can_do_without(number)
+        let mut others = self
+            .accounts
+            .iter()
+            .filter(|account| account.gate.number != number && account.gaps.is_some());
+        self.no_aside_until.is_none_or(|until| until <= now)
+            && self.can_do_without(number)
+            && !others.any(|account| account.gate.has_caught_up_within(REFILL_TIME))
     }
 
     /// Whether all other servers with copies can be read, and the servers stay as they are.
@@ -204,5 +212,29 @@ impl LedgerState {
         if self.aside.is_some_and(|aside| !self.can_do_without(aside)) {
             self.take_back();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LedgerState, Server, clock};
+    use crate::notices::statement::Report;
+    use crate::pending::ack::AckOutcome;
+    use crate::pending::gaps::Gaps;
+
+    #[test]
+    fn no_server_is_set_aside_just_after_another_has_caught_up() {
+        let mut state = LedgerState::new(1 << 20, AckOutcome::Durable);
+        for server in ["h:1", "h:2"].map(Server::for_tests) {
+            let number = state.number(&server.address);
+            let account = &mut state.accounts[number];
+            (account.server, account.gaps) = (Some(server), Some(Gaps::default()));
+        }
+        let may_go = |state: &LedgerState| [0, 1].map(|number| state.may_set_aside(number, clock::now()));
+        assert_eq!(may_go(&state), [true, true]);
+        let sequence = state.add(0, b"k");
+        state.carried_out(0, &None, &Report::of_keys(sequence));
+        assert!(state.can_do_without(1), "the first server may be read again");
+        assert_eq!(may_go(&state), [true, false]);
     }
 }
