@@ -1,6 +1,12 @@
 //! Tests that memcached's tools see the router and its servers as a single memcached.
 
-use crate::support::{Client, Nodes, router};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use crate::support::{Client, Nodes, fake_server, router, slowly};
 
 /// Sends a request and returns the lines of its reply up to the line `end`.
 fn list(client: &mut Client, request: &str, end: &str) -> Vec<String> {
@@ -72,20 +78,54 @@ fn a_dump_has_the_keys_of_all_servers_and_the_connection_goes_on_behind_it() {
 #[test]
 fn a_watcher_sees_the_events_of_every_server() {
     let nodes = Nodes::start(3);
-    let router = router(&["--sharded", &nodes.list()]);
-    let mut watcher = Client::of(router.addr());
+    let router = router(&["--sharded", &nodes.list(), "--server-timeout", "20s"]);
+    let (mut watcher, mut client) = (Client::of(router.addr()), Client::of(router.addr()));
     assert_eq!(watcher.ask("watch mutations"), "OK");
-    let mut seen = std::collections::BTreeSet::new();
-    // A new watcher may miss the first events, so repeat the writes.
-    while seen.len() < 30 {
-        let mut client = Client::of(router.addr());
-        for key in 0..30 {
-            assert_eq!(client.set(&format!("k{key}"), b"value"), "STORED");
-        }
+    for key in 0..30 {
+        assert_eq!(client.set(&format!("k{key}"), b"value"), "STORED");
         let line = watcher.line();
-        let key = line.split(' ').find_map(|word| word.strip_prefix("key="));
-        seen.insert(key.expect(&line).to_owned());
+        assert!(line.contains(&format!(" key=k{key} ")), "{line}");
     }
+}
+
+/// Starts a server that calls `delay` before it accepts a `watch`, and then reports one event.
+fn slow_to_watch(delay: impl Fn() + Clone + Send + 'static) -> String {
+    let serve = move |stream: TcpStream| {
+        let delay = delay.clone();
+        thread::spawn(move || {
+            for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                let watched = line.starts_with("watch").then(&delay);
+                let reply = watched.map_or("ERROR\r\n", |()| "OK\r\nkey=a\r\n");
+                let _ = (&stream).write_all(reply.as_bytes());
+            }
+        });
+    };
+    fake_server(serve).to_string()
+}
+
+#[test]
+fn a_watch_is_acknowledged_only_when_the_servers_watch() {
+    let (accepts, accepted) = mpsc::channel();
+    let server = slow_to_watch(move || {
+        slowly(Duration::from_millis(200));
+        accepts.send(()).expect("the test waits");
+    });
+    let router = router(&["--sharded", &server, "--server-timeout", "20s"]);
+    let mut watcher = Client::of(router.addr());
+    assert_eq!(watcher.ask("watch"), "OK");
+    assert_eq!(accepted.try_recv(), Ok(()));
+    assert_eq!(watcher.line(), "key=a");
+}
+
+#[test]
+fn a_server_that_stalls_joins_a_watch_later() {
+    let wakes = Arc::new(OnceLock::<()>::new());
+    let woken = Arc::clone(&wakes);
+    let router = router(&["--sharded", &slow_to_watch(move || *woken.wait())]);
+    let mut watcher = Client::of(router.addr());
+    assert_eq!(watcher.ask("watch"), "OK");
+    wakes.set(()).expect("set once");
+    assert_eq!(watcher.line(), "key=a");
 }
 
 #[test]

@@ -3,17 +3,20 @@
 
 use std::future::Future;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::{join, join_all};
 use protocol::encode::{self, response as lines};
 use protocol::{Admin, AdminVerb};
 use servers::health::ServerState;
-use servers::plain::connection;
+use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
-use tokio::sync::mpsc;
+use tokio::sync::{Barrier, mpsc};
+use tokio::time::timeout;
 
 use super::listings::names_own_item;
 use super::screening::has_nul;
@@ -97,13 +100,9 @@ impl Core {
                     .map(|server| format!("SERVER_ERROR {}: the server is down\r\n", server.name));
                 self.spawn_relay(dump(servers, failed, tls, line, end, chunks));
             }
-            None => {
-                for server in servers {
-                    let watched = watch(server, tls.clone(), line.clone(), chunks.clone());
-                    self.spawn_relay(watched);
-                }
-                let _ = chunks.try_send(Bytes::from_static(lines::OK));
-            }
+            None => self.spawn_relay(async move {
+                until_client_leaves(&chunks, watch(&servers, &tls, &line, &chunks)).await;
+            }),
         }
     }
 
@@ -135,7 +134,8 @@ async fn dump(
     chunks: mpsc::Sender<Bytes>,
 ) {
     for target @ Target { server, .. } in &servers {
-        match until_client_leaves(&chunks, relay(target, &tls, &line, Some(end), &chunks)).await {
+        let listed = async { forward(begin(target, &tls, &line).await?, Some(end), &chunks).await };
+        match until_client_leaves(&chunks, listed).await {
             None => return,
             Some(Ok(())) => {}
             Some(Err(error)) => failed = Some(format!("SERVER_ERROR {}: {error}\r\n", server.name)),
@@ -146,11 +146,29 @@ async fn dump(
     let _ = chunks.send(last.into()).await;
 }
 
-async fn watch(target: Target, tls: Tls, line: Bytes, chunks: mpsc::Sender<Bytes>) {
-    if let Some(Err(error)) = until_client_leaves(&chunks, relay(&target, &tls, &line, None, &chunks)).await {
-        let end = format!("SERVER_ERROR {}: {error}\r\n", target.server.name);
-        let _ = chunks.send(end.into()).await;
-    }
+/// Says `OK` when all servers watch, so that the client sees each later event. A slow server joins when it answers.
+async fn watch(servers: &[Target], tls: &Tls, line: &[u8], chunks: &mpsc::Sender<Bytes>) {
+    let (answered, told) = (Barrier::new(servers.len() + 1), Barrier::new(servers.len() + 1));
+    let watched = servers.iter().map(|target| async {
+        let mut begun = pin!(begin(target, tls, line));
+        let in_time = timeout(target.server.server_timeout, &mut begun).await;
+        answered.wait().await;
+        told.wait().await;
+        let begun = match in_time {
+            Ok(begun) => begun,
+            Err(_) => begun.await,
+        };
+        if let Err(error) = async { forward(begun?, None, chunks).await }.await {
+            let end = format!("SERVER_ERROR {}: {error}\r\n", target.server.name);
+            let _ = chunks.send(end.into()).await;
+        }
+    });
+    let tell = async {
+        answered.wait().await;
+        let _ = chunks.send(Bytes::from_static(lines::OK)).await;
+        told.wait().await;
+    };
+    join(join_all(watched), tell).await;
 }
 
 /// Runs the exchange with the servers until it ends or the client disconnects. Without the second condition,
@@ -166,14 +184,12 @@ async fn until_client_leaves<T>(
     }
 }
 
-/// Forwards the lines of one server's reply until the marker `end`, or forever if there is none.
-async fn relay(
+/// Sends the command to a server. Returns the connection, and the first line of the reply unless that is `OK`.
+async fn begin(
     Target { server, notice }: &Target,
     tls: &Tls,
     line: &[u8],
-    end: Option<&[u8]>,
-    chunks: &mpsc::Sender<Bytes>,
-) -> io::Result<()> {
+) -> io::Result<(Connection, Option<BytesMut>)> {
     // Use no read timeout, because a watched server may be silent for hours.
     let mut connection = connection(server, tls, Duration::MAX).await?;
     if let Some(notice) = notice {
@@ -181,27 +197,34 @@ async fn relay(
         connection.line().await?;
     }
     connection.ask_for_lines(line).await?;
+    let first = connection.line().await?;
+    if first[..]
+        .split(|byte| *byte == b' ')
+        .next()
+        .is_some_and(is_refusal)
+    {
+        return Err(io::Error::other(String::from_utf8_lossy(&first).into_owned()));
+    }
+    Ok((connection, (first != lines::OK.trim_ascii_end()).then_some(first)))
+}
+
+/// Forwards the lines of one server's reply until the marker `end`, or forever if there is none.
+async fn forward(
+    (mut connection, mut first): (Connection, Option<BytesMut>),
+    end: Option<&[u8]>,
+    chunks: &mpsc::Sender<Bytes>,
+) -> io::Result<()> {
     let mut chunk = BytesMut::new();
-    let mut begun = false;
     loop {
-        let received = connection.line().await?;
+        let received = match first.take() {
+            Some(first) => first,
+            None => connection.line().await?,
+        };
         let over = end.is_some_and(|end| received == end);
-        let refused = !begun
-            && !over
-            && received[..]
-                .split(|byte| *byte == b' ')
-                .next()
-                .is_some_and(is_refusal);
-        if refused {
-            return Err(io::Error::other(String::from_utf8_lossy(&received).into_owned()));
-        }
-        // Drop an `OK` at the start of the server's reply. The client has already received one or does not
-        // expect it.
-        if !over && !names_own_item(&received) && (begun || received != lines::OK.trim_ascii_end()) {
+        if !over && !names_own_item(&received) {
             chunk.extend_from_slice(&received);
             chunk.extend_from_slice(encode::CRLF);
         }
-        begun = true;
         // Forward `watch` lines immediately instead of filling a chunk.
         let full = chunk.len() >= CHUNK_LEN_BYTES || end.is_none() || over;
         if full && !chunk.is_empty() && chunks.send(chunk.split().freeze()).await.is_err() || over {
