@@ -320,6 +320,10 @@ impl FailoverRoute {
         // the request or its reply would hide a worse failure.
         let mut preferred: Option<(usize, Reply)> = None;
         let mut first = first;
+        // The caller has then made sure that the write may be repeated.
+        let is_repeated = first
+            .as_ref()
+            .is_some_and(|first| writes::is_in_doubt(request.op, first));
         // The children that have failed, without and with a pending delete of the key.
         let (mut behind, mut forgetting) = (Vec::new(), Vec::new());
         let answer = loop {
@@ -332,7 +336,8 @@ impl FailoverRoute {
                         ..
                     }
                 );
-                if errors >= policy.max_error_tries() || *child > 0 && is_unannounced {
+                let is_in_doubt = !is_repeated && writes::is_in_doubt(request.op, failed);
+                if errors >= policy.max_error_tries() || *child > 0 && (is_unannounced || is_in_doubt) {
                     break None;
                 }
                 if !self.within_limit(*child, failed.as_ref()) {

@@ -6,6 +6,7 @@
 //! | is answered there | the children that failed, and other gutters that may hold the key, delete it |
 //! | is answered by the first child | the gutters delete the key if it is recorded, or if another router has set its [mark](invalidation::internal::FailoverMark) |
 //! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
+//! | may have reached a gutter, and no child before it | only a `touch` and a delete go on |
 //! | fails, or may not fail over | the gutters delete the key all the same, because a pending delete can stand for the write |
 //!
 //! The client gets its reply after these deletes. A child that is down gets a pending delete. If a delete at a gutter
@@ -45,6 +46,13 @@ const NOT_CLEARED: Reply = Reply::Failed {
 /// servers, or other servers of the child may have refused it and kept their item.
 pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
     op.ignores_item() && reply.is_pending() || host::without("FailoverTrustsOnlySets") && op.leaves_old()
+}
+
+/// Whether a child may have executed a write that must not take effect twice.
+pub(super) fn is_in_doubt(op: Op, reply: &Reply) -> bool {
+    !op.is_get()
+        && !matches!(op, Op::Delete | Op::Touch)
+        && matches!(reply, Reply::Failed { error, .. } if error.may_have_been_done())
 }
 
 impl FailoverRoute {
@@ -92,10 +100,7 @@ impl FailoverRoute {
         let is_overtaken = || {
             self.gutters.mark.is_some() || self.versions.of(&request.key, &cx.worker().flushes) != tried.memo
         };
-        let is_doubtful =
-            |first: &&Reply| matches!(first, Reply::Failed { error, .. } if error.may_have_been_done());
-        let doubt = tried.last.as_ref().filter(is_doubtful).cloned();
-        let doubt = doubt.filter(|_| !matches!(request.op, Op::Delete | Op::Touch));
+        let doubt = tried.last.clone().filter(|first| is_in_doubt(request.op, first));
         let mut reply = match &doubt {
             Some(failure) if !matches!(request.op, Op::Set | Op::Add) || is_overtaken() => failure.clone(),
             _ => {
@@ -333,6 +338,24 @@ mod tests {
                 !overtaken.contains(&format!("b: {write}")) && overtaken.contains(reply),
                 "{overtaken}"
             );
+        }
+    }
+
+    #[test]
+    fn a_write_that_may_have_reached_a_gutter_goes_to_no_further_one() {
+        for (write, goes_on) in [
+            (SET, false),
+            ("add k 0 0 1~x~", false),
+            ("append k 0 0 1~x~", false),
+            ("incr k 1~", false),
+            ("touch k 9~", true),
+            ("get k~", true),
+        ] {
+            let last = if write == "get k~" { "END~" } else { "NOT_FOUND~" };
+            let says: [(&str, &[&str]); 3] = [("x", &["tko"]), ("y", &["timeout"]), ("z", &[last])];
+            let story = tree(r#""FailoverRoute|Pool|R""#).play(write, &says);
+            assert!(story.contains(&format!("y: {write}")), "{story}");
+            assert_eq!(story.contains(&format!("z: {write}")), goes_on, "{story}");
         }
     }
 
