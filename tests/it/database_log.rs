@@ -260,7 +260,12 @@ fn no_old_values(kind: Kind, seed: u64) {
         if found.is_empty() {
             Ok(())
         } else {
-            Err(format!("{found:?}"))
+            // A marker that has failed or is lost is one of the known exceptions.
+            let markers = ["router_marker_failures_total", "router_markers_lost_total"].map(|name| {
+                let count = |router: &Process| scrape::sum(&scrape::metrics(router.admin()), name, &[]);
+                (name, routers.each_ref().map(count))
+            });
+            Err(format!("{found:?}, {markers:?}"))
         }
     });
 }
