@@ -19,6 +19,16 @@ pub fn has_room_for(ledger: &Ledger, server: &Server, key: &[u8]) -> bool {
         .is_none_or(|account| !account.outgoing.is_long() || account.backlog.has(key))
 }
 
+/// Up to `most` of this router's pending deletes of single keys, each with the address of its server.
+pub fn pending_keys(ledger: &Ledger, most: usize) -> Vec<(Vec<u8>, String)> {
+    let state = ledger.state.lock();
+    let all = state.accounts.iter().flat_map(|account| {
+        let keys = account.backlog.iter().filter(|(_, key)| !key.is_empty());
+        keys.map(|(_, key)| (key.to_vec(), account.name.clone()))
+    });
+    all.take(most).collect()
+}
+
 /// A write that replaces the whole item of a key with a pending delete. It does the work of that delete.
 ///
 /// A write that the server misses meanwhile gets a new pending delete, and a write in doubt gets one when it has ended.

@@ -59,11 +59,11 @@ pub use tasks::sweep::{Pace, SweepOrder, Swept};
 /// Items that only cross the crates of Hearth. They promise nothing.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::client_writes::{Doubt, Overwrite, has_room_for};
+    pub use crate::client_writes::{Doubt, Overwrite, has_room_for, pending_keys};
     pub use crate::failover_mark::FailoverMark;
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::turns::{is_turn, turn_of};
-    pub use crate::pending::gate::is_catching_up;
+    pub use crate::pending::gate::{is_catching_up, may_need_refill};
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
     pub use crate::tasks::connections::withdraw_oldest;
 

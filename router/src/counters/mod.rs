@@ -263,6 +263,8 @@ pub(crate) struct ServerCounters {
     pub closing: AtomicU64,
     /// The connection's [`ServerState`], stored as a number.
     pub state: Counter,
+    /// When the server was last marked down, in the worker's microseconds.
+    pub down_at: Counter,
     pub latency: ByFamily,
     pub large_keys: LargeKeys,
     registry: Weak<Registry>,

@@ -544,6 +544,7 @@ impl ServerConnection {
         let Change::Down(kind) = change else { return };
         warn!(server = %self.destination.name, address = %self.destination.address, kind = kind.name(), "server tko");
         self.counters.tkos.add(1);
+        self.counters.down_at.set(now.0);
         self.pause(now);
     }
 

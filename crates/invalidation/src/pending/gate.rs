@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use servers::clock;
 use servers::internal::own_window::{ClientQueues, OwnWindow};
@@ -13,6 +12,8 @@ use crate::pending::behind::RouterBehind;
 
 /// For how many microseconds after its last pending delete a server counts as catching up.
 const CATCHES_UP_US: u64 = 2_000_000;
+/// For how many microseconds after that its refill may still need the other copies.
+const REFILLS_US: u64 = 8_000_000;
 
 /// A server in the ledger. It is known by its address, whatever its names and pools are.
 #[derive(Debug)]
@@ -74,12 +75,6 @@ impl ServerBacklog {
         self.catches_up_until.store(until, Ordering::Release);
     }
 
-    /// Whether the server has been [catching up](is_catching_up) at some moment of the last `span`.
-    pub(crate) fn has_caught_up_within(&self, span: Duration) -> bool {
-        let until = self.catches_up_until.load(Ordering::Acquire);
-        until > 0 && Duration::from_micros(clock::micros().saturating_sub(until)) < span
-    }
-
     /// A new window for work of the router's own at this server.
     pub(crate) fn own_window(&self, server: &Server) -> OwnWindow {
         OwnWindow::new(server.server_timeout, Arc::clone(&self.client_queues))
@@ -128,4 +123,10 @@ impl ServerBacklog {
 /// repeats a delete can still remove a copy.
 pub fn is_catching_up(server: &ServerBacklog) -> bool {
     clock::micros() < server.catches_up_until.load(Ordering::Acquire)
+}
+
+/// Whether the server has lately been [catching up](is_catching_up), so that others may have the last copy of an item.
+pub fn may_need_refill(server: &ServerBacklog) -> bool {
+    let until = server.catches_up_until.load(Ordering::Acquire);
+    until > 0 && clock::micros().saturating_sub(until) < REFILLS_US
 }

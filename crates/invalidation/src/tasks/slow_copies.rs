@@ -23,6 +23,7 @@ use tracing::{info, warn};
 use crate::ledger::Ledger;
 use crate::pending::conduct::{Ping, REMEMBERED_FOR};
 use crate::pending::gate::ServerBacklog;
+use crate::pending::gate::may_need_refill;
 use crate::pending::state::{LedgerState, SlowWrite};
 
 const PING_EVERY: Duration = Duration::from_millis(100);
@@ -31,8 +32,6 @@ const WATCH_FOR: Duration = Duration::from_secs(2);
 /// After a server had to be taken back, none is set aside for once to twice this time. Routers that disagree about
 /// the slow server then try again at different times.
 const REST: Duration = Duration::from_secs(10);
-/// A server that has caught up gets this time for its refill, which needs the other copies.
-const REFILL_TIME: Duration = Duration::from_secs(8);
 
 impl Ledger {
     /// Starts pinging the `owners` of a slow write. Only one of the first `suspects` may be set aside. A ping is late
@@ -164,7 +163,7 @@ impl LedgerState {
             .filter(|account| account.gate.number != number && account.gaps.is_some());
         self.no_aside_until.is_none_or(|until| until <= now)
             && self.can_do_without(number)
-            && !others.any(|account| account.gate.has_caught_up_within(REFILL_TIME))
+            && !others.any(|account| may_need_refill(&account.gate))
     }
 
     /// Whether all other servers with copies can be read, and the servers stay as they are.

@@ -20,6 +20,7 @@ mod pods;
 mod refill;
 mod regained;
 mod scattered;
+mod stranded;
 mod unlisted;
 
 mod gate;
@@ -89,6 +90,7 @@ impl Driver {
         loop {
             self.learn_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
+            self.follow_stranded_deletes();
             let needs_all =
                 self.seen.offer.is_some() || self.hosts.is_moving() || !ledger.strangers().is_empty();
             reads_all.send_replace(needs_all);

@@ -130,6 +130,7 @@ impl Driver {
             seen: Observed::default(),
             timers: Timers::default(),
             peers: invalidation::Peers::default(),
+            stranded: None,
             written: None,
             rests_until: None,
             is_stale: false,

@@ -115,6 +115,7 @@ pub(crate) struct Driver {
     pub(super) seen: Observed,
     pub(super) timers: Timers,
     pub(super) peers: Peers,
+    pub(super) stranded: Option<super::stranded::Stranded>,
     pub(super) written: Option<Written>,
     /// The earliest time for the next control action after one has failed.
     pub(super) rests_until: Option<Instant>,

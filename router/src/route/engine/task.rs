@@ -223,6 +223,12 @@ impl WorkerContext {
         (counters.get(server)).is_some_and(|counters| counters.state.get() == ServerState::HardTko as u64)
     }
 
+    /// When this worker has last marked the server as down.
+    pub(crate) fn marked_down_at(&self, server: &Server) -> Option<Micros> {
+        let at = self.server_counters.borrow().get(server)?.down_at.get();
+        (at > 0).then_some(Micros(at))
+    }
+
     /// Creates a worker's context and registers its counters in `registry`. `flushes` is the process-wide
     /// flush count.
     pub(crate) fn new(

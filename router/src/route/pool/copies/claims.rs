@@ -5,11 +5,12 @@ use std::rc::Rc;
 
 use cluster::transition::CLAIM_TTL;
 
-use super::member::{Member, Missed};
+use super::member::{Member, Missed, ask_all};
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::copy::Claim;
 use crate::route::pool::held::Held;
+use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
@@ -103,6 +104,29 @@ impl<'m> Asked<'m> {
             claimed.extend(Box::pin(again.answered(request, missed, cx)).await);
         }
         claimed
+    }
+}
+
+/// Keeps only the servers that still answer. The others count as missed.
+pub(super) async fn confirm<'m>(
+    claimed: &mut Vec<Claimed<'m>>,
+    request: &OwnedRequest,
+    missed: &mut Missed<'m>,
+    cx: &TaskContext,
+) {
+    let Some(read) = request.describe().map(Rc::new) else {
+        return;
+    };
+    let members = Vec::from_iter(claimed.iter().map(|claimed| claimed.member));
+    for (reply, member) in ask_all(&members, &read, cx).into_iter().zip(members) {
+        if let failed @ Reply::Failed {
+            error: UpstreamError::Timeout | UpstreamError::Tko,
+            ..
+        } = reply.await
+        {
+            missed.add(member, failed);
+            claimed.retain(|claimed| !claimed.member.is(member));
+        }
     }
 }
 

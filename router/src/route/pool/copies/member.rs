@@ -69,6 +69,12 @@ impl Member {
         self.is_filling.load(Ordering::Relaxed)
     }
 
+    /// Whether the server that has failed in this way may only be slow, and still has its items.
+    pub(super) fn may_return(&self, failure: &Reply, cx: &TaskContext) -> bool {
+        matches!(failure, Reply::Failed { error, .. } if may_be_stall(*error))
+            && !cx.worker().cannot_connect(&self.server)
+    }
+
     pub(super) fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
         match self.account.is_set_aside() {
             true => cx.answered(self.failure(UpstreamError::Tko)),
@@ -125,10 +131,7 @@ impl<'m> Missed<'m> {
             self.members.push(member);
         }
         if let Reply::Failed { error, .. } = failure
-            && matches!(
-                error,
-                UpstreamError::Late | UpstreamError::Timeout | UpstreamError::Tko
-            )
+            && may_be_stall(error)
             && self.slow.is_none_or(|(_, known)| known == UpstreamError::Tko)
         {
             self.slow = Some((member, error));
@@ -221,4 +224,11 @@ impl<'m> Missed<'m> {
 /// Whether a failed request may have been executed, or may still be.
 pub(super) const fn may_have_done(reply: &Reply) -> bool {
     matches!(reply, Reply::Failed { error, .. } if error.may_have_been_done())
+}
+
+const fn may_be_stall(error: UpstreamError) -> bool {
+    matches!(
+        error,
+        UpstreamError::Late | UpstreamError::Timeout | UpstreamError::Tko
+    )
 }

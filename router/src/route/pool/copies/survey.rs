@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
-use invalidation::internal::is_catching_up;
+use invalidation::internal::{is_catching_up, may_need_refill};
 use servers::clock::Micros;
 
 use super::claims::{self, Claimed};
@@ -28,6 +28,8 @@ const YIELD_MAX: Duration = TURN_LEASE.saturating_add(Duration::from_millis(500)
 /// A batch of `add`s tries this often before it waits in line. Another router is probably creating the item, which then
 /// refuses them without a turn.
 const ADD_TRIES: u32 = 8;
+/// A server that has been marked down for this long counts as dead.
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the requests for one key that wait at this moment. The first is always the same.
 pub(super) type Batch<'b> = &'b dyn Fn() -> Vec<Rc<OwnedRequest>>;
@@ -199,18 +201,22 @@ impl<'m> Survey<'m> {
         (slow, error): (&Member, UpstreamError),
         cx: &TaskContext,
     ) -> bool {
+        let down_at = cx.worker().marked_down_at(&slow.server);
         let may_lack_it = |(member, _): &(&Member, Held)| match error {
-            UpstreamError::Late => true,
             _ if host::without("LastCopyStays") => false,
-            UpstreamError::Timeout => member.is_filling() || is_catching_up(&member.account),
-            _ => is_catching_up(&member.account) && !cx.worker().cannot_connect(&slow.server),
+            UpstreamError::Timeout => member.is_filling() || may_need_refill(&member.account),
+            _ if cx.worker().cannot_connect(&slow.server) => false,
+            _ if down_at.is_some_and(|at| cx.now() < at.after(STALL_MAX)) => may_need_refill(&member.account),
+            _ => is_catching_up(&member.account),
         };
         !request.op.leaves_old()
             && !request.op.is_get()
             && !request.key.ends_with(MARKER_SUFFIX)
             && !self.seen.is_empty()
-            && self.held.is_absent()
-            && self.seen.iter().all(may_lack_it)
+            && match error {
+                UpstreamError::Late => !self.held.is_item() || is_catching_up(&self.leader.account),
+                _ => self.held.is_absent() && self.seen.iter().all(may_lack_it),
+            }
     }
 
     /// Whether the item may lie on a server that answers, but could not be read a moment ago.

@@ -564,8 +564,20 @@ impl<'m> Write<'m, '_> {
         };
         match after {
             Ok((held, value)) if !held.is_absent() => self.note_result(run, &forms, replies, (held, value)),
+            Err(failure) if self.only_counts(first) && leader.may_return(&failure, cx) => {
+                // The leader gives up its copy only for a follower that can still take the result.
+                claims::confirm(&mut self.claimed, first, &mut self.missed, cx).await;
+                self.note_loss(run, replies, Some(failure));
+            }
             after => self.note_loss(run, replies, after.err()),
         }
+    }
+
+    /// Whether the command brings no value back if it arrives late.
+    fn only_counts(&self, request: &OwnedRequest) -> bool {
+        matches!(request.op, Op::Incr | Op::Decr)
+            && self.survey.held.is_item()
+            && !host::without("LastCopyStays")
     }
 
     /// Lets the followers have their value back, so that one of them leads the next turn. Returns false if a command has
@@ -647,14 +659,11 @@ impl<'m> Write<'m, '_> {
             made_up: Vec::new(),
             needs_item: !self.is_replaced && run[0].op != Op::Set,
         };
-        // The leader keeps the only copy, unless a command may still replace it. A late `incr` brings no value back.
+        // The leader keeps the only copy, unless a command may still replace it.
         let takes_over =
             |claimed: &Claimed<'_>| !claimed.member.is(leader) && (claimed.had_item || !loss.needs_item);
-        let only_counts = matches!(run[0].op, Op::Incr | Op::Decr)
-            && self.survey.held.is_item()
-            && !host::without("LastCopyStays");
-        let is_outdated =
-            self.claimed.iter().any(takes_over) || !only_counts && replies.iter().any(may_have_done);
+        let is_outdated = self.claimed.iter().any(takes_over)
+            || !self.only_counts(&run[0]) && replies.iter().any(may_have_done);
         match failure {
             Some(failure) if is_outdated || run[0].op == Op::Set => self.missed.add(leader, failure),
             _ => {}

@@ -1,0 +1,57 @@
+//! The pending deletes of a router that is cut off. The others never learn of them, and may give this router up and
+//! copy the old values to other servers. When it returns, its deletes follow their keys.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use invalidation::internal::pending_keys;
+
+use super::state::Driver;
+use crate::route::engine::{Explanation, Handle};
+use crate::route::tree::{Config, explain};
+use crate::wire::request::Op;
+
+/// The most pending deletes that follow their keys.
+const KEYS_MAX: usize = 65_536;
+
+/// A key, and the address of its server.
+type Place = (Vec<u8>, String);
+
+pub(super) struct Stranded {
+    /// The configuration by which the deletes were placed.
+    config: Arc<Config>,
+    places: BTreeSet<Place>,
+}
+
+fn way_of(root: &Handle, key: &[u8]) -> (BTreeSet<Place>, Explanation) {
+    let way = explain::plan_in(root, Op::Set, key);
+    let places = (way.places().iter()).map(|(server, key)| (key.clone(), server.address.to_string()));
+    (places.collect(), way)
+}
+
+impl Driver {
+    /// Notes the pending deletes while the router is cut off, and places them anew when it serves again.
+    pub(super) fn follow_stranded_deletes(&mut self) {
+        let (ledger, config) = (&self.shared.invalidations, self.shared.config.load_full());
+        if self.peers.is_cut_off {
+            let Stranded { places, .. } = self.stranded.get_or_insert_with(|| Stranded {
+                config,
+                places: BTreeSet::new(),
+            });
+            if places.len() < KEYS_MAX {
+                places.extend(pending_keys(ledger, KEYS_MAX));
+            }
+        } else if let Some(stranded) = self.stranded.take_if(|_| self.shared.gate.is_open())
+            && !Arc::ptr_eq(&stranded.config, &config)
+        {
+            let roots = [&stranded.config, &config].map(|config| explain::routes(config));
+            for key in BTreeSet::from_iter(stranded.places.iter().map(|(key, _)| key)) {
+                let [(before, _), (now, way)] = roots.each_ref().map(|root| way_of(root, key));
+                // If some server has taken the write, the item is not old.
+                if !before.is_empty() && before.is_subset(&stranded.places) && !now.is_subset(&before) {
+                    (way.places().iter()).for_each(|(server, key)| ledger.miss(server, key));
+                }
+            }
+        }
+    }
+}
