@@ -351,6 +351,7 @@ impl Story {
             what,
             What::List { .. }
                 | What::SecondList { .. }
+                | What::NewAddresses
                 | What::Copies(..)
                 | What::Routes(Edit::OtherKindOfPool)
         );

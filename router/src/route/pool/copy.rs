@@ -244,7 +244,7 @@ pub(crate) async fn refuse_missing(
     cx: &TaskContext,
 ) -> Option<Reply> {
     if cx.worker().gutter_requests.get() != gutter_requests
-        && let Some(futile) = request.change_under(u64::MAX)
+        && let Some(futile) = (request.change_under(u64::MAX)).or_else(|| request.with_cas_compared(u64::MAX))
     {
         match cx.ask(target, &Rc::new(futile)).await {
             reply if reply.failed() => return Some(reply),

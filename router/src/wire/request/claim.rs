@@ -186,9 +186,10 @@ impl OwnedRequest {
     }
 
     /// Rewrites a `replace`, `append` or `prepend` so that it changes only the item with this cas unique, and never a
-    /// claim. The result is a meta request. Returns `None` for other commands.
+    /// claim. The result is a meta request. Returns `None` for other commands, and if another route has chosen the item.
     pub(crate) fn change_under(&self, cas: u64) -> Option<Self> {
         let mode: &[u8] = match self.op {
+            _ if self.has_condition() => return None,
             Op::Replace => b"R",
             Op::Append => b"A",
             Op::Prepend => b"P",
@@ -297,6 +298,14 @@ mod tests {
             || "none".to_owned(),
             |request| String::from_utf8_lossy(&request.wire).replace("\r\n", "~"),
         )
+    }
+
+    #[test]
+    fn no_route_replaces_the_cas_unique_that_another_has_chosen() {
+        for write in ["replace k 0 0 1~x~", "append k 0 0 1~x~", "ms k 1 MP~x~"] {
+            let guarded = OwnedRequest::spelled(write).change_under(7).expect(write);
+            assert_eq!(wire(guarded.change_under(8)), "none", "{write}");
+        }
     }
 
     #[test]
