@@ -440,6 +440,17 @@ mod tests {
     }
 
     #[test]
+    fn all_sync_reports_no_miss_for_an_item_that_stays_at_one_child() {
+        for line in ["md k I~", "md k x~"] {
+            let story = in_sync().play(line, &[("a", &["NF~", "NOT_FOUND~"]), ("b", &["HD~"])]);
+            assert!(
+                story.ends_with("=> HD~") && !story.contains("b: delete"),
+                "{story}"
+            );
+        }
+    }
+
+    #[test]
     fn all_sync_reports_a_child_that_cannot_forget() {
         let says: [(&str, &[&str]); 2] = [("a", &["EXISTS~", "timeout"]), ("b", &["STORED~"])];
         let story = in_sync().play("cas k 0 0 1 7~x~", &says);

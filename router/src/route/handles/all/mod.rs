@@ -117,7 +117,10 @@ impl Route for AllRoute {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         // Another region holds other items, and gets only a purge.
         let is_purge = self.has_other_region && !request.has_condition();
-        if self.pick != Pick::Nobodys && !is_purge && agreement::is_needed(&RequestRef::from(&request)) {
+        // The worst reply to `md` with `I` would be "not found", although another child still has the item.
+        let must_agree = agreement::is_needed(&RequestRef::from(&request))
+            || self.pick == Pick::Worst && request.keeps_item();
+        if self.pick != Pick::Nobodys && !is_purge && must_agree {
             let children = match self.may_coincide {
                 true => agreement::one_for_each_item(&self.children, &request),
                 false => Rc::clone(&self.children),
