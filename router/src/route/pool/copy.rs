@@ -233,19 +233,15 @@ pub(crate) fn past_claims_until(target: Handle, until: Micros) -> Handle {
 }
 
 /// The reply to a `replace`, `append` or `prepend` whose item a read has missed, or `None` if the item is there now.
-/// `gutter_requests` is the worker's count from before that read.
 ///
-/// If the read has failed over, the first child may still have the item. The failover route deletes it only for a write,
-/// so it gets one that no item accepts.
+/// A server that was not read may still have the item, such as a mirror or the first child of a failover route. Only a
+/// write reaches or clears it, so the routes get one that no item accepts.
 pub(crate) async fn refuse_missing(
     target: &Handle,
     request: &OwnedRequest,
-    gutter_requests: u64,
     cx: &TaskContext,
 ) -> Option<Reply> {
-    if cx.worker().gutter_requests.get() != gutter_requests
-        && let Some(futile) = (request.change_under(u64::MAX)).or_else(|| request.with_cas_compared(u64::MAX))
-    {
+    if let Some(futile) = (request.change_under(u64::MAX)).or_else(|| request.with_cas_compared(u64::MAX)) {
         match cx.ask(target, &Rc::new(futile)).await {
             reply if reply.failed() => return Some(reply),
             reply if reply.kind() == Kind::Exists => return None,
@@ -283,13 +279,13 @@ impl PastClaims {
         for read in std::iter::from_fn(|| request.read_metadata()).take(CHANGE_TRIES) {
             let gutter_requests = cx.worker().gutter_requests.get();
             let found = cx.ask(&self.target, &Rc::new(read)).await;
-            if found.is_miss() {
-                match refuse_missing(&self.target, request, gutter_requests, cx).await {
+            if found.is_miss() && cx.worker().gutter_requests.get() != gutter_requests {
+                match refuse_missing(&self.target, request, cx).await {
                     Some(refusal) => return refusal,
                     None => continue,
                 }
             }
-            if found.is_claim() {
+            if found.is_miss() || found.is_claim() {
                 return Reply::plain(Kind::NotStored, request);
             }
             // The same cas unique after a refusal means that reads and writes go to different servers.

@@ -124,7 +124,6 @@ impl BigValueRoute {
             let Some(look) = request.read_metadata() else {
                 break;
             };
-            let gutter_requests = cx.worker().gutter_requests.get();
             let seen = self.ask(&Rc::new(look), &cx).await;
             let may_be_index = seen
                 .meta_client_flags()
@@ -133,7 +132,7 @@ impl BigValueRoute {
                 return refusal();
             }
             if seen.is_miss() && !creates {
-                match refuse_missing(&self.target, &request, gutter_requests, &cx).await {
+                match refuse_missing(&self.target, &request, &cx).await {
                     Some(refusal) => return refusal,
                     None => continue,
                 }
