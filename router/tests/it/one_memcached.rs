@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Client, Nodes, fake_server, router, slowly};
+use crate::support::{Client, Nodes, eventually, fake_server, router, slowly};
 
 /// Sends a request and returns the lines of its reply up to the line `end`.
 fn list(client: &mut Client, request: &str, end: &str) -> Vec<String> {
@@ -126,6 +126,29 @@ fn a_server_that_stalls_joins_a_watch_later() {
     assert_eq!(watcher.ask("watch"), "OK");
     wakes.set(()).expect("set once");
     assert_eq!(watcher.line(), "key=a");
+}
+
+#[test]
+fn a_watch_names_a_server_that_is_down() {
+    let server = fake_server(drop);
+    let router = router(&["--sharded", &format!("gone={server}")]);
+    let mut client = Client::of(router.addr());
+    eventually("the server is marked down", || match client.set("k", b"v") {
+        reply if reply.contains("tko") => Ok(()),
+        reply => Err(reply),
+    });
+    assert_eq!(client.ask("watch"), "OK");
+    let line = client.line();
+    assert!(line.starts_with("SERVER_ERROR gone: "), "{line}");
+}
+
+#[test]
+fn a_key_list_ends_although_a_server_stands_still() {
+    let mut unread = Vec::new();
+    let server = fake_server(move |stream| unread.push(stream));
+    let router = router(&["--sharded", &format!("still={server}"), "--server-timeout", "20s"]);
+    let line = Client::of(router.addr()).ask("lru_crawler metadump all");
+    assert!(line.starts_with("SERVER_ERROR still: "), "{line}");
 }
 
 #[test]

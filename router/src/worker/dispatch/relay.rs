@@ -31,6 +31,8 @@ const CHUNKS_MAX: usize = 4;
 /// The router stops reading a key dump or `watch` stream from the servers while the client has this many
 /// unsent bytes.
 const UNREAD_MAX_BYTES: usize = 64 * 1024;
+/// A key dump goes on without a server that has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the reply to this admin command is streamed from the servers by [`Core::relay`].
 pub(super) fn is_relayed(admin: &Admin<'_>) -> bool {
@@ -54,8 +56,8 @@ struct Target {
 }
 
 impl Core {
-    /// Sends the command to every server that is not TKO and streams the replies to the client. A key dump that
-    /// lacks a server ends with an error.
+    /// Sends the command to the servers and streams the replies to the client. A server that is missing from the
+    /// stream is named in an error.
     pub(super) fn relay(&mut self, id: ClientId, admin: &Admin<'_>) {
         let (mut seen, reach) = (ahash::AHashSet::new(), self.reach(id));
         let upstreams = self.servers.iter().map(|(_, upstream)| upstream);
@@ -66,7 +68,8 @@ impl Core {
             .map(|upstream| Arc::clone(&upstream.destination))
             .partition(|server| {
                 let state = self.shared.registry.state(&server.name);
-                !matches!(state, ServerState::SoftTko | ServerState::HardTko)
+                admin.verb == AdminVerb::Watch
+                    || !matches!(state, ServerState::SoftTko | ServerState::HardTko)
             });
         let servers = servers.into_iter().map(|server| Target {
             notice: (self.shared.invalidations.may_be_router(&server)).then(|| reach.notice().wire),
@@ -134,7 +137,8 @@ async fn dump(
     chunks: mpsc::Sender<Bytes>,
 ) {
     for target @ Target { server, .. } in &servers {
-        let listed = async { forward(begin(target, &tls, &line).await?, Some(end), &chunks).await };
+        let listed =
+            async { forward(begin(target, &tls, &line, SILENCE_MAX).await?, Some(end), &chunks).await };
         match until_client_leaves(&chunks, listed).await {
             None => return,
             Some(Ok(())) => {}
@@ -150,7 +154,8 @@ async fn dump(
 async fn watch(servers: &[Target], tls: &Tls, line: &[u8], chunks: &mpsc::Sender<Bytes>) {
     let (answered, told) = (Barrier::new(servers.len() + 1), Barrier::new(servers.len() + 1));
     let watched = servers.iter().map(|target| async {
-        let mut begun = pin!(begin(target, tls, line));
+        // A watched server may be silent for hours.
+        let mut begun = pin!(begin(target, tls, line, Duration::MAX));
         let in_time = timeout(target.server.server_timeout, &mut begun).await;
         answered.wait().await;
         told.wait().await;
@@ -189,9 +194,9 @@ async fn begin(
     Target { server, notice }: &Target,
     tls: &Tls,
     line: &[u8],
+    patience: Duration,
 ) -> io::Result<(Connection, Option<BytesMut>)> {
-    // Use no read timeout, because a watched server may be silent for hours.
-    let mut connection = connection(server, tls, Duration::MAX).await?;
+    let mut connection = connection(server, tls, patience).await?;
     if let Some(notice) = notice {
         connection.ask_for_lines(notice).await?;
         connection.line().await?;

@@ -39,7 +39,7 @@ pub(super) struct Member {
     pub tag: u64,
     /// Whether this worker's last write has failed here.
     pub has_failed: Cell<bool>,
-    /// Since when writes have found that the router has no read lease for the server.
+    /// Since when writes have waited for the server to be readable.
     pub lease_lacks_since: Cell<Option<Micros>>,
     pub round_trip: RoundTrip,
     pub is_filling: Arc<AtomicBool>,
@@ -57,11 +57,12 @@ impl Member {
     }
 
     /// Whether a write that could not read this server should try again, because the read lease is being renewed.
-    pub(super) fn is_readable_soon(&self, key: &[u8], now: Micros) -> bool {
+    /// For the `last_copy` it waits in any case: a server that returns is closed until its pending deletes are applied.
+    pub(super) fn is_readable_soon(&self, key: &[u8], last_copy: bool, now: Micros) -> bool {
         let since = self.lease_lacks_since.get().unwrap_or(now);
-        let is_lease = !invalidation::internal::has_read_lease(&self.ledger, &self.account);
-        self.lease_lacks_since.set(is_lease.then_some(since));
-        is_lease && now < since.after(LEASE_WAIT) || self.may_read(key)
+        let waits = last_copy || !invalidation::internal::has_read_lease(&self.ledger, &self.account);
+        self.lease_lacks_since.set(waits.then_some(since));
+        waits && now < since.after(LEASE_WAIT) || self.may_read(key)
     }
 
     /// Whether the server may lack items that the other owners have.

@@ -209,9 +209,7 @@ impl<'m> Survey<'m> {
             _ if down_at.is_some_and(|at| cx.now() < at.after(STALL_MAX)) => may_need_refill(&member.account),
             _ => is_catching_up(&member.account),
         };
-        !request.op.leaves_old()
-            && !request.op.is_get()
-            && !request.key.ends_with(MARKER_SUFFIX)
+        needs_last_copy(request)
             && !self.seen.is_empty()
             && match error {
                 UpstreamError::Late => !self.held.is_item() || is_catching_up(&self.leader.account),
@@ -224,9 +222,17 @@ impl<'m> Survey<'m> {
         let is_unseen =
             |member: &&&Member| !missed.has(member) && self.seen.iter().all(|(other, _)| !other.is(member));
         let mut unseen = self.team.holders.iter().filter(is_unseen);
+        let last_copy = || {
+            self.held.is_absent()
+                && needs_last_copy(request)
+                && self
+                    .seen
+                    .iter()
+                    .all(|(member, _)| may_need_refill(&member.account))
+        };
         request.op != Op::Set
             && !self.held.is_item()
-            && unseen.any(|member| member.is_readable_soon(&request.key, now))
+            && unseen.any(|member| member.is_readable_soon(&request.key, last_copy(), now))
     }
 
     /// Whether the answer to `request` depends on a copy that another request has claimed. That request may be a set
@@ -271,6 +277,11 @@ impl<'m> Survey<'m> {
         let all = self.seen.iter().map(|(member, _)| plain(*member));
         all.min_by_key(|(_, plain)| *plain)
     }
+}
+
+/// Whether a wrong miss would reset a counter or free a lock.
+fn needs_last_copy(request: &OwnedRequest) -> bool {
+    !request.op.leaves_old() && !request.op.is_get() && !request.key.ends_with(MARKER_SUFFIX)
 }
 
 /// Reads of the owners that are under way.
