@@ -11,6 +11,8 @@
 //! | `start` | goes on from the state file |
 //! | the others | each gives one part of [`Driver`] its inputs, and carries out its decisions |
 
+mod stranded;
+
 mod state;
 
 mod delayed_flush;
@@ -20,7 +22,6 @@ mod pods;
 mod refill;
 mod regained;
 mod scattered;
-mod stranded;
 mod unlisted;
 
 mod gate;
@@ -90,7 +91,7 @@ impl Driver {
         loop {
             self.learn_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
-            self.follow_stranded_deletes();
+            stranded::follow(&mut self.stranded, &self.shared, self.peers.is_cut_off);
             let needs_all =
                 self.seen.offer.is_some() || self.hosts.is_moving() || !ledger.strangers().is_empty();
             reads_all.send_replace(needs_all);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use invalidation::internal::pending_keys;
 
-use super::state::Driver;
 use crate::route::engine::{Explanation, Handle};
 use crate::route::tree::{Config, explain};
+use crate::shared::Shared;
 use crate::wire::request::Op;
 
 /// The most pending deletes that follow their keys.
@@ -29,28 +29,26 @@ fn way_of(root: &Handle, key: &[u8]) -> (BTreeSet<Place>, Explanation) {
     (places.collect(), way)
 }
 
-impl Driver {
-    /// Notes the pending deletes while the router is cut off, and places them anew when it serves again.
-    pub(super) fn follow_stranded_deletes(&mut self) {
-        let (ledger, config) = (&self.shared.invalidations, self.shared.config.load_full());
-        if self.peers.is_cut_off {
-            let Stranded { places, .. } = self.stranded.get_or_insert_with(|| Stranded {
-                config,
-                places: BTreeSet::new(),
-            });
-            if places.len() < KEYS_MAX {
-                places.extend(pending_keys(ledger, KEYS_MAX));
-            }
-        } else if let Some(stranded) = self.stranded.take_if(|_| self.shared.gate.is_open())
-            && !Arc::ptr_eq(&stranded.config, &config)
-        {
-            let roots = [&stranded.config, &config].map(|config| explain::routes(config));
-            for key in BTreeSet::from_iter(stranded.places.iter().map(|(key, _)| key)) {
-                let [(before, _), (now, way)] = roots.each_ref().map(|root| way_of(root, key));
-                // If some server has taken the write, the item is not old.
-                if !before.is_empty() && before.is_subset(&stranded.places) && !now.is_subset(&before) {
-                    (way.places().iter()).for_each(|(server, key)| ledger.miss(server, key));
-                }
+/// Notes the pending deletes while the router is cut off, and places them anew when it serves again.
+pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, is_cut_off: bool) {
+    let (ledger, config) = (&shared.invalidations, shared.config.load_full());
+    if is_cut_off {
+        let Stranded { places, .. } = noted.get_or_insert_with(|| Stranded {
+            config,
+            places: BTreeSet::new(),
+        });
+        if places.len() < KEYS_MAX {
+            places.extend(pending_keys(ledger, KEYS_MAX));
+        }
+    } else if let Some(stranded) = noted.take_if(|_| shared.gate.is_open())
+        && !Arc::ptr_eq(&stranded.config, &config)
+    {
+        let roots = [&stranded.config, &config].map(|config| explain::routes(config));
+        for key in BTreeSet::from_iter(stranded.places.iter().map(|(key, _)| key)) {
+            let [(before, _), (now, way)] = roots.each_ref().map(|root| way_of(root, key));
+            // If some server has taken the write, the item is not old.
+            if !before.is_empty() && before.is_subset(&stranded.places) && !now.is_subset(&before) {
+                (way.places().iter()).for_each(|(server, key)| ledger.miss(server, key));
             }
         }
     }
