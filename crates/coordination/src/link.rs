@@ -266,14 +266,21 @@ pub async fn expect_free(store: &dyn Store, prefix: &str, addresses: &[String]) 
 
 /// Deregisters the router `id` when it shuts down, so that no server list change waits for it.
 pub async fn leave(store: &dyn Store, prefix: &str, id: &str) -> Result<(), StoreError> {
-    for record in store.read(&format!("{prefix}router/{id}")).await?.records {
+    let key = format!("{prefix}router/{id}");
+    // A write that the router has given up on can still arrive between the read and the removal.
+    loop {
+        let records = store.read(&key).await?.records;
+        let Some(record) = records.into_iter().find(|record| record.key == key) else {
+            return Ok(());
+        };
         let gone = Swap {
             key: record.key,
             expected: record.revision,
             value: None,
             session: None,
         };
-        store.swap(gone).await?;
+        if store.swap(gone).await? != Swapped::Refused {
+            return Ok(());
+        }
     }
-    Ok(())
 }

@@ -123,8 +123,13 @@ impl Driver {
                 () = sleep_until(wake.into()) => {}
             }
         }
-        link.abort();
         self.tasks.jobs.abort_all();
+        if self.written.is_some() && !self.view.routers.contains_key(&settings.id) {
+            // This write may register the router, so it must not arrive after the router has left.
+            let ends = async { while reports.recv().await.is_some_and(|report| report.wrote.is_none()) {} };
+            let _ = timeout(LEAVE_MAX, ends).await;
+        }
+        link.abort();
         // If deregistering fails, the other routers wait for `--router-dead-after` before they continue without
         // this one.
         let _ = timeout(LEAVE_MAX, link::leave(&*store, &settings.prefix, &settings.id)).await;
