@@ -19,11 +19,14 @@ pub fn has_room_for(ledger: &Ledger, server: &Server, key: &[u8]) -> bool {
         .is_none_or(|account| !account.outgoing.is_long() || account.backlog.has(key))
 }
 
-/// Up to `most` of this router's pending deletes of single keys, each with the address of its server.
-pub fn pending_keys(ledger: &Ledger, most: usize) -> Vec<(Vec<u8>, String)> {
+/// Up to `most` of this router's pending deletes of single keys that the other routers have never learned of, each
+/// with the address of its server.
+pub fn unannounced_keys(ledger: &Ledger, most: usize) -> Vec<(Vec<u8>, String)> {
     let state = ledger.state.lock();
     let all = state.accounts.iter().flat_map(|account| {
-        let keys = account.backlog.iter().filter(|(_, key)| !key.is_empty());
+        let keys = account.backlog.iter().filter(|(sequence, key)| {
+            !key.is_empty() && (!account.outgoing.was_known(*sequence) || host::without("KnownDeletesStay"))
+        });
         keys.map(|(_, key)| (key.to_vec(), account.name.clone()))
     });
     all.take(most).collect()

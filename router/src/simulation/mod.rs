@@ -59,6 +59,7 @@ mod holds;
 mod regressions;
 mod replies;
 mod saved;
+mod stranded;
 mod tests;
 
 mod missing_rules;

@@ -61,6 +61,8 @@ pub(crate) struct Outgoing {
     /// The version since which the announcement blocks the whole server, and so covers all pending deletes,
     /// also future ones.
     covers_since: Option<u64>,
+    /// The newest version that all other routers have seen at some time.
+    seen: u64,
     was_whole: bool,
     is_long: bool,
 }
@@ -97,6 +99,11 @@ impl Outgoing {
                 .any(|(version, upto)| *version <= known && sequence <= *upto)
     }
 
+    /// Whether the other routers have learned of the pending delete `sequence`, even if this one is out of touch now.
+    pub(crate) fn was_known(&self, sequence: u64) -> bool {
+        self.is_known(sequence, self.seen)
+    }
+
     /// Whether some pending delete is first announced to the other routers in `version` of this router's
     /// announcement.
     pub(crate) fn awaits(&self, version: u64) -> bool {
@@ -106,6 +113,7 @@ impl Outgoing {
     /// Forgets the announcement versions that are superseded by `known`, the version that all routers have
     /// seen.
     pub(crate) fn prune(&mut self, known: u64) {
+        self.seen = known;
         while self.listed.get(1).is_some_and(|(version, _)| *version <= known) {
             self.listed.pop_front();
         }
