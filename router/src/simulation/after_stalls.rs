@@ -1,4 +1,4 @@
-//! Pending deletes free no new lock, and spare the last copy of a counter.
+//! Locks and counters stay right when servers stall.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -143,4 +143,58 @@ fn a_counter_outlasts_short_stalls_of_both_its_servers() {
     };
     assert!(lost(Some("LastCopyStays")) > 0);
     assert_eq!(lost(None), 0);
+}
+
+/// Clients of two routers share counters while one server stalls. Returns how many counts are wrong or missing.
+async fn bad_counts(world: &World, server: usize) -> usize {
+    let length = world.cluster.server_timeout + SECOND;
+    let ends_at = elapsed() + length + SECOND;
+    let count = async |key: u32, router: usize| {
+        let (mut talk, mut counts) = (Talk::with(world, router).await, Vec::new());
+        talk.ask(&format!("add k{key} 0 0 1~0~"), 1).await;
+        while elapsed() < ends_at {
+            sleep((100 + 20 * key) * MS).await;
+            let reply = talk.ask(&format!("incr k{key} 1~"), 1).await.0.remove(0);
+            counts.push(reply.parse::<u64>().map_err(|_| println!("k{key}: {reply}")));
+        }
+        counts
+    };
+    let is_bad = async |key: u32| {
+        let mut counts = join_all([0, 1].map(|router| count(key, router))).await.concat();
+        counts.sort_unstable();
+        counts
+            .into_iter()
+            .zip(1..)
+            .any(|(count, right)| count != Ok(right))
+    };
+    let stalls = stall(
+        world,
+        server,
+        (300, 300 + u32::try_from(length.as_millis()).unwrap()),
+    );
+    let (bad, ()) = tokio::join!(biased; join_all((0..KEYS).map(is_bad)), stalls);
+    bad.into_iter().filter(|is_bad| *is_bad).count()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_write_keeps_its_turn_while_it_waits_for_a_stalled_server() {
+    let bad = |without: Option<&str>| {
+        let cases = [(1, 0), (2, 0), (5, 0), (5, 1)].map(|(timeout_s, server)| {
+            let cluster = Cluster {
+                server_timeout: timeout_s * SECOND,
+                servers: 2,
+                ..cluster(2, 2)
+            };
+            in_edited_cluster(
+                without.map(str::to_owned),
+                (cluster, |_| {}),
+                async move |world| bad_counts(&world, server).await,
+            )
+        });
+        println!("without {without:?}: {cases:?}");
+        cases.iter().sum::<usize>()
+    };
+    assert!(bad(Some("UnreadTurnsAreRenewed")) > 0);
+    assert_eq!(bad(None), 0);
 }

@@ -34,7 +34,7 @@ use crate::counters::hot_keys::HotKeys;
 use crate::counters::keys::KeyCounters;
 use crate::counters::{Registry, ServerCounters, WorkerCounters};
 use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
-use crate::wire::reply::Reply;
+use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// The name of a pool, and its route if it still has one.
@@ -543,6 +543,15 @@ pub(crate) fn unix() -> UnixSeconds {
 pub(crate) struct Subrequest {
     all: Subrequests,
     place: usize,
+}
+
+impl Subrequest {
+    /// Whether the reply has come and is of this kind.
+    pub(crate) fn has_got(&self, kind: Kind) -> bool {
+        self.all.borrow()[self.place]
+            .as_ref()
+            .is_some_and(|reply| reply.kind() == kind)
+    }
 }
 
 impl Future for Subrequest {

@@ -5,6 +5,7 @@
 //! and a write that lasts longer renews it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub(super) struct Turn<'m> {
     cx: &'m TaskContext,
     /// The servers that have answered, each with the cas unique of the item. Some servers cannot keep one.
     taken: RefCell<Vec<(&'m Member, Option<u64>)>>,
+    /// The requests behind the one whose answer is awaited. Their leases run meanwhile.
+    unread: RefCell<VecDeque<(&'m Member, Subrequest)>>,
     renewed: Cell<Micros>,
     may_have_ended: Cell<bool>,
 }
@@ -41,6 +44,7 @@ impl<'m> Turn<'m> {
             take: Rc::new(request.take_turn()),
             cx,
             taken: RefCell::default(),
+            unread: RefCell::default(),
             renewed: Cell::new(cx.now()),
             may_have_ended: Cell::new(false),
         }
@@ -53,16 +57,25 @@ impl<'m> Turn<'m> {
             let (now, renewed) = (self.cx.now(), self.renewed.get());
             if now >= renewed.after(CHECK_EVERY) {
                 self.renewed.set(now);
-                let taken = self.taken.borrow();
-                self.may_have_ended
-                    .update(|may| may || now >= renewed.after(STANDS) && !taken.is_empty());
-                for (member, _) in taken.iter().filter(|(_, cas)| cas.is_some()) {
-                    self.cx.detach(&member.handle, &Rc::new(self.take.renew_turn()));
-                }
+                self.renew(now >= renewed.after(STANDS));
             }
             work.as_mut().poll(context)
         })
         .await
+    }
+
+    fn renew(&self, is_late: bool) {
+        let (taken, unread) = (self.taken.borrow(), self.unread.borrow());
+        let early = unread
+            .iter()
+            .filter(|(_, reply)| reply.has_got(Kind::Stored) && !host::without("UnreadTurnsAreRenewed"));
+        let leases = taken.iter().map(|(member, cas)| (member, cas.is_some()));
+        for (member, has_item) in leases.chain(early.map(|(member, _)| (member, true))) {
+            self.may_have_ended.update(|may| may || is_late);
+            if has_item {
+                self.cx.detach(&member.handle, &Rc::new(self.take.renew_turn()));
+            }
+        }
     }
 
     /// Whether the router was paused for so long that the lease may have ended.
@@ -85,7 +98,8 @@ impl<'m> Turn<'m> {
     /// turn only at the servers before that one, so that no two routers wait for each other.
     pub(super) async fn answered(&self, asked: Asked<'m>, missed: &mut Missed<'m>) -> Option<&'m Member> {
         let mut busy = Vec::new();
-        for (member, reply) in asked {
+        self.unread.replace(asked.into());
+        for (member, reply) in std::iter::from_fn(|| self.unread.borrow_mut().pop_front()) {
             let reply = reply.await;
             member.has_failed.set(matches!(reply, Reply::Failed { .. }));
             match reply.kind() {

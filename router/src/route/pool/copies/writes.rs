@@ -21,8 +21,10 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
-/// How long a write waits for its turn. It outlasts the lease of a router that has died.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// How long a write waits for its turn, beyond one server timeout. It outlasts the lease of a router that has died.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// A shorter server timeout does not shorten that wait.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How many writes share one turn.
 const BATCH_MAX: usize = 1024;
 /// The keys are spread over this many locks, so that workers seldom wait for one.
@@ -55,6 +57,7 @@ pub(super) struct Writes {
     pub owners: Rc<Owners>,
     pub repairs: Repairs,
     pace: Pace,
+    patience: Duration,
     shared: Arc<SharedWrites>,
 }
 
@@ -64,7 +67,9 @@ fn no_turn() -> Reply {
 
 impl Writes {
     pub(super) fn new(owners: &Rc<Owners>, shared: &Arc<SharedWrites>) -> Self {
+        let timeouts = owners.members.iter().map(|member| member.server.server_timeout);
         Self {
+            patience: PATIENCE.saturating_add(timeouts.fold(TIMEOUT_MIN, Duration::max)),
             owners: Rc::clone(owners),
             repairs: Repairs::new(owners),
             pace: Pace::new(owners),
@@ -76,7 +81,7 @@ impl Writes {
         if let Some(refusal) = self.refusal_without_turn(request, cx).await {
             return refusal;
         }
-        let deadline = cx.now().after(PATIENCE);
+        let deadline = cx.now().after(self.patience);
         let queues = self.shared.queues(&request.key);
         let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
         cx.worker().has_joined_line.set(true);
@@ -172,7 +177,7 @@ impl Writes {
             request,
             batch: &|| vec![Rc::clone(request)],
             purpose: Purpose::EqualCopies,
-            deadline: cx.now().after(PATIENCE),
+            deadline: cx.now().after(self.patience),
         };
         while cx.now() < order.deadline
             && let Some(written) = write(&self.owners, &self.shared.rivals, order, cx).await
