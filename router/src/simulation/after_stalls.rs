@@ -1,4 +1,4 @@
-//! Locks and counters stay right when servers stall.
+//! Logins, locks and counters stay right when servers stall.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -197,4 +197,63 @@ fn a_write_keeps_its_turn_while_it_waits_for_a_stalled_server() {
     };
     assert!(bad(Some("UnreadTurnsAreRenewed")) > 0);
     assert_eq!(bad(None), 0);
+}
+
+/// One connection saves each login while another reads it, and one server stalls. Returns how many reads have missed.
+async fn missed_logins(world: &World, stall_ms: u32) -> usize {
+    let ends_at = elapsed() + stall_ms * MS + 2 * SECOND;
+    let save = async |key: u32| {
+        let mut talk = Talk::with(world, 0).await;
+        while elapsed() < ends_at {
+            assert_eq!(talk.ask(&format!("set k{key} 0 0 1~x~"), 1).await.0, ["STORED"]);
+            sleep((310 + 45 * key) * MS).await;
+        }
+    };
+    let read = async |key: u32| {
+        let (mut talk, mut missed) = (Talk::with(world, key as usize % world.routers.len()).await, 0);
+        let request = [
+            "get KEY~",
+            "gets KEY~",
+            "get KEY other~",
+            "mg KEY~",
+            "mg KEY c f~",
+        ][key as usize % 5];
+        while elapsed() < ends_at {
+            sleep((70 + key) * MS).await;
+            let (reply, took) = talk.ask(&request.replace("KEY", &format!("k{key}")), 1).await;
+            if !reply[0].starts_with("VALUE") && !reply[0].starts_with("HD") {
+                println!("at {:?}, k{key} got {reply:?} after {took:?}", elapsed());
+                missed += 1;
+            }
+        }
+        missed
+    };
+    let (saves, reads) = (join_all((0..KEYS).map(save)), join_all((0..KEYS).map(read)));
+    let (missed, ..) = tokio::join!(biased; reads, saves, stall(world, 0, (300, 300 + stall_ms)));
+    missed.into_iter().sum()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_login_is_found_while_its_set_waits_for_a_stalled_server() {
+    let missed = |without: Option<&str>| {
+        let mut missed = Vec::new();
+        for (routers, copies) in [(1, 2), (2, 2), (2, 3)] {
+            let cluster = Cluster {
+                servers: copies,
+                ..cluster(routers, copies)
+            };
+            missed.extend([800, 1100, 1500, 3000].map(|stall_ms| {
+                in_edited_cluster(
+                    without.map(str::to_owned),
+                    (cluster, |_| {}),
+                    async move |world| missed_logins(&world, stall_ms).await,
+                )
+            }));
+        }
+        println!("without {without:?}: {missed:?}");
+        missed.iter().sum::<usize>()
+    };
+    assert!(missed(Some("GetsAwaitStalls")) > 0);
+    assert_eq!(missed(None), 0);
 }

@@ -297,6 +297,11 @@ impl ServerConnection {
         self.still_agrees()
     }
 
+    #[inline]
+    pub(crate) const fn reply_has_claim(&self) -> bool {
+        self.flight.has_placeholder()
+    }
+
     /// Returns the last reply with its [placeholders](client::PLACEHOLDER_FLAGS) removed, or `None` if it has
     /// none.
     #[inline]

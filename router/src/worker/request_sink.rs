@@ -479,6 +479,9 @@ impl Core {
                 } => {
                     *used += body.len();
                     *to = entry.tag.to;
+                    if upstream.reply_has_claim() {
+                        self.calls.worker.claim_hidden_at.set(Some(self.now));
+                    }
                     if has_refused_writes && kind == Kind::Hit {
                         (self.common.refused_writes).note_hits(
                             &upstream.destination,

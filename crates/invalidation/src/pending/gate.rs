@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use servers::clock;
 use servers::internal::own_window::{ClientQueues, OwnWindow};
@@ -129,4 +130,15 @@ pub fn is_catching_up(server: &ServerBacklog) -> bool {
 pub fn may_need_refill(server: &ServerBacklog) -> bool {
     let until = server.catches_up_until.load(Ordering::Acquire);
     until > 0 && clock::micros().saturating_sub(until) < REFILLS_US
+}
+
+/// How long after the end of a read lease its renewal is still expected.
+pub const RENEWAL_LATE_MAX: Duration = Duration::from_millis(150);
+
+/// Whether the server's read lease has just run out. If one of two servers stalls, that happens shortly before its poll
+/// fails, and the other server renews the lease alone.
+pub fn awaits_renewal(server: &ServerBacklog) -> bool {
+    let until = server.readable_until.load(Ordering::Acquire);
+    let late = clock::micros().checked_sub(until).map(Duration::from_micros);
+    until > 0 && late.is_some_and(|late| late < RENEWAL_LATE_MAX)
 }

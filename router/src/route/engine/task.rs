@@ -105,6 +105,8 @@ pub(crate) struct WorkerContext {
     /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
     /// of a get.
     pub sheds_set: Cell<bool>,
+    /// When a claim last made a get miss.
+    pub claim_hidden_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
     pub has_joined_line: Cell<bool>,
     /// What the configuration adds to the [deadline](super::deadline) of each task.

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `owners` | which servers hold a key, also while the servers change |
 //! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
+//! | `waiting_gets` | gets that wait, because a stalled owner keeps them from all copies |
 //! | `uniques` | the cas uniques that clients see |
 //! | `turn` | the right to write a key, which one router has at a time |
 //! | `line`, `rivals` | the order in which routers get the turn of a contested key |
@@ -34,6 +35,7 @@ mod turn;
 mod pace;
 mod restore;
 mod survey;
+mod waiting_gets;
 
 mod read;
 
@@ -204,9 +206,18 @@ impl Route for CopiesRoute {
         }
     }
 
-    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+    fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         // Each kind has a future of its own, so that a get does not allocate the room for a write.
         match request.op {
+            Op::Get | Op::Gets if tried.memo == waiting_gets::FOR_LEASE => Box::pin(async move {
+                let route: Handle = Rc::<Self>::clone(&self);
+                waiting_gets::after_renewal(&self.owners, &route, tried.last, &request, &cx).await
+            }),
+            Op::Get | Op::Gets if tried.last.is_some() => {
+                Box::pin(
+                    async move { waiting_gets::after_write(&self.owners, tried.memo, &request, &cx).await },
+                )
+            }
             Op::Get | Op::Gets if request.makes_item() => Box::pin(self.read_or_create(request, cx)),
             Op::Get | Op::Gets => Box::pin(async move { read::with_flags(self, &request, &cx).await }),
             Op::Set if cx.worker().sheds_set.get() => {

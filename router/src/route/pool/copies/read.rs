@@ -16,6 +16,7 @@ use super::member::Member;
 use super::owners::Owners;
 use super::restore::Repairs;
 use super::uniques::tagged;
+use super::waiting_gets;
 use crate::counters::hot_keys;
 use crate::route::engine::{Handle, RouteContext, Step, TaskContext};
 use crate::route::pool::transition::Moving;
@@ -32,6 +33,8 @@ const KEEP_ALIVE: f64 = 0.03;
 const PATIENCE_MS: u8 = 10;
 /// While all owners are late, the patience doubles. It falls back after this time.
 const PATIENCE_LASTS: Duration = Duration::from_secs(2);
+/// A miss does not show that it stands for a claim. It may if the worker has hidden one within this time.
+const CLAIM_IS_RECENT: Duration = Duration::from_millis(1);
 /// A get asks at most this many servers after the first.
 const OTHERS_MAX: usize = 1023;
 /// A server counts as nearby if its round trip is at most 1.5 times the shortest plus this many microseconds. The
@@ -341,7 +344,11 @@ impl Reads {
                 // One more miss is final, unless that server may lack items too, or a late one may have it.
                 let asked = owners.members.get(usize::from(search.last));
                 let is_full = asked.is_some_and(|asked| !asked.is_filling()) && !owners.is_changing();
-                if std::mem::replace(&mut search.has_missed, true) && is_full && !search.was_late {
+                if std::mem::replace(&mut search.has_missed, true)
+                    && is_full
+                    && !search.was_late
+                    && !may_be_claim(cx)
+                {
                     return Step::Accept;
                 }
             }
@@ -392,8 +399,18 @@ impl Reads {
             cx.memo = search.asking(slow);
             return ask(slow, 0, cx);
         }
+        if !search.has_missed
+            && cx.request.counts_as_get()
+            && !cx.explains
+            && waiting_gets::awaits_lease(owners, cx.request)
+        {
+            cx.memo = waiting_gets::FOR_LEASE;
+            return Step::Task;
+        }
         match cx.last {
-            _ if search.has_missed => Step::Reply(cx.request.nothing()),
+            _ if search.has_missed => {
+                await_write(owners, search, cx).unwrap_or_else(|| Step::Reply(cx.request.nothing()))
+            }
             Some(_) => Step::Accept,
             None => Step::Reply(owners.members[0].unreadable()),
         }
@@ -460,6 +477,34 @@ impl Reads {
             .copied()
             .unwrap_or(usual)
     }
+}
+
+fn may_be_claim(cx: &RouteContext<'_>) -> bool {
+    (cx.worker.claim_hidden_at.get()).is_some_and(|at| cx.worker.now.get() <= at.after(CLAIM_IS_RECENT))
+}
+
+/// Replaces a miss that may be due to a [write which waits for a stalled owner](waiting_gets::after_write).
+fn await_write<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -> Option<Step<'r>> {
+    let (request, has_claim) = (cx.request, may_be_claim(cx));
+    let has_silent_owner = || {
+        let holders = owners.in_order(request.key, request.hashed).holders;
+        search.has_first_failed
+            || search.is_patient
+            || holders
+                .iter()
+                .any(|holder| holder.has_failed.get() || !holder.may_read(request.key))
+    };
+    let place = match cx.last? {
+        ReplyRef::Failed {
+            error: UpstreamError::Timeout | UpstreamError::Tko,
+            ..
+        } if search.has_first_missed && (has_claim || search.is_patient) => search.first,
+        reply if has_claim && reply.is_miss() && has_silent_owner() => search.last,
+        _ => return None,
+    };
+    cx.memo = place.into();
+    // The router's own reads can be steps of that write.
+    (request.counts_as_get() && !host::without("GetsAwaitStalls")).then_some(Step::Task)
 }
 
 /// The step that asks a further owner, and comes back with any reply. A patience of 0 means no limit.

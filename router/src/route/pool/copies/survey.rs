@@ -94,7 +94,13 @@ impl<'m> Survey<'m> {
             let is_well = |member: &&Member| {
                 member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
             };
-            let (survey, busy) = match team.holders.iter().copied().find(is_well).filter(|_| is_set) {
+            // A server that has just stalled may lack the item, so gets need the copy of another one.
+            let well = team
+                .holders
+                .iter()
+                .copied()
+                .filter(|member| is_set && is_well(member));
+            let (survey, busy) = match well.min_by_key(|member| is_catching_up(&member.account)) {
                 Some(leader) => {
                     let followers = everyone.iter().filter(|member| !member.is(leader));
                     let claims = claims::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
