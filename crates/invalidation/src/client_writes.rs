@@ -19,6 +19,14 @@ pub fn has_room_for(ledger: &Ledger, server: &Server, key: &[u8]) -> bool {
         .is_none_or(|account| !account.outgoing.is_long() || account.backlog.has(key))
 }
 
+/// Whether some router has a pending delete of this very key.
+pub fn has_pending_delete(ledger: &Ledger, server: &Server, key: &[u8]) -> bool {
+    let state = ledger.state.lock();
+    state.find(&server.address).is_some_and(|account| {
+        account.backlog.has(key) || account.foreign.values().any(|foreign| foreign.deletes(key))
+    })
+}
+
 /// Up to `most` of this router's pending deletes of single keys that the other routers have never learned of, each
 /// with the address of its server.
 pub fn unannounced_keys(ledger: &Ledger, most: usize) -> Vec<(Vec<u8>, String)> {

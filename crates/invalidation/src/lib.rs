@@ -59,7 +59,7 @@ pub use tasks::sweep::{Pace, SweepOrder, Swept};
 /// Items that only cross the crates of Hearth. They promise nothing.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::client_writes::{Doubt, Overwrite, has_room_for, unannounced_keys};
+    pub use crate::client_writes::{Doubt, Overwrite, has_pending_delete, has_room_for, unannounced_keys};
     pub use crate::failover_mark::FailoverMark;
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::turns::{is_turn, turn_of};

@@ -74,6 +74,55 @@ fn a_lock_that_is_taken_just_after_a_stall_stays() {
     assert_eq!(freed(None), 0);
 }
 
+/// The releases of locks time out in a stall, but the next `add`s do not. Returns how many locks get two holders.
+async fn shared_locks(world: &World) -> usize {
+    let is_shared = async |key: u32| {
+        let add = ["add KEY 0 0 1~x~", "ms KEY 1 ME~x~"][key as usize % 2].replace("KEY", &format!("k{key}"));
+        let takes = async |after: Duration| {
+            sleep(after).await;
+            let reply = Talk::with(world, key as usize / 2 % 2).await.ask(&add, 1).await.0;
+            reply == ["STORED"] || reply == ["HD"]
+        };
+        assert!(takes(Duration::ZERO).await);
+        let releases = async {
+            sleep(200 * MS).await;
+            Talk::with(world, 0)
+                .await
+                .ask(&format!("delete k{key}~"), 1)
+                .await
+        };
+        let (_, first, second) = tokio::join!(biased; releases, takes(900 * MS), takes(4 * SECOND));
+        assert!(first || second, "k{key} stays blocked");
+        first && second
+    };
+    let (shared, ()) = tokio::join!(biased; join_all((0..KEYS).map(is_shared)), stall(world, 0, (100, 1600)));
+    shared.into_iter().filter(|is_shared| *is_shared).count()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
+    let shared = |without: Option<&str>| {
+        [
+            (ServerKind::Node, 1),
+            (ServerKind::Memcached, 1),
+            (ServerKind::Node, 2),
+        ]
+        .map(|(server_kind, copies)| {
+            let cluster = Cluster {
+                server_kind,
+                servers: copies,
+                ..cluster(2, copies)
+            };
+            in_edited_cluster(without.map(str::to_owned), (cluster, |_| {}), async |world| {
+                shared_locks(&world).await
+            })
+        })
+    };
+    assert_eq!(shared(None), [0; 3]);
+    assert_ne!(shared(Some("DeletedAddsFail")), [0; 3]);
+}
+
 /// Clients count while both servers stall. Returns how many counters have fallen or vanished.
 async fn lost_counters(world: &World, [first, second]: [(u32, u32); 2]) -> usize {
     // A stall then begins in each step of some write.

@@ -166,6 +166,9 @@ impl ServerConnection {
                 self.counters.note_refusal(key, input);
             }
         }
+        if matches!(input, [b'S', b'T', ..] | [b'H', b'D', ..] | [b'O', b'K', ..]) {
+            self.note_stored();
+        }
         if self.has_watchers {
             self.note_watched(input);
         }
@@ -264,6 +267,29 @@ impl ServerConnection {
         self.watched_keys = keys;
     }
 
+    /// Saves the key of an `add` if it has got a pending delete while the `add` was under way.
+    #[inline]
+    fn note_stored(&mut self) {
+        self.refused_key.clear();
+        if self.has_pending_deletes()
+            && let Some((asked, key)) = self.flight.head()
+            && asked.op == Op::Add
+            // A write to copies keeps its item at the other owners.
+            && !matches!(asked.to, ReplyTo::Task { .. })
+            && invalidation::internal::has_pending_delete(&self.ledger, &self.destination, key)
+            && !host::without("DeletedAddsFail")
+        {
+            self.refused_key.extend_from_slice(key);
+        }
+    }
+
+    /// Whether the last reply has stored an `add` that a pending delete will remove. Its client must not think that it
+    /// holds a lock.
+    #[inline]
+    pub(crate) fn has_added_in_vain(&self, entry: &Entry, kind: Kind) -> bool {
+        kind == Kind::Stored && entry.tag.op == Op::Add && !self.refused_key.is_empty()
+    }
+
     /// Returns the key if the last reply rejected a write and the server may still hold an old value.
     #[inline]
     pub(crate) fn refused_write(&self, entry: &Entry, kind: Kind) -> Option<&[u8]> {
@@ -271,11 +297,17 @@ impl ServerConnection {
         is_refused.then_some(&self.refused_key)
     }
 
-    /// Reports a delete that the server has just answered with an error as failed, as if no reply had
-    /// arrived.
+    /// Reports such an `add`, or a delete that the server has just answered with an error, as if no reply had arrived.
     pub(crate) fn fail_refused(&mut self, entry: Entry) {
-        self.failures
-            .push(entry.tag, &self.refused_key, UpstreamError::Refused);
+        let error = match entry.tag.op {
+            Op::Add => {
+                // The other delete may have come first after all, and nobody would release this lock.
+                self.ledger.miss(&self.destination, &self.refused_key);
+                UpstreamError::Timeout
+            }
+            _ => UpstreamError::Refused,
+        };
+        self.failures.push(entry.tag, &self.refused_key, error);
     }
 
     /// Takes the VALUE blocks of the last reply. Return the buffer with [`ServerConnection::reply_done`].

@@ -489,7 +489,7 @@ impl Core {
                             self.began_micros + entry.sent_at.0,
                         );
                     }
-                    let mut is_missed = false;
+                    let mut is_missed = !given_up && upstream.has_added_in_vain(&entry, kind);
                     if !given_up && let Some(key) = upstream.refused_write(&entry, kind) {
                         is_missed =
                             entry.tag.op == Op::Delete && self.shared.invalidations.stand_for_deletes();

@@ -102,11 +102,13 @@ impl Foreign {
         self.notice.whole || self.has_keys() && self.notice.is_of_all()
     }
 
+    pub(crate) fn deletes(&self, key: &[u8]) -> bool {
+        self.has_keys() && self.notice.keys.contains(key)
+    }
+
     /// Whether the announcement blocks `key`, apart from its patterns.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
-        self.closes()
-            || self.has_keys() && self.notice.keys.contains(key)
-            || self.late().any(|(_, writes, _)| writes.have(key))
+        self.closes() || self.deletes(key) || self.late().any(|(_, writes, _)| writes.have(key))
     }
 
     pub(crate) fn forbids_any(&self) -> bool {
