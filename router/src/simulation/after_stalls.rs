@@ -204,7 +204,11 @@ async fn bad_counts(world: &World, server: usize) -> usize {
         while elapsed() < ends_at {
             sleep((100 + 20 * key) * MS).await;
             let reply = talk.ask(&format!("incr k{key} 1~"), 1).await.0.remove(0);
-            counts.push(reply.parse::<u64>().map_err(|_| println!("k{key}: {reply}")));
+            counts.push(
+                reply
+                    .parse::<u64>()
+                    .map_err(|_not_a_number| println!("k{key}: {reply}")),
+            );
         }
         counts
     };
