@@ -206,7 +206,7 @@ impl Core {
     /// Sets the worker's clock at the start of an event loop iteration.
     pub(super) fn set_time(&mut self, now: Micros) {
         let before = std::mem::replace(&mut self.now, now);
-        self.calls.worker.now.set(now);
+        self.calls.worker.set_time(now);
         if (now.0.saturating_sub(before.0) > PAUSE_MIN_MICROS || self.recovery.is_some())
             && self.awaits_leases(before)
         {

@@ -366,6 +366,9 @@ impl Core {
     /// This is needed if the write may still execute, or if a route handle may report success.
     #[cold]
     fn write_failed(&mut self, server: ServerId, (op, to): (Op, ReplyTo), error: UpstreamError) {
+        if matches!(error, UpstreamError::Timeout | UpstreamError::Tko) {
+            self.calls.worker.stall_seen_at.set(Some(self.now));
+        }
         let fate = Fate::after(op, error, Errors::Shown);
         let entries = match to {
             _ if fate == Fate::Forgotten => return,

@@ -37,6 +37,11 @@ use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
+/// A worker with tasks runs far more often than this, unless the router stands still.
+const STANDSTILL_MIN: Duration = Duration::from_secs(1);
+/// How long after a stall its traces can lie on the servers.
+const STALL_LINGERS: Duration = Duration::from_secs(5);
+
 /// The name of a pool, and its route if it still has one.
 type NamedRoute = (String, Option<Weak<dyn Route>>);
 
@@ -105,6 +110,10 @@ pub(crate) struct WorkerContext {
     /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
     /// of a get.
     pub sheds_set: Cell<bool>,
+    /// When the worker last went on after [`STANDSTILL_MIN`] without an iteration.
+    pub woke_at: Cell<Micros>,
+    /// When a request last timed out, or found its server marked down.
+    pub stall_seen_at: Cell<Option<Micros>>,
     /// When a claim last made a get miss.
     pub claim_hidden_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
@@ -204,6 +213,18 @@ impl PartialOrd for Timer {
 }
 
 impl WorkerContext {
+    #[inline]
+    pub(crate) fn set_time(&self, now: Micros) {
+        if now >= self.now.replace(now).after(STANDSTILL_MIN) {
+            self.woke_at.set(now);
+        }
+    }
+
+    /// Whether some server has lately been silent. One that is only overloaded goes on answering.
+    pub(crate) fn has_seen_stall(&self) -> bool {
+        (self.stall_seen_at.get()).is_some_and(|at| self.now.get() < at.after(STALL_LINGERS))
+    }
+
     /// Counts a result of a client's get that only the route of its pool knows.
     #[cold]
     pub(crate) fn count_get(

@@ -479,8 +479,11 @@ impl Reads {
     }
 }
 
+/// Whether the last miss may stand for a claim of a stalled write. Under overload, more reads would only add load.
 fn may_be_claim(cx: &RouteContext<'_>) -> bool {
-    (cx.worker.claim_hidden_at.get()).is_some_and(|at| cx.worker.now.get() <= at.after(CLAIM_IS_RECENT))
+    cx.worker.has_seen_stall()
+        && (cx.worker.claim_hidden_at.get())
+            .is_some_and(|at| cx.worker.now.get() <= at.after(CLAIM_IS_RECENT))
 }
 
 /// Replaces a miss that may be due to a [write which waits for a stalled owner](waiting_gets::after_write).

@@ -100,7 +100,9 @@ impl<'m> Survey<'m> {
                 .iter()
                 .copied()
                 .filter(|member| is_set && is_well(member));
-            let (survey, busy) = match well.min_by_key(|member| is_catching_up(&member.account)) {
+            let has_stalled =
+                |member: &&Member| cx.worker().has_seen_stall() && is_catching_up(&member.account);
+            let (survey, busy) = match well.min_by_key(has_stalled) {
                 Some(leader) => {
                     let followers = everyone.iter().filter(|member| !member.is(leader));
                     let claims = claims::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);

@@ -81,7 +81,9 @@ impl Writes {
         if let Some(refusal) = self.refusal_without_turn(request, cx).await {
             return refusal;
         }
-        let deadline = cx.now().after(self.patience);
+        // A set that fails costs its item, so the wait begins again after the router has stood still.
+        let arrived = cx.now();
+        let deadline = || arrived.max(cx.worker().woke_at.get()).after(self.patience);
         let queues = self.shared.queues(&request.key);
         let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
         cx.worker().has_joined_line.set(true);
@@ -95,20 +97,20 @@ impl Writes {
             let others = waiting.iter().skip(1).map(|waiter| Rc::new(waiter.job.clone()));
             [Rc::clone(request)].into_iter().chain(others).collect()
         };
-        let order = Order {
-            request,
-            batch: &batch,
-            purpose: Purpose::Commands,
-            deadline,
-        };
-        while cx.now() < deadline {
+        while cx.now() < deadline() {
+            let order = Order {
+                request,
+                batch: &batch,
+                purpose: Purpose::Commands,
+                deadline: deadline(),
+            };
             let Some(Written {
                 replies,
                 lacking,
                 began,
             }) = write(&self.owners, &self.shared.rivals, order, cx).await
             else {
-                break;
+                continue;
             };
             let lacking = Vec::from_iter(lacking.iter().map(|member| &self.owners.members[member.place]));
             let reply = place.answer(&waiting.take(), replies);
