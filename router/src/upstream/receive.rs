@@ -301,7 +301,8 @@ impl ServerConnection {
     pub(crate) fn fail_refused(&mut self, entry: Entry) {
         let error = match entry.tag.op {
             Op::Add => {
-                // The other delete may have come first after all, and nobody would release this lock.
+                // The server may have run the pending delete before this `add`. The lock would then stay, although its
+                // client gets an error and never releases it. So the router deletes the key again.
                 self.ledger.miss(&self.destination, &self.refused_key);
                 UpstreamError::Timeout
             }
