@@ -21,10 +21,12 @@ jobs:
       # A seed takes about 1 s of CPU time, so these take about 45 minutes on two cores, after the build.
       - run: tests/simulate 5000
       - uses: actions/upload-artifact@v6
-        if: failure()
+        # A run that passes can still have saved the plans of a few missed bounds.
+        if: ${{ !cancelled() }}
         with:
           name: failed-plans
           path: target/failed-plans/
+          if-no-files-found: ignore
 
   advisories:
     runs-on: ubuntu-24.04

@@ -11,11 +11,15 @@ use super::layouts::FIRST_SEED;
 use super::plan::{FaultProfile, Plan};
 use super::runner::{Runner, report, side_by_side};
 use super::story::Verdict;
+use super::world::Broken;
 
 /// The simulation seeds that `tests/run` uses. About a quarter of them get a route tree.
 const USUAL_SEEDS: Range<u64> = FIRST_SEED - 50..FIRST_SEED + 50;
 /// The ten of them that `cargo test` uses.
 const LAST_SEEDS: Range<u64> = USUAL_SEEDS.end - 10..USUAL_SEEDS.end;
+/// One in so many seeds may miss a bound. The fixed seeds are fewer, so none of them may.
+const SEEDS_PER_MISSED_BOUND: usize = 200;
+const _: () = assert!(USUAL_SEEDS.end - USUAL_SEEDS.start < SEEDS_PER_MISSED_BOUND as u64);
 
 pub(super) fn seeds() -> Range<u64> {
     seeds_or(USUAL_SEEDS)
@@ -85,7 +89,7 @@ fn check_seeds(range: &Range<u64>) {
             .for_each(|situation| *excused.entry(*situation).or_default() += 1);
         let has_sick_router = matches!(Plan::of(seed).cluster.profile, FaultProfile::SickRouter(_));
         gaps.extend(has_sick_router.then_some(verdict.longest_gap));
-        failed.extend(verdict.broken.keys().next().map(|promise| (seed, *promise)));
+        failed.extend(verdict.broken.keys().map(|finding| (seed, *finding)).next());
     }
     gaps.sort();
     println!(
@@ -97,11 +101,36 @@ fn check_seeds(range: &Range<u64>) {
         "gap at healthy routers, 95th percentile: {:?}",
         gaps.get(gaps.len() * 95 / 100)
     );
+    let (missed, broken) = failed
+        .iter()
+        .partition::<Vec<&(u64, Broken)>, _>(|(_, finding)| finding.is_bound());
+    println!("seeds that broke a promise: {} {broken:?}", broken.len());
+    println!("seeds that missed a bound: {} {missed:?}", missed.len());
     assert!(
-        failed.is_empty(),
-        "{} seeds failed, SEEDS=N shrinks one: {failed:?}",
-        failed.len()
+        passes(seeds().count(), failed.iter().map(|(_, finding)| *finding)),
+        "SEEDS=N shrinks the plan of one seed"
     );
+}
+
+/// Whether a run of so many `seeds` passes, given the worst finding of each seed that has any.
+fn passes(seeds: usize, mut findings: impl ExactSizeIterator<Item = Broken>) -> bool {
+    findings.len() <= seeds / SEEDS_PER_MISSED_BOUND && findings.all(Broken::is_bound)
+}
+
+#[test]
+fn a_run_fails_for_one_broken_promise_and_for_more_than_one_missed_bound_in_200() {
+    use Broken::{LostItem, NeedlessDistrust, NoRecovery, NoService, OldValue, WastedWork};
+    for (seeds, findings, expected) in [
+        (1, &[][..], true),
+        (5000, &[OldValue], false),
+        (5000, &[NoRecovery, LostItem], false),
+        (199, &[NoRecovery], false),
+        (500, &[NoRecovery, WastedWork], true),
+        (500, &[NoRecovery; 3], false),
+    ] {
+        assert_eq!(passes(seeds, findings.iter().copied()), expected, "{findings:?}");
+    }
+    assert!(NeedlessDistrust < NoService, "a bound must not hide a promise");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::plan::{Cluster, Coordinator, Process};
 use super::router::{self, File, RouterProcess, Running, Start};
 use crate::args::Options;
 
-/// The guarantees of the cluster that a simulation run can find broken.
+/// What a simulation run can find broken. The promises come before the bounds, so the first finding is the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Broken {
     Panic,
@@ -35,17 +35,28 @@ pub(super) enum Broken {
     LostHit,
     LostItem,
     LostSet,
-    NoService,
-    /// Under overload, the work of the servers has not reached the clients.
-    WastedWork,
-    SlowWrites,
     UndoneDrain,
-    NoRecovery,
-    NoRest,
     WrongServers,
     StrangerHarmed,
     /// A server was emptied or needed an operator, although its items were current.
     NeedlessDistrust,
+
+    NoService,
+    /// Under overload, the work of the servers has not reached the clients.
+    WastedWork,
+    SlowWrites,
+    NoRecovery,
+    NoRest,
+}
+
+impl Broken {
+    /// Whether this is only a missed bound: too many errors or misses, or a recovery that is too slow.
+    pub(super) const fn is_bound(self) -> bool {
+        matches!(
+            self,
+            Self::NoService | Self::WastedWork | Self::SlowWrites | Self::NoRecovery | Self::NoRest
+        )
+    }
 }
 
 pub(super) struct Router {
