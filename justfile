@@ -22,7 +22,7 @@ test *filter:
 # Simulate clusters from seeds, for example `just simulate 0..100`
 [group('checks')]
 simulate seeds='':
-    SEEDS={{ seeds }} cargo test -p hearth -p router --lib seeds_keep_the_promises -- --nocapture
+    SEEDS={{ seeds }} cargo test --profile quick -p hearth -p router --lib seeds_keep_the_promises -- --nocapture
 
 # Simulate thousands of fresh seeds, and save the plans that fail
 [group('checks')]
@@ -37,12 +37,12 @@ fuzz seconds='120':
 # Simulate the plan in a file
 [group('checks')]
 simulate-plan file:
-    PLAN={{ file }} cargo test -p hearth -p router --lib saved_plans_keep_the_promises -- --ignored --nocapture
+    PLAN={{ file }} cargo test --profile quick -p hearth -p router --lib saved_plans_keep_the_promises -- --ignored --nocapture
 
 # Find the first seed that fails without each rule
 [group('checks')]
 simulate-without seeds:
-    SEEDS={{ seeds }} cargo test -p hearth -p router --lib notices_each_missing_rule -- --ignored --nocapture
+    SEEDS={{ seeds }} cargo test --profile quick -p hearth -p router --lib notices_each_missing_rule -- --ignored --nocapture
 
 # Lint Python, shell, JavaScript and the workflows
 [group('checks')]
@@ -74,14 +74,13 @@ bench name *args:
 # Write the schema of the router's configuration
 [group('generators')]
 schema:
-    cargo build -p router --bin router
-    "${CARGO_TARGET_DIR:-target}/debug/router" --schema > ops/config/router.schema.json
+    tests/build
+    "${CARGO_TARGET_DIR:-target}/quick/router" --schema > ops/config/router.schema.json
 
 # Write the manual's pages of options and metrics
 [group('generators')]
 reference:
-    cargo build --workspace --bins
-    HEARTH_WRITE_REFERENCE=1 HEARTH_BIN_DIR="${CARGO_TARGET_DIR:-$PWD/target}/debug" cargo test -p tests --test it reference::the_page -- --include-ignored
+    HEARTH_WRITE_REFERENCE=1 tests/run reference::the_page
 
 # Copy the values, rules and dashboards into the chart
 [group('generators')]
