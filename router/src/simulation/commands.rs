@@ -169,7 +169,7 @@ fn allowances(plan: &Plan) -> Allowances {
         .then_some(FAILOVER_EXPTIME),
         faults: match plan.cluster.profile {
             FaultProfile::Calm | FaultProfile::Popular => Faults::None,
-            FaultProfile::Rolling | FaultProfile::ReplicaAway => Faults::KeepItems,
+            FaultProfile::Rolling | FaultProfile::ReplicaAway | FaultProfile::Slow => Faults::KeepItems,
             FaultProfile::ServerAway | FaultProfile::Stalls if plan.cluster.has_copies() && !ends_router => {
                 Faults::KeepItems
             }

@@ -23,6 +23,8 @@ const DATABASE: Duration = Duration::from_millis(5);
 /// How often a client overwrites or deletes a page, if the clients wait for their stores.
 const EDIT_EVERY: Duration = Duration::from_millis(200);
 const VERSION_DIGITS: usize = 8;
+/// Most gets are shed during a spike, so a client tries several times.
+const READS_BEFORE_APPEND: usize = 3;
 
 /// One get of a page.
 pub(super) struct Get {
@@ -165,6 +167,15 @@ impl Crowd {
             page.oldest.set(page.version.get());
         }
         page.note_reply(router, &reply[0]);
+        // The client ignores the error, finds the stale page, and appends to it. That makes the page no newer.
+        if reply[0].contains("ERROR") {
+            for _ in 0..READS_BEFORE_APPEND {
+                if talk.ask(&format!("get {PAGE}{number}~"), 1).await.0.len() > 1 {
+                    talk.ask(&format!("append {PAGE}{number} 0 0 1~+~"), 1).await;
+                    break;
+                }
+            }
+        }
         page.is_edited.set(false);
         self.idle.borrow_mut().push((router, talk));
     }

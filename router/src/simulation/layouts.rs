@@ -19,6 +19,7 @@ impl Plan {
                 | FaultProfile::Spike
                 | FaultProfile::Popular
                 | FaultProfile::Stalls
+                | FaultProfile::Slow
         );
         if self.seed < FIRST_SEED || !is_one_cluster || needs_plain_pool || dice.one_in(2) {
             return;

@@ -42,6 +42,7 @@ mod talk;
 mod crowd;
 mod popular;
 
+mod slow;
 mod spike;
 mod stalls;
 

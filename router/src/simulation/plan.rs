@@ -44,6 +44,8 @@ pub(super) enum FaultProfile {
     Popular,
     /// One server or router at a time stands still, and clients give up. No login, lock or counter may vanish.
     Stalls,
+    /// One server is slow or uneven, but nothing times out. No request may fail, and no item may be lost.
+    Slow,
     /// Any fault can happen. Items may be lost, but no client may read an outdated value.
     Storm,
 }
@@ -198,6 +200,12 @@ pub(super) enum What {
     ShareKeys,
     /// A process pauses while impatient clients use logins, locks and counters.
     Stall(Process),
+    /// Each reply of a server is delayed by a time in this range, while users read and save their sessions.
+    SlowReplies {
+        server: usize,
+        least_ms: u64,
+        most_ms: u64,
+    },
     /// Sets the state of the network link from a router to a process, and of the link back.
     Links(usize, Process, Link, Link),
     /// Disrupts the network links between one router and all servers.
@@ -444,7 +452,7 @@ impl Cluster {
             (FaultProfile::Calm, 3..5) => What::Routes(Edit::Harmless),
             (FaultProfile::Calm | FaultProfile::Rolling | FaultProfile::Spike | FaultProfile::Popular, _)
             | (FaultProfile::Bumpy, 0..10) => self.draw_list(dice),
-            (FaultProfile::Stalls, _) => What::Stall(server),
+            (FaultProfile::Stalls | FaultProfile::Slow, _) => What::Stall(server),
             (FaultProfile::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
             (FaultProfile::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
             (FaultProfile::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),

@@ -162,7 +162,7 @@ fields! {
 }
 
 enums! {
-    FaultProfile: Calm, Bumpy, SickRouter(usize), ReplicaAway, ServerAway, Rolling, Spike, Popular, Stalls, Storm;
+    FaultProfile: Calm, Bumpy, SickRouter(usize), ReplicaAway, ServerAway, Rolling, Spike, Popular, Stalls, Slow, Storm;
     Coordinator: None, Separate, FirstRouter;
     OnPartition: Serve, Miss;
     Pool: Sharded, Replicated;
@@ -182,6 +182,7 @@ enums! {
     OldMachine: Runs, IsLostBy(usize), Ends, HandsOver;
     What: Restart(Process, End, Folder), Pause(Process), Disk(usize, DiskState), Spike { times },
         StoringSpike { times, stores, meets_change }, ShareKeys, Stall(Process),
+        SlowReplies { server, least_ms, most_ms },
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),
         Stick(usize, Process, Direction, u8), Late(usize, Request), Cut(usize, Process, Direction, usize),
         List { router, without, way }, Copies(usize, usize), Roll(usize, End), Abort(usize), DeletePrefix(usize),

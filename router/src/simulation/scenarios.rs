@@ -41,6 +41,7 @@ impl Plan {
         plan.draw_spike();
         plan.draw_popular();
         plan.draw_stalls();
+        plan.draw_slow();
         plan.draw_layout();
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();

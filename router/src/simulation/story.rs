@@ -453,6 +453,11 @@ impl Story {
                 let _exclusive = exclusive.lock().await;
                 super::stalls::happen(faults, process, lasts, Dice(seed)).await;
             }
+            What::SlowReplies {
+                server,
+                least_ms,
+                most_ms,
+            } => super::slow::happen(world, server, (least_ms, most_ms), lasts, Dice(seed)).await,
             What::Abort(router) => operator.abort(router).await,
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,
             What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(seed)).await,
