@@ -1,7 +1,7 @@
 //! Removes the old values that [refused writes](super::refused_writes) have left.
 //!
 //! The router reads each key through its routes. An item that equals the refused value stays, which spares the ordinary
-//! refills. So does one that is known to be newer. Any other is deleted like the key of a changed row, so that copies,
+//! refills. So does one that replaces it during the check. Any other is deleted like the key of a changed row, so that copies,
 //! gutters and near caches lose it too.
 
 use std::borrow::Cow;
@@ -85,6 +85,14 @@ pub(super) struct CleanUp {
 
 /// An item, and its cas unique if the server has one.
 type Found = (CopiedItem, Option<u64>);
+
+/// Whether `later` can be `item` after a migration, `append`, `prepend`, `incr` or `decr`. These give an item another cas
+/// unique, but leave it as stale as it was.
+fn may_derive(item: &CopiedItem, later: &CopiedItem) -> bool {
+    let is_number = |item: &CopiedItem| item.data.trim_ascii().iter().all(u8::is_ascii_digit);
+    item.flags == later.flags
+        && (memchr::memmem::find(&later.data, &item.data).is_some() || is_number(item) && is_number(later))
+}
 
 fn is_crowded(refused: &Refused) -> bool {
     (refused.busy.as_ref()).is_some_and(|server| client_queues(server).portion().is_some())
@@ -276,13 +284,9 @@ impl CleanUp {
         if let Some((item, Some(cas))) = found
             && let Some(delete) = refused.sample().give_back(cas)
         {
-            let mut refused = refused.clone();
-            refused.see(item.flags, &item.data);
-            // An item that has moved to another server has another cas unique too.
             let is_newer = async || {
-                self.read(&refused, cx)
-                    .await
-                    .is_some_and(|(item, _)| refused.spares(&item))
+                (self.read(refused, cx).await)
+                    .is_some_and(|(later, _)| refused.spares(&later) || !may_derive(&item, &later))
             };
             match self.ask(delete, cx).await.kind() {
                 Kind::Deleted => return true,
@@ -352,6 +356,25 @@ impl Route for CleanUp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_item_that_was_only_modified_during_its_check_is_not_taken_for_a_newer_one() {
+        let item = |data: &'static str| CopiedItem {
+            flags: 0,
+            ttl: None,
+            data: data.into(),
+            is_stale: false,
+        };
+        for (checked, later, is_derived) in [
+            ("a,b", "a,b", true),
+            ("a,b", "z,a,b,c", true),
+            ("10", "9 ", true),
+            ("a,b", "a,c", false),
+            ("10", "x", false),
+        ] {
+            assert_eq!(may_derive(&item(checked), &item(later)), is_derived, "{later}");
+        }
+    }
 
     #[test]
     fn batches_fill_the_way_to_a_far_server_and_cause_no_queue_at_a_slow_one() {

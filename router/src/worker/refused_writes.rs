@@ -14,8 +14,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use invalidation::ServerBacklog;
 use parking_lot::Mutex;
-use protocol::{Exptime, Response, UnixSeconds};
-use servers::server::Server;
+use protocol::{Exptime, UnixSeconds};
 
 use crate::wire::request::{CopiedItem, KeyRequest, Op, OwnedRequest, RequestRef};
 
@@ -91,10 +90,6 @@ pub(super) struct Refused {
     pub busy: Option<Arc<ServerBacklog>>,
     /// When the first write was refused, in the microseconds of the process.
     pub since_us: u64,
-    /// A hit at these servers, of a get that was sent after this time, shows what the refused write has left.
-    watched: Option<(Vec<Arc<Server>>, u64)>,
-    /// The first value that was found since the refusal.
-    seen: Option<Content>,
     /// Tells this write from a later one.
     number: u64,
     /// Its place in the line. `None` while a worker checks the key.
@@ -116,28 +111,14 @@ impl Refused {
             digest: Digest::of(request, now),
             busy: None,
             since_us: now_us,
-            watched: None,
-            seen: None,
             number: 0,
             place: None,
         }
     }
 
-    pub(super) fn watch(&mut self, servers: &[Arc<Server>], from_us: u64) {
-        self.watched = Some((servers.to_vec(), from_us));
-    }
-
-    /// Notes a value that was read after the refusal.
-    pub(super) fn see(&mut self, flags: u32, data: &[u8]) {
-        self.seen.get_or_insert_with(|| Content::of(flags, data));
-    }
-
-    /// Whether `item` may stay. Once a value was read after the refusal, any other value is a newer one.
+    /// Whether `item` is what this write would have stored, so that it may stay.
     pub(super) fn spares(&self, item: &CopiedItem) -> bool {
         self.digest.is_some_and(|digest| digest.fits(item))
-            || self
-                .seen
-                .is_some_and(|seen| seen != Content::of(item.flags, &item.data))
     }
 
     /// A request that takes the way of the write.
@@ -211,21 +192,6 @@ impl RefusedWrites {
             let place = table.by_key.remove(key).and_then(|refused| refused.place);
             place.map(|place| table.line.remove(&place));
         });
-    }
-
-    /// Notes the values in a server's `reply` to a get that was sent at `sent_us`.
-    #[cold]
-    pub(super) fn note_hits(&self, server: &Arc<Server>, reply: &[u8], sent_us: u64) {
-        for part in protocol::responses(reply) {
-            if let Response::Value { key, flags, data, .. } = part
-                && let Some(refused) = self.table.lock().by_key.get_mut(key)
-                && let Some((servers, from_us)) = &refused.watched
-                && *from_us < sent_us
-                && servers.contains(server)
-            {
-                refused.see(flags, data);
-            }
-        }
     }
 
     /// Takes up to `most` keys out of the line that are due. Call [`Self::end`] for each.
@@ -311,36 +277,6 @@ mod tests {
             ("delete k~", false),
         ] {
             assert_eq!(refused(write).spares(&item), stays, "{write}");
-        }
-    }
-
-    #[test]
-    fn another_value_stays_only_if_a_later_get_has_found_a_different_one() {
-        let item = |data, ttl| CopiedItem {
-            flags: 7,
-            ttl,
-            data: Bytes::from_static(data),
-            is_stale: false,
-        };
-        for (reply, sent_us, stays) in [
-            ("VALUE a 7 1~y~VALUE k 7 1~x~END~", 11, true),
-            ("VALUE k 7 1~x~END~", 10, false),
-            ("VALUE k 7 1~y~END~", 11, false),
-            ("VALUE k 8 1~x~END~", 11, true),
-            ("VALUE a 7 1~x~END~", 11, false),
-            ("VALUE k 7 1~w~END~", 11, true),
-        ] {
-            let (table, mut write) = (RefusedWrites::default(), refused("set k 7 60 1~x~"));
-            let [own, other] = ["a:1", "b:1"].map(Server::for_tests);
-            write.watch(std::slice::from_ref(&own), 10);
-            table.add(write);
-            table.note_hits(&other, b"VALUE k 7 1\r\nx\r\nEND\r\n", 11);
-            table.note_hits(&own, reply.replace('~', "\r\n").as_bytes(), sent_us);
-            let write = &table.next(1, |_| true)[0];
-            assert_eq!(write.spares(&item(b"y", Some(60))), stays, "{reply} {sent_us}");
-            if reply.contains("k 7 1~x") {
-                assert!(!write.spares(&item(b"x", None)), "it would live too long");
-            }
         }
     }
 

@@ -470,7 +470,6 @@ impl Core {
         input: &[u8],
         (used, to): (&mut usize, &mut ReplyTo),
     ) -> Option<(usize, usize)> {
-        let has_refused_writes = self.common.refused_writes.has_any();
         while *used < input.len() {
             let upstream = self.servers.get_mut(id)?;
             let why = match upstream.next_reply(&input[*used..], self.now) {
@@ -484,13 +483,6 @@ impl Core {
                     *to = entry.tag.to;
                     if upstream.reply_has_claim() {
                         self.calls.worker.claim_hidden_at.set(Some(self.now));
-                    }
-                    if has_refused_writes && kind == Kind::Hit {
-                        (self.common.refused_writes).note_hits(
-                            &upstream.destination,
-                            body,
-                            self.began_micros + entry.sent_at.0,
-                        );
                     }
                     let mut is_missed = !given_up && upstream.has_added_in_vain(&entry, kind);
                     if !given_up && let Some(key) = upstream.refused_write(&entry, kind) {

@@ -153,7 +153,7 @@ impl Core {
         match Fate::of(request.op, Event::DisplacesGet(errors)) {
             Fate::Sent => return false,
             Fate::Forgotten => {}
-            Fate::Checked if self.check_when_idle(request, &way, busy) => self.begin_clean_up(),
+            Fate::Checked if self.check_when_idle(request, busy) => self.begin_clean_up(),
             // A key that the full table cannot take is deleted without a check.
             _ => return self.delete_instead(root, &way, request, whom),
         }
@@ -162,13 +162,9 @@ impl Core {
     }
 
     /// Returns false if too many keys wait for their check.
-    fn check_when_idle(&self, request: &RequestRef<'_>, way: &Explanation, busy: Arc<ServerBacklog>) -> bool {
+    fn check_when_idle(&self, request: &RequestRef<'_>, busy: Arc<ServerBacklog>) -> bool {
         let mut refused = self.refused(request);
         refused.busy = Some(busy);
-        // Replies name a key as its server has it.
-        if way.places().iter().all(|(_, key)| *key == refused.name) {
-            refused.watch(way.servers(), servers::clock::micros());
-        }
         self.common.refused_writes.add(refused)
     }
 
