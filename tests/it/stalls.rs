@@ -1,7 +1,10 @@
 //! A short stall of a server or a router logs nobody out, and frees no lock.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -92,4 +95,41 @@ fn an_add_that_times_out_deletes_only_its_own_value_in_each_protocol() {
         });
         assert_eq!(found, b"holder");
     }
+}
+
+#[test]
+#[ignore = "opens thousands of connections"]
+fn a_router_that_resumes_to_a_long_listen_queue_forgets_all_abandoned_sets() {
+    const CLIENTS: usize = 3000;
+    let servers = nodes(1);
+    let router = router(&["--sharded", &server_list(&servers), "-t", "1"]);
+    let (mut direct, mut routed) = (
+        Client::connect(servers[0].addr()),
+        Client::behind_router(router.addr()),
+    );
+    eventually(PATIENCE, "the router serves", || {
+        match routed.ask("ms first 1\r\nx") {
+            reply if reply == "HD" => Ok(()),
+            reply => Err(reply),
+        }
+    });
+    router.freeze();
+    let frozen_at = tests::clock::now();
+    // A client whose connection the listen queue does not take has nothing to abandon.
+    for number in 0..CLIENTS {
+        let Ok(mut client) = TcpStream::connect_timeout(&router.addr(), Duration::from_millis(500)) else {
+            break;
+        };
+        write!(client, "set session:{number} 0 0 3\r\nold\r\n").expect("sent");
+    }
+    eventually(PATIENCE, "the pause is long enough to count", || {
+        (frozen_at.elapsed() > Duration::from_secs(1))
+            .then_some(())
+            .ok_or(String::new())
+    });
+    router.signal(Signal::CONT);
+    // This connection is the last one in the listen queue.
+    Client::behind_router(router.addr()).exchange("set last 0 0 1\r\nx\r\n", "STORED\r\n");
+    let stored = (0..CLIENTS).filter(|number| direct.get(&format!("session:{number}")).is_some());
+    assert_eq!(stored.count(), 0);
 }

@@ -2,7 +2,7 @@
 //! clock three times per iteration and scan them. That costs 200 instructions per request, for timers that rarely
 //! fire.
 //!
-//! The thread also notices when the whole process has stood still. A worker cannot tell that from having been idle.
+//! The thread also notices when the whole process was paused, which a worker cannot tell from having been idle.
 
 use std::io;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use servers::clock;
 
 /// The thread runs at least this often.
 const BEAT: Duration = Duration::from_millis(100);
-/// If it has not run for this long, the process has stood still.
-pub(crate) const STANDSTILL: Duration = Duration::from_millis(250);
+/// If it has not run for this long, the process was paused.
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// The thread that serves all workers' timers. It stops when this is dropped.
 pub(crate) struct TimerThread {
@@ -43,9 +43,10 @@ struct State {
     /// The earliest deadline, which the thread sleeps until.
     nearest: Option<Instant>,
     ended: bool,
-    /// When the thread last ran, and when it last did so after a standstill.
+    /// When the process was last known to run.
     ran_at: Option<Instant>,
-    resumed_at: Option<Instant>,
+    /// When its last pause ended, in [`clock::micros`].
+    resumed_at_us: u64,
 }
 
 struct Entry {
@@ -81,11 +82,11 @@ impl TimerThread {
         })
     }
 
-    /// Whether the process has stood still until a moment ago.
-    pub(crate) fn has_stood_still(&self) -> bool {
-        let (state, now) = (self.timers.state.lock(), clock::now());
-        state.ran_at.is_some_and(|at| at + STANDSTILL <= now)
-            || state.resumed_at.is_some_and(|at| now < at + BEAT)
+    /// When the last pause of the process ended, in [`clock::micros`]. It is 0 if there was none.
+    pub(crate) fn resumed_at_us(&self) -> u64 {
+        let mut state = self.timers.state.lock();
+        state.beat(clock::now());
+        state.resumed_at_us
     }
 
     /// A timer that wakes `waker`.
@@ -145,8 +146,12 @@ impl TimerState {
 
 impl State {
     fn beat(&mut self, now: Instant) {
-        if self.ran_at.replace(now).is_some_and(|at| at + STANDSTILL <= now) {
-            self.resumed_at = Some(now);
+        if self.ran_at.replace(now).is_some_and(|at| at + PAUSE_MIN <= now) {
+            self.resumed_at_us = clock::micros();
+            // An idle worker must catch up now, and not when its next request comes.
+            self.sleepers
+                .iter()
+                .for_each(|sleeper| sleeper.waker.wake_by_ref());
         }
     }
 

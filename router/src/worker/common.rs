@@ -22,8 +22,8 @@ pub(crate) struct Common {
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
     pub(super) open_writes: OpenWrites,
-    /// Until this microsecond of the process, a request may have waited in its socket while the router stood still.
-    pub(super) catches_up_until_us: AtomicU64,
+    /// When the last pause ended that a worker has noticed, in the microseconds of the process.
+    pub(super) resumed_at_us: AtomicU64,
     pub(super) shed_gets: ShedGets,
     pub(super) refused_writes: RefusedWrites,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
@@ -39,7 +39,7 @@ impl Common {
             timer: TimerThread::start()?,
             reloads: Arc::default(),
             open_writes: OpenWrites::default(),
-            catches_up_until_us: AtomicU64::new(0),
+            resumed_at_us: AtomicU64::new(0),
             shed_gets: ShedGets::default(),
             refused_writes: RefusedWrites::default(),
             background: OnceLock::new(),

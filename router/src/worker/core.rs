@@ -41,7 +41,7 @@ use crate::worker::sessions::multiget_keys::{Batch, Expected};
 use crate::worker::sessions::samples::Tally;
 
 /// A worker that has not run for this long was idle or paused.
-pub(super) const PAUSE_MIN_MICROS: u64 = 50_000;
+pub(super) const GAP_MIN_MICROS: u64 = 50_000;
 
 /// What one worker knows about the memory of its clients, beside the total in its counters.
 #[derive(Debug, Default)]
@@ -71,6 +71,10 @@ pub(crate) struct Core {
     pub(super) is_open: bool,
     /// The route that replaces the route tree while leases that have ended in a pause are being renewed.
     pub(super) recovery: Option<Rc<Recovery>>,
+    /// The end of the last [pause](super::pauses) that the worker has caught up with.
+    pub(super) caught_up_with_us: u64,
+    /// How many iterations in a row have left no input unread, while the worker catches up.
+    pub(super) drained_iterations: u8,
     /// When the worker's clock started, in microseconds of the process-wide clock.
     pub(super) began_micros: u64,
     /// When the worker must next verify that the router has recently checked for pending deletes announced by
@@ -162,6 +166,8 @@ impl Core {
             closed,
             is_open: false,
             recovery: None,
+            caught_up_with_us: 0,
+            drained_iterations: 0,
             began_micros: servers::clock::micros(),
             lease_until: Micros(0),
             trees: RetiredRoutes::default(),
@@ -206,8 +212,8 @@ impl Core {
     /// Sets the worker's clock at the start of an event loop iteration.
     pub(super) fn set_time(&mut self, now: Micros) {
         let before = std::mem::replace(&mut self.now, now);
-        self.calls.worker.set_time(now);
-        if (now.0.saturating_sub(before.0) > PAUSE_MIN_MICROS || self.recovery.is_some())
+        self.calls.worker.now.set(now);
+        if (now.0.saturating_sub(before.0) > GAP_MIN_MICROS || self.recovery.is_some())
             && self.awaits_leases(before)
         {
             return;

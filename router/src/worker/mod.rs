@@ -295,7 +295,11 @@ impl Worker {
         self.on_time();
         self.core.end_iteration();
         self.core.finish_reload();
-        let spins = self.spins(sockets);
+        let mut spins = self.spins(sockets);
+        if self.core.is_catching_up() {
+            self.core.catch_up(sockets);
+            spins = true;
+        }
         self.arm(spins, cx);
         if !spins {
             self.batch_delay(sockets);

@@ -1,5 +1,5 @@
-//! Handles the times in which the router itself has not run, for example while its virtual machine was moved. They cost
-//! its clients time, and no hits.
+//! Handles pauses of the router itself, for example while its virtual machine is moved. They cost its clients time, and
+//! no hits.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use std::time::Duration;
 use invalidation::internal::lease_end;
 use servers::clock::Micros;
 
-use super::core::{Core, PAUSE_MIN_MICROS};
-use crate::net::timer::STANDSTILL;
+use super::core::{Core, GAP_MIN_MICROS};
+use crate::net::timer::PAUSE_MIN;
 use crate::route::engine::Handle;
 use crate::route::state::recovery::Recovery;
 use crate::wire::fate::{Event, Fate};
@@ -19,21 +19,46 @@ use crate::wire::request::Op;
 
 /// How long requests wait for leases at most.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
-/// How long a worker may need to read the requests that have arrived during a pause.
-const CATCHES_UP_WITHIN: Duration = Duration::from_millis(100);
+/// A worker that never gets to the end of its input counts as caught up this long after a pause.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// The runtime reports at most 1,024 sockets at a time, so an iteration with this many may have left some out.
+const CROWDED_SOCKETS: usize = 512;
+/// A connection takes three iterations from the listen queue to its first read: it is accepted, registered and reported.
+const DRAINED_ITERATIONS: u8 = 3;
 
 impl Core {
-    /// Finds out whether a worker that has not run since `before` was only idle.
+    /// Finds out whether a worker that has not run since `before` was paused, or only idle.
     fn notice_pause(&mut self, before: Micros) {
-        if before.after(STANDSTILL) <= self.now && self.common.timer.has_stood_still() {
-            let until = Micros(self.now_us()).after(CATCHES_UP_WITHIN);
-            self.common.catches_up_until_us.fetch_max(until.0, Relaxed);
+        if before.after(PAUSE_MIN) <= self.now
+            && let resumed_at_us = self.common.timer.resumed_at_us()
+            && resumed_at_us > self.began_micros + before.0
+        {
+            self.common.resumed_at_us.fetch_max(resumed_at_us, Relaxed);
+            self.calls.worker.resumed_at.set(self.now);
         }
     }
 
+    /// Whether a request may have waited in its socket during the last pause.
     #[inline]
     pub(super) fn is_catching_up(&self) -> bool {
-        self.now_us() < self.common.catches_up_until_us.load(Relaxed)
+        let resumed_at_us = self.common.resumed_at_us.load(Relaxed);
+        resumed_at_us != self.caught_up_with_us
+            && Micros(self.now_us()) < Micros(resumed_at_us).after(CATCH_UP_MAX)
+    }
+
+    /// Ends an iteration in which so many `sockets` were ready. The worker has caught up when it has drained its listen
+    /// queue and its sockets once.
+    #[cold]
+    pub(super) fn catch_up(&mut self, sockets: usize) {
+        let is_drained = sockets < CROWDED_SOCKETS && self.ready.is_empty();
+        self.drained_iterations = if is_drained {
+            self.drained_iterations + 1
+        } else {
+            0
+        };
+        if self.drained_iterations == DRAINED_ITERATIONS {
+            (self.caught_up_with_us, self.drained_iterations) = (self.common.resumed_at_us.load(Relaxed), 0);
+        }
     }
 
     /// Whether a write that is read after a pause must count as never sent. Its client may have written the key again at
@@ -48,7 +73,7 @@ impl Core {
     /// Lets no request time out at once if the timer that was `due` is late. Its reply may have arrived meanwhile.
     pub(super) fn excuse_servers(&mut self, due: Micros) {
         let late_micros = self.now.0.saturating_sub(due.0);
-        if late_micros > PAUSE_MIN_MICROS && !host::without(host::Rule::PausesAreExcused) {
+        if late_micros > GAP_MIN_MICROS && !host::without(host::Rule::PausesAreExcused) {
             self.for_servers(|upstream, now| upstream.excuse(Duration::from_micros(late_micros), now));
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use invalidation::internal::Doubt;
 
 use super::common::Common;
-use super::core::{Core, PAUSE_MIN_MICROS};
+use super::core::Core;
 use super::open_writes::{Arrival, Stage, Ticket};
 use super::own_writes::{OwnWrite, recipient};
 use crate::route::engine::reloads::ConfigId;
@@ -242,9 +242,9 @@ impl Route for Held {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
-            let deadline = cx.now().after(self.patience);
+            let arrived = cx.now();
             // After a pause of the router, the replies to the earlier writes have yet to be read.
-            let was_paused = || deadline.0 + PAUSE_MIN_MICROS < cx.now().0;
+            let was_paused = || cx.worker().resumed_at.get() > arrived;
             match self.wait(&cx).await || was_paused() && self.wait(&cx).await {
                 true => Reply::nothing(&request),
                 false => Reply::server_error("earlier writes of the key take too long"),

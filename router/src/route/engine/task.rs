@@ -37,8 +37,6 @@ use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// A worker with tasks runs far more often than this, unless the router stands still.
-const STANDSTILL_MIN: Duration = Duration::from_secs(1);
 /// How long after a stall its traces can lie on the servers.
 const STALL_LINGERS: Duration = Duration::from_secs(5);
 
@@ -110,8 +108,8 @@ pub(crate) struct WorkerContext {
     /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
     /// of a get.
     pub sheds_set: Cell<bool>,
-    /// When the worker last went on after [`STANDSTILL_MIN`] without an iteration.
-    pub woke_at: Cell<Micros>,
+    /// When the worker last went on after a pause of the router. Waits whose end would cost an item begin again then.
+    pub resumed_at: Cell<Micros>,
     /// When a request last timed out, or found its server marked down.
     pub stall_seen_at: Cell<Option<Micros>>,
     /// When a claim last made a get miss.
@@ -213,13 +211,6 @@ impl PartialOrd for Timer {
 }
 
 impl WorkerContext {
-    #[inline]
-    pub(crate) fn set_time(&self, now: Micros) {
-        if now >= self.now.replace(now).after(STANDSTILL_MIN) {
-            self.woke_at.set(now);
-        }
-    }
-
     /// Whether some server has lately been silent. One that is only overloaded goes on answering.
     pub(crate) fn has_seen_stall(&self) -> bool {
         (self.stall_seen_at.get()).is_some_and(|at| self.now.get() < at.after(STALL_LINGERS))

@@ -81,9 +81,9 @@ impl Writes {
         if let Some(refusal) = self.refusal_without_turn(request, cx).await {
             return refusal;
         }
-        // A set that fails costs its item, so the wait begins again after the router has stood still.
+        // A set that fails costs its item, so the wait begins again after a pause of the router.
         let arrived = cx.now();
-        let deadline = || arrived.max(cx.worker().woke_at.get()).after(self.patience);
+        let deadline = || arrived.max(cx.worker().resumed_at.get()).after(self.patience);
         let queues = self.shared.queues(&request.key);
         let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
         cx.worker().has_joined_line.set(true);
