@@ -99,7 +99,7 @@ async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option
     }
     let reply = connection.reply().await?;
     let (kind, bytes) = (reply.kind, reply.bytes.clone());
-    let item = match (Reply::Encoded { kind, bytes }).item() {
+    let item = match (Reply::encoded(kind, bytes)).item() {
         Some(item) => item,
         None if matches!(kind, Kind::Miss | Kind::Hit) => return Ok(None),
         None => return Err(reply.unexpected()),

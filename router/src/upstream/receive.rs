@@ -331,7 +331,7 @@ impl ServerConnection {
     }
 
     #[inline]
-    pub(crate) const fn reply_has_claim(&self) -> bool {
+    pub(crate) const fn found_placeholder(&self) -> bool {
         self.flight.has_placeholder()
     }
 

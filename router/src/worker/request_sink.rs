@@ -34,6 +34,32 @@ const READS_PER_ITERATION: usize = 16;
 /// A longer reply to a line of a multiget is passed on value by value.
 const GATHERED_MAX_BYTES: usize = 256 << 10;
 
+/// A server's reply, as its connection has parsed it.
+#[derive(Clone, Copy)]
+struct Parsed<'a> {
+    kind: Kind,
+    body: &'a [u8],
+    found_placeholder: bool,
+}
+
+impl Parsed<'_> {
+    const fn new(kind: Kind, body: &[u8]) -> Parsed<'_> {
+        Parsed {
+            kind,
+            body,
+            found_placeholder: false,
+        }
+    }
+
+    const fn miss(self) -> ReplyRef<'static> {
+        ReplyRef::read(
+            Kind::Miss,
+            protocol::encode::response::END,
+            self.found_placeholder,
+        )
+    }
+}
+
 impl RequestSink for Core {
     fn calls(&mut self) -> &mut RequestTable {
         &mut self.calls
@@ -481,9 +507,11 @@ impl Core {
                 } => {
                     *used += body.len();
                     *to = entry.tag.to;
-                    if upstream.reply_has_claim() {
-                        self.calls.worker.claim_hidden_at.set(Some(self.now));
-                    }
+                    let reply = Parsed {
+                        kind,
+                        body,
+                        found_placeholder: upstream.found_placeholder(),
+                    };
                     let mut is_missed = !given_up && upstream.has_added_in_vain(&entry, kind);
                     if !given_up && let Some(key) = upstream.refused_write(&entry, kind) {
                         is_missed =
@@ -500,12 +528,15 @@ impl Core {
                         upstream.one_reply_done()
                     } else if upstream.has_watched_keys() {
                         let (values, keys) = (upstream.take_values(), upstream.take_watched());
-                        if !given_up && !self.attempt_replied((id, entry.tag), (kind, body), (&keys, &values))
-                        {
+                        if !given_up && !self.attempt_replied((id, entry.tag), reply, (&keys, &values)) {
                             let is_line = matches!(entry.tag.to, ReplyTo::Line { .. });
                             let upstream = self.servers.get(id).filter(|_| !is_line);
                             let shown = upstream.and_then(|upstream| upstream.shown(entry.tag.expect, body));
-                            let reply = shown.as_ref().map_or((kind, body), |(kind, body)| (*kind, body));
+                            let reply = shown.as_ref().map_or(reply, |(kind, body)| Parsed {
+                                kind: *kind,
+                                body,
+                                ..reply
+                            });
                             self.watched_replied(&entry, reply, &values, (&keys, gets));
                         }
                         let upstream = self.servers.get_mut(id)?;
@@ -514,15 +545,22 @@ impl Core {
                     } else if let ReplyTo::Line { id: retrieval, part } = entry.tag.to {
                         let values = upstream.take_values();
                         if !given_up {
-                            self.line_replied((retrieval, part), (kind, body), &values, (&[], gets));
+                            self.line_replied((retrieval, part), reply, &values, (&[], gets));
                         }
                         self.servers.get_mut(id)?.reply_done(values)
                     } else {
                         let done = upstream.one_reply_done();
                         if !given_up {
                             match upstream.shown(entry.tag.expect, body) {
-                                None => self.replied(&entry, (kind, body)),
-                                Some((kind, body)) => self.replied(&entry, (kind, &body)),
+                                None => self.replied(&entry, reply),
+                                Some((kind, body)) => self.replied(
+                                    &entry,
+                                    Parsed {
+                                        kind,
+                                        body: &body,
+                                        ..reply
+                                    },
+                                ),
                             }
                         }
                         done
@@ -552,23 +590,31 @@ impl Core {
     fn attempt_replied(
         &mut self,
         (server, asked): (ServerId, PendingRequest),
-        (kind, body): (Kind, &[u8]),
+        reply @ Parsed { kind, body, .. }: Parsed<'_>,
         (keys, values): (&[u8], &[ValueAt]),
     ) -> bool {
         if asked.attempt.pool == PoolId::NONE {
             return false;
         }
         let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
-        let (kind, bytes) = match is_answer {
-            true => (Kind::Miss, protocol::encode::response::END),
-            false => (kind, body),
+        let rest = if is_answer {
+            reply.miss()
+        } else {
+            ReplyRef::encoded(kind, body)
         };
         let is_whole = values.len() == usize::from(asked.keys);
-        let is_taken = !is_whole
-            && self.try_elsewhere((server, asked), (keys, values), ReplyRef::Encoded { kind, bytes });
+        let is_taken = !is_whole && self.try_elsewhere((server, asked), (keys, values), rest);
         match asked.to {
             ReplyTo::Line { id, part } if is_answer || is_taken => {
-                self.line_replied((id, part), (Kind::Hit, body), values, (&[], FailureReply::Miss));
+                self.line_replied(
+                    (id, part),
+                    Parsed {
+                        kind: Kind::Hit,
+                        ..reply
+                    },
+                    values,
+                    (&[], FailureReply::Miss),
+                );
                 true
             }
             _ => is_taken,
@@ -591,7 +637,7 @@ impl Core {
                 ..first.tag
             };
             let keys = if asked.is_watched() { &first.note[..] } else { &[] };
-            let reply = (Kind::Hit, &input[..first.len_bytes]);
+            let reply = Parsed::new(Kind::Hit, &input[..first.len_bytes]);
             if !self.attempt_replied((server, asked), reply, (keys, &first.values)) {
                 self.line_replied((id, part), reply, &first.values, (keys, gets));
             }
@@ -601,11 +647,19 @@ impl Core {
     }
 
     #[inline]
-    fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8])) {
+    fn replied(
+        &mut self,
+        entry: &Entry,
+        Parsed {
+            kind,
+            body,
+            found_placeholder,
+        }: Parsed<'_>,
+    ) {
         if let Some(ticket) = entry.tag.overwrite {
             self.overwritten(ticket, kind);
         }
-        let reply = ReplyRef::Encoded { kind, bytes: body };
+        let reply = ReplyRef::read(kind, body, found_placeholder);
         walk::deliver(self, &target(&entry.tag, &[]), reply);
     }
 
@@ -622,14 +676,14 @@ impl Core {
     fn watched_replied(
         &mut self,
         entry: &Entry,
-        (kind, body): (Kind, &[u8]),
+        reply: Parsed<'_>,
         values: &[ValueAt],
         (keys, gets): (&[u8], FailureReply),
     ) {
         if let ReplyTo::Line { id, part } = entry.tag.to {
-            return self.line_replied((id, part), (kind, body), values, (keys, gets));
+            return self.line_replied((id, part), reply, values, (keys, gets));
         }
-        let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
+        let is_answer = matches!(reply.kind, Kind::Hit | Kind::Miss);
         if is_answer && values.is_empty() {
             let origin = self.origin(entry.tag.to).map(|origin| Origin {
                 has_hits: false,
@@ -639,7 +693,7 @@ impl Core {
                 return;
             }
         }
-        self.replied(entry, (kind, body));
+        self.replied(entry, reply);
     }
 
     /// Reports the missing keys to the route handle that watches for misses. Returns true if the handle makes
@@ -702,7 +756,7 @@ impl Core {
     fn line_replied(
         &mut self,
         (id, part): (MultigetId, u32),
-        (kind, body): (Kind, &[u8]),
+        reply @ Parsed { kind, body, .. }: Parsed<'_>,
         values: &[ValueAt],
         (keys, gets): (&[u8], FailureReply),
     ) {
@@ -737,20 +791,14 @@ impl Core {
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
-                ReplyRef::Encoded { kind, bytes: body }
+                ReplyRef::encoded(kind, body)
             } else if let Some(value) = values.iter().find(|value| value.key == place) {
                 whole.clear();
                 whole.extend_from_slice(&body[value.range()]);
                 whole.extend_from_slice(protocol::encode::response::END);
-                ReplyRef::Encoded {
-                    kind: Kind::Hit,
-                    bytes: &whole,
-                }
+                ReplyRef::encoded(Kind::Hit, &whole)
             } else {
-                ReplyRef::Encoded {
-                    kind: Kind::Miss,
-                    bytes: protocol::encode::response::END,
-                }
+                reply.miss()
             };
             walk::deliver(self, &ReplyTarget::of_call(call, op), reply);
         }
@@ -800,7 +848,7 @@ impl Core {
                     && core.try_elsewhere((id, *asked), (note, &[]), failure)
                 {
                     if let ReplyTo::Line { id, part } = to {
-                        core.line_replied((id, part), (Kind::Miss, &[]), &[], (&[], gets));
+                        core.line_replied((id, part), Parsed::new(Kind::Miss, &[]), &[], (&[], gets));
                     }
                 } else if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
@@ -847,7 +895,7 @@ impl Core {
             true => self.sessions.reply_of_missing(target),
             false => (Kind::ServerError, UpstreamError::NotSpooled.line().to_vec()),
         };
-        self.answer(target, ReplyRef::Encoded { kind, bytes: &line });
+        self.answer(target, ReplyRef::encoded(kind, &line));
     }
 
     /// Resumes the tasks and clients whose pending deletes were saved or failed to be saved.

@@ -448,7 +448,7 @@ async fn ask_each<T>(
         replies.push(match asked {
             Some(()) => {
                 let client::Reply { kind, bytes } = connection.reply().await?;
-                Some(Reply::Encoded { kind, bytes })
+                Some(Reply::encoded(kind, bytes))
             }
             None => None,
         });

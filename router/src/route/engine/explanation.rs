@@ -61,10 +61,7 @@ impl Explanation {
             error: UpstreamError::Timeout,
             gets: FailureReply::Error,
         };
-        let missed = ReplyRef::Encoded {
-            kind: Kind::Miss,
-            bytes: protocol::encode::response::END,
-        };
+        let missed = ReplyRef::encoded(Kind::Miss, protocol::encode::response::END);
         let mut detached = None;
         let (mut memo, mut last) = (0, None);
         for tried in 0..CHILDREN_MAX {

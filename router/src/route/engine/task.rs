@@ -112,8 +112,6 @@ pub(crate) struct WorkerContext {
     pub resumed_at: Cell<Micros>,
     /// When a request last timed out, or found its server marked down.
     pub stall_seen_at: Cell<Option<Micros>>,
-    /// When a claim last made a get miss.
-    pub claim_hidden_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
     pub has_joined_line: Cell<bool>,
     /// What the configuration adds to the [deadline](super::deadline) of each task.

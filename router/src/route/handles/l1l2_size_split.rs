@@ -124,10 +124,7 @@ impl L1L2SizeSplitRoute {
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 64);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, cas);
         bytes.extend_from_slice(encode::response::END);
-        Reply::Encoded {
-            kind: Kind::Hit,
-            bytes: bytes.freeze(),
-        }
+        Reply::encoded(Kind::Hit, bytes.freeze())
     }
 
     /// Handles `mg`. For a large value in L2, the time to live and the marks of leases come from its sentinel.

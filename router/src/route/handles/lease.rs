@@ -261,6 +261,7 @@ impl LeaseRoute {
             Some(ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
+                ..
             }) => values.keep(key, op, bytes, cx.memo, self.now()),
             Some(_) => {}
         }
@@ -275,10 +276,7 @@ impl LeaseRoute {
 
     fn stale(&self, bytes: Bytes) -> Reply {
         self.worker.counters.stale_hits.add(1);
-        Reply::Encoded {
-            kind: Kind::Hit,
-            bytes,
-        }
+        Reply::encoded(Kind::Hit, bytes)
     }
 
     /// The reply for a client whose wait timed out: a stale value if there is one, otherwise an error.

@@ -168,6 +168,7 @@ impl Route for NearCacheRoute {
             if let ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
+                ..
             } = reply
                 && !cx.explains
             {
@@ -180,10 +181,7 @@ impl Route for NearCacheRoute {
         }
         if let Some(bytes) = self.kept(key).filter(|_| !cx.request.needs_server()) {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));
-            return Step::Reply(Reply::Encoded {
-                kind: Kind::Hit,
-                bytes,
-            });
+            return Step::Reply(Reply::encoded(Kind::Hit, bytes));
         }
         if !self.admits(key) {
             return Step::Forward(&self.target);

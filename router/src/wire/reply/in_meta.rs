@@ -29,7 +29,7 @@ impl Reply {
     /// command](OwnedRequest::in_classic). A missing cas unique becomes 0, as from a memcached with cas
     /// uniques disabled.
     pub(crate) fn in_meta(self, original: &OwnedRequest) -> Self {
-        let Self::Encoded { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes, .. } = &self else {
             return self;
         };
         let response = responses(bytes).next();
@@ -91,10 +91,7 @@ impl Reply {
             Some(data) => encode::end_with_data(&mut out, data),
             None => encode::end(&mut out),
         }
-        Self::Encoded {
-            kind: *kind,
-            bytes: out.freeze(),
-        }
+        Self::encoded(*kind, out.freeze())
     }
 }
 
@@ -135,7 +132,7 @@ mod tests {
             ),
         ] {
             let bytes = classic.replace('~', "\r\n").into();
-            let reply = Reply::Encoded { kind, bytes }.in_meta(&OwnedRequest::spelled(asked));
+            let reply = Reply::encoded(kind, bytes).in_meta(&OwnedRequest::spelled(asked));
             let line = String::from_utf8_lossy(reply.bytes().expect("said")).replace("\r\n", "~");
             assert_eq!(line, returned, "{asked}");
         }

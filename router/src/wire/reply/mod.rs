@@ -40,6 +40,8 @@ pub(crate) enum ReplyRef<'a> {
     Encoded {
         kind: Kind,
         bytes: &'a [u8],
+        /// See [`Reply::Encoded`].
+        found_placeholder: bool,
     },
     Failed {
         error: UpstreamError,
@@ -47,7 +49,32 @@ pub(crate) enum ReplyRef<'a> {
     },
 }
 
-impl ReplyRef<'_> {
+impl<'a> ReplyRef<'a> {
+    #[inline]
+    pub(crate) const fn encoded(kind: Kind, bytes: &'a [u8]) -> Self {
+        Self::read(kind, bytes, false)
+    }
+
+    /// A server's reply, whose `bytes` show a placeholder as a miss.
+    #[inline]
+    pub(crate) const fn read(kind: Kind, bytes: &'a [u8], found_placeholder: bool) -> Self {
+        Self::Encoded {
+            kind,
+            bytes,
+            found_placeholder,
+        }
+    }
+
+    pub(crate) const fn found_placeholder(self) -> bool {
+        matches!(
+            self,
+            Self::Encoded {
+                found_placeholder: true,
+                ..
+            }
+        )
+    }
+
     /// Ranks this reply by [`severity`]. A failure without a reply ranks worse than a miss or "not stored".
     pub(crate) const fn severity(self) -> u8 {
         match self {
@@ -83,6 +110,7 @@ impl ReplyRef<'_> {
         let Self::Encoded {
             kind: Kind::Hit,
             bytes,
+            ..
         } = self
         else {
             return None;
@@ -94,9 +122,14 @@ impl ReplyRef<'_> {
 
     pub(crate) fn to_reply(self) -> Reply {
         match self {
-            Self::Encoded { kind, bytes } => Reply::Encoded {
+            Self::Encoded {
+                kind,
+                bytes,
+                found_placeholder,
+            } => Reply::Encoded {
                 kind,
                 bytes: Bytes::copy_from_slice(bytes),
+                found_placeholder,
             },
             Self::Failed { error, gets } => Reply::Failed { error, gets },
         }
@@ -107,7 +140,13 @@ impl ReplyRef<'_> {
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     /// A protocol reply, from a server or made by a route.
-    Encoded { kind: Kind, bytes: Bytes },
+    Encoded {
+        kind: Kind,
+        bytes: Bytes,
+        /// Whether a miss stands for the placeholder of a write that is under way. A server answers the keys of a
+        /// multiget together, so there it holds for all of them.
+        found_placeholder: bool,
+    },
     /// The server did not reply. `gets` decides whether the client of a get receives a miss or an error.
     Failed {
         error: UpstreamError,
@@ -116,16 +155,25 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    pub(crate) fn said(kind: Kind, bytes: &'static [u8]) -> Self {
+    pub(crate) const fn encoded(kind: Kind, bytes: Bytes) -> Self {
         Self::Encoded {
             kind,
-            bytes: Bytes::from_static(bytes),
+            bytes,
+            found_placeholder: false,
         }
+    }
+
+    pub(crate) fn said(kind: Kind, bytes: &'static [u8]) -> Self {
+        Self::encoded(kind, Bytes::from_static(bytes))
     }
 
     pub(crate) fn as_ref(&self) -> ReplyRef<'_> {
         match self {
-            Self::Encoded { kind, bytes } => ReplyRef::Encoded { kind: *kind, bytes },
+            Self::Encoded {
+                kind,
+                bytes,
+                found_placeholder,
+            } => ReplyRef::read(*kind, bytes, *found_placeholder),
             Self::Failed { error, gets } => ReplyRef::Failed {
                 error: *error,
                 gets: *gets,
@@ -181,10 +229,7 @@ impl Reply {
 
     /// Creates the reply `SERVER_ERROR <why>`.
     pub(crate) fn server_error(why: &str) -> Self {
-        Self::Encoded {
-            kind: Kind::ServerError,
-            bytes: format!("SERVER_ERROR {why}\r\n").into(),
-        }
+        Self::encoded(Kind::ServerError, format!("SERVER_ERROR {why}\r\n").into())
     }
 
     /// The default reply for a request that is not sent to any server: a miss or "not stored".
@@ -219,10 +264,7 @@ impl RequestRef<'_> {
             self.note(&mut note);
         }
         let kind = nothing(self.op, self.expect, &note, &mut bytes);
-        Reply::Encoded {
-            kind,
-            bytes: bytes.into(),
-        }
+        Reply::encoded(kind, bytes.into())
     }
 }
 

@@ -30,7 +30,7 @@ impl<'a> ReplyRef<'a> {
         let is_empty = |bytes: &[u8]| {
             memchr::memchr(b'\r', bytes).is_some_and(|end| bytes[end..].starts_with(b"\r\n\r\n"))
         };
-        matches!(self, Self::Encoded { kind: Kind::Hit, bytes } if is_empty(bytes))
+        matches!(self, Self::Encoded { kind: Kind::Hit, bytes, .. } if is_empty(bytes))
     }
 
     /// Whether a hit may be a claim, the empty placeholder item of a key that is being filled. The result is
@@ -58,10 +58,7 @@ impl Reply {
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 48);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, None);
         bytes.extend_from_slice(encode::response::END);
-        Self::Encoded {
-            kind: Kind::Hit,
-            bytes: bytes.freeze(),
-        }
+        Self::encoded(Kind::Hit, bytes.freeze())
     }
 
     /// Extracts the item from a hit: a `VALUE` reply, or the `VA` reply to [`OwnedRequest::read_item`]. A
@@ -70,6 +67,7 @@ impl Reply {
         let Self::Encoded {
             kind: Kind::Hit,
             bytes,
+            ..
         } = self
         else {
             return None;
@@ -125,15 +123,12 @@ impl Reply {
         let plain = self.clone().without_flags(b"Z");
         let bytes = plain.bytes()?;
         let (line, rest) = bytes.split_at(memchr::memchr(b'\r', bytes)?);
-        Some(Self::Encoded {
-            kind: plain.kind(),
-            bytes: [line, b" W", rest].concat().into(),
-        })
+        Some(Self::encoded(plain.kind(), [line, b" W", rest].concat().into()))
     }
 
     /// Removes the flags named in `letters` from a meta reply.
     pub(crate) fn without_flags(self, letters: &[u8]) -> Self {
-        let Self::Encoded { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes, .. } = &self else {
             return self;
         };
         let Some(end) = memchr::memchr(b'\r', bytes).filter(|_| !letters.is_empty()) else {
@@ -154,6 +149,7 @@ impl Reply {
         Self::Encoded {
             kind: *kind,
             bytes: out.into(),
+            found_placeholder: self.as_ref().found_placeholder(),
         }
     }
 
@@ -185,7 +181,7 @@ impl Reply {
 
     /// Replaces the cas unique in a meta reply, if it has one.
     pub(crate) fn with_cas(self, cas: u64) -> Self {
-        let Self::Encoded { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes, .. } = &self else {
             return self;
         };
         let Some(end) = memchr::memchr(b'\r', bytes) else {
@@ -204,10 +200,7 @@ impl Reply {
             }
         }
         out.extend_from_slice(&bytes[end..]);
-        Self::Encoded {
-            kind: *kind,
-            bytes: out.into(),
-        }
+        Self::encoded(*kind, out.into())
     }
 
     /// Replaces the cas unique of a `VALUE` line or a meta reply, if it has one.
@@ -222,12 +215,12 @@ impl Reply {
         let (Some(cas), Some(space)) = (self.cas(), memchr::memrchr(b' ', line)) else {
             return self;
         };
-        Self::Encoded {
-            kind: self.kind(),
-            bytes: [&line[..=space], change(cas).to_string().as_bytes(), rest]
+        Self::encoded(
+            self.kind(),
+            [&line[..=space], change(cas).to_string().as_bytes(), rest]
                 .concat()
                 .into(),
-        }
+        )
     }
 
     /// The cas unique of a classic `VALUE` reply, if it has one.
@@ -265,10 +258,7 @@ impl Reply {
             out.extend_from_slice(data);
             out.extend_from_slice(b"\r\n");
         }
-        Self::Encoded {
-            kind: Kind::Hit,
-            bytes: out.into(),
-        }
+        Self::encoded(Kind::Hit, out.into())
     }
 
     /// Takes out of an `mg` reply what the flags named in `added` have asked for.
@@ -288,10 +278,7 @@ impl Reply {
         };
         let line = &rest[..memchr::memchr(b'\r', rest).unwrap_or(rest.len())];
         let flags = &line[memchr::memchr(b' ', line).unwrap_or(line.len())..];
-        Self::Encoded {
-            kind: self.kind(),
-            bytes: [b"HD", flags, b"\r\n"].concat().into(),
-        }
+        Self::encoded(self.kind(), [b"HD", flags, b"\r\n"].concat().into())
     }
 
     /// The client flags of an `mg` hit, if it has them.

@@ -8,7 +8,7 @@ use crate::wire::request::{OwnedRequest, ReplyFormat};
 impl Reply {
     /// Replaces the key in this reply with the key of `original`, on VALUE lines and in the meta flag `k`.
     pub(crate) fn naming(self, original: &OwnedRequest) -> Self {
-        let Self::Encoded { kind, bytes } = self else {
+        let Self::Encoded { kind, bytes, .. } = self else {
             return self;
         };
         let renamed = match original.expect {
@@ -19,10 +19,7 @@ impl Reply {
             | ReplyFormat::MetaArith => on_meta_line(&bytes, original),
             _ => None,
         };
-        Self::Encoded {
-            kind,
-            bytes: renamed.unwrap_or(bytes),
-        }
+        Self::encoded(kind, renamed.unwrap_or(bytes))
     }
 }
 
@@ -71,11 +68,7 @@ mod tests {
     fn named(original: &str, reply: &str) -> String {
         let original = OwnedRequest::spelled(original);
         let bytes = reply.replace('~', "\r\n").into();
-        let Reply::Encoded { bytes, .. } = (Reply::Encoded {
-            kind: Kind::Hit,
-            bytes,
-        })
-        .naming(&original) else {
+        let Reply::Encoded { bytes, .. } = (Reply::encoded(Kind::Hit, bytes)).naming(&original) else {
             panic!("said before, failed now")
         };
         String::from_utf8_lossy(&bytes).replace("\r\n", "~")

@@ -73,6 +73,7 @@ pub(super) fn list_in(reply: &Reply) -> Option<&[u8]> {
         Reply::Encoded {
             kind: Kind::Ok,
             bytes,
+            ..
         } if bytes.ends_with(lines::END) => Some(bytes),
         _ => None,
     }
@@ -148,10 +149,7 @@ impl List {
             text.extend_from_slice(protocol::encode::CRLF);
         }
         text.extend_from_slice(lines::END);
-        Reply::Encoded {
-            kind: Kind::Ok,
-            bytes: text.into(),
-        }
+        Reply::encoded(Kind::Ok, text.into())
     }
 }
 

@@ -150,10 +150,7 @@ impl ServerStats {
 
     fn stand_in(&self, address: &str) -> Reply {
         match self.sums().give_up(address) {
-            Some(bytes) => Reply::Encoded {
-                kind: Kind::Ok,
-                bytes,
-            },
+            Some(bytes) => Reply::encoded(Kind::Ok, bytes),
             None => Reply::Failed {
                 error: UpstreamError::Timeout,
                 gets: FailureReply::Miss,
@@ -180,10 +177,7 @@ impl Route for ServerStats {
                 Asked::Plain => merged_stats::fitted(general()),
                 Asked::Rates | Asked::All => general(),
             };
-            Reply::Encoded {
-                kind: Kind::Ok,
-                bytes: merged_stats::listed(list).into(),
-            }
+            Reply::encoded(Kind::Ok, merged_stats::listed(list).into())
         })
     }
 

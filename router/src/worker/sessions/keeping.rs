@@ -36,12 +36,9 @@ impl Client {
         let request = protocol::request(&line)?;
         let single = KeyRequest::of(&request)?;
         let has_won = !reply.ends_with(END)
-            && ReplyRef::Encoded {
-                kind: Kind::Hit,
-                bytes: reply,
-            }
-            .to_reply()
-            .meta_flag_is_there(b'W');
+            && ReplyRef::encoded(Kind::Hit, reply)
+                .to_reply()
+                .meta_flag_is_there(b'W');
         let is_fixed = has_won
             || self
                 .dropped

@@ -199,7 +199,7 @@ impl Sessions {
         target: &ReplyTarget<'_>,
         reply: ReplyRef<'_>,
     ) -> bool {
-        matches!(reply, ReplyRef::Encoded { kind: Kind::Hit, bytes }
+        matches!(reply, ReplyRef::Encoded { kind: Kind::Hit, bytes, .. }
             if self.clients.get(id).is_some_and(|client| !client.takes_anyway(bytes.len()))
                 && self.drops((id, seq), (target.to, target.op), bytes))
     }
@@ -241,7 +241,7 @@ impl Sessions {
         match reply {
             _ if target.op == Op::Incr && self.answer_increments((id, seq), target, reply) => {}
             _ if self.is_dropped((id, seq), target, reply) => {}
-            ReplyRef::Encoded { kind, bytes } => {
+            ReplyRef::Encoded { kind, bytes, .. } => {
                 count(&self.counters, target.op, kind);
                 let hidden = target.quiet && kind.hidden_when_quiet(target.expect);
                 self.answer((id, seq), bytes.len(), reply.into(), |out| {
@@ -270,7 +270,7 @@ impl Sessions {
             return false;
         }
         let (kind, line) = match reply {
-            ReplyRef::Encoded { kind, bytes } => (kind, bytes),
+            ReplyRef::Encoded { kind, bytes, .. } => (kind, bytes),
             ReplyRef::Failed { error, gets } if self.waits_until_kept(target, (error, gets)) => return true,
             ReplyRef::Failed { error, .. } => {
                 self.counters.failures.count(error);
@@ -415,7 +415,7 @@ impl Sessions {
         };
         let mut len_bytes = 0;
         match reply {
-            ReplyRef::Encoded { kind, bytes } => {
+            ReplyRef::Encoded { kind, bytes, .. } => {
                 count(&self.counters, target.op, kind);
                 len_bytes = bytes.len();
             }
@@ -441,6 +441,7 @@ impl Sessions {
             ReplyRef::Encoded {
                 kind: Kind::Hit | Kind::Miss,
                 bytes,
+                ..
             } => bytes
                 .strip_suffix(protocol::encode::response::END)
                 .unwrap_or_default(),

@@ -563,10 +563,7 @@ impl Multiget {
                 error: *error,
                 gets: FailureReply::Error,
             },
-            Failure::Line(bytes) => ReplyRef::Encoded {
-                kind: Kind::ServerError,
-                bytes,
-            },
+            Failure::Line(bytes) => ReplyRef::encoded(Kind::ServerError, bytes),
         })
     }
 

@@ -41,6 +41,7 @@ impl<'r> From<ReplyRef<'r>> for Got<'r> {
             ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
+                ..
             } => Self::Values(bytes),
             ReplyRef::Encoded { kind: Kind::Miss, .. } => Self::Nothing,
             ReplyRef::Encoded {

@@ -66,10 +66,7 @@ impl BigValueRoute {
                 let mut bytes = BytesMut::with_capacity(data.len() + request.key.len() + 64);
                 encode::response::value(&mut bytes, &request.key, flags, &data, reply.cas());
                 bytes.extend_from_slice(encode::response::END);
-                Reply::Encoded {
-                    kind: Kind::Hit,
-                    bytes: bytes.freeze(),
-                }
+                Reply::encoded(Kind::Hit, bytes.freeze())
             }
             Err(chunk) => Self::lost(&request, chunk),
         }

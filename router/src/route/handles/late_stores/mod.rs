@@ -469,7 +469,7 @@ fn needs_note(reply: ReplyRef<'_>) -> bool {
 }
 
 fn is_refusal(reply: ReplyRef<'_>) -> bool {
-    matches!(reply, ReplyRef::Encoded { kind: Kind::ServerError, bytes } if bytes == OVERLOADED)
+    matches!(reply, ReplyRef::Encoded { kind: Kind::ServerError, bytes, .. } if bytes == OVERLOADED)
 }
 
 impl Route for LateStoresRoute {

@@ -32,10 +32,7 @@ pub(super) fn effect(request: &OwnedRequest, before: Option<&Value>) -> Option<(
             true => stored_number(data)?.wrapping_add(delta),
             false => stored_number(data)?.saturating_sub(delta),
         };
-        let reply = Reply::Encoded {
-            kind: Kind::Number,
-            bytes: format!("{number}\r\n").into(),
-        };
+        let reply = Reply::encoded(Kind::Number, format!("{number}\r\n").into());
         let value = (*flags, touch.unwrap_or(*exptime), Bytes::from(number.to_string()));
         Some((
             value,

@@ -33,10 +33,10 @@ const KEEP_ALIVE: f64 = 0.03;
 const PATIENCE_MS: u8 = 10;
 /// While all owners are late, the patience doubles. It falls back after this time.
 const PATIENCE_LASTS: Duration = Duration::from_secs(2);
-/// A miss does not show that it stands for a claim. It may if the worker has hidden one within this time.
-const CLAIM_IS_RECENT: Duration = Duration::from_millis(1);
 /// A get asks at most this many servers after the first.
 const OTHERS_MAX: usize = 1023;
+/// So many of them can go first because they are near.
+const NEARBY_MAX: usize = 15;
 /// A server counts as nearby if its round trip is at most 1.5 times the shortest plus this many microseconds. The
 /// margin covers estimation errors, so that the servers of one site share the reads.
 const NEARBY_MICROS: u32 = 2000;
@@ -73,6 +73,8 @@ struct Search {
     /// so that new estimates of distances cannot change the order in the middle of a read.
     nearby: u16,
     has_first_missed: bool,
+    /// Whether that miss stood for a placeholder. It takes the highest bit beside `nearby`.
+    has_first_placeholder: bool,
     has_missed: bool,
     was_late: bool,
     /// Whether a late server has got the request, so that asking it again would double its work.
@@ -105,7 +107,8 @@ impl Search {
             first: u16::from_le_bytes([a, b]),
             last: u16::from_le_bytes([c, d]),
             passed: u16::from_le_bytes([g, h & 0x03]),
-            nearby: u16::from_le_bytes([e, f]),
+            nearby: u16::from_le_bytes([e, f & 0x7f]),
+            has_first_placeholder: f & 0x80 != 0,
             has_first_missed: flags & 1 != 0,
             has_missed: flags & 2 != 0,
             was_late: flags & 4 != 0,
@@ -124,7 +127,7 @@ impl Search {
             | u64::from(self.was_overtaken) << 4
             | u64::from(self.has_first_failed) << 5;
         let places = u64::from(self.first) | u64::from(self.last) << 16 | u64::from(self.nearby) << 32;
-        places | u64::from(self.passed) << 48 | flags << 58
+        places | u64::from(self.has_first_placeholder) << 47 | u64::from(self.passed) << 48 | flags << 58
     }
 }
 
@@ -339,7 +342,10 @@ impl Reads {
                     ),
                 };
             }
-            _ if search.passed == 0 => (search.has_first_missed, search.has_missed) = (true, true),
+            _ if search.passed == 0 => {
+                (search.has_first_missed, search.has_missed) = (true, true);
+                search.has_first_placeholder = reply.found_placeholder();
+            }
             _ => {
                 // One more miss is final, unless that server may lack items too, or a late one may have it.
                 let asked = owners.members.get(usize::from(search.last));
@@ -347,7 +353,7 @@ impl Reads {
                 if std::mem::replace(&mut search.has_missed, true)
                     && is_full
                     && !search.was_late
-                    && !may_be_claim(cx)
+                    && !(reply.found_placeholder() && cx.worker.has_seen_stall())
                 {
                     return Step::Accept;
                 }
@@ -479,30 +485,23 @@ impl Reads {
     }
 }
 
-/// Whether the last miss may stand for a claim of a stalled write. Under overload, more reads would only add load.
-fn may_be_claim(cx: &RouteContext<'_>) -> bool {
-    cx.worker.has_seen_stall()
-        && (cx.worker.claim_hidden_at.get())
-            .is_some_and(|at| cx.worker.now.get() <= at.after(CLAIM_IS_RECENT))
-}
-
 /// Replaces a miss that may be due to a [write which waits for a stalled owner](waiting_gets::after_write).
 fn await_write<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -> Option<Step<'r>> {
-    let (request, has_claim) = (cx.request, may_be_claim(cx));
+    let request = cx.request;
+    // Without a stall, the owners are only overloaded, and more reads would add to that.
     let has_silent_owner = || {
         let holders = owners.in_order(request.key, request.hashed).holders;
-        search.has_first_failed
+        let has_failed = search.has_first_failed
             || search.is_patient
-            || holders
-                .iter()
-                .any(|holder| holder.has_failed.get() || !holder.may_read(request.key))
+            || holders.iter().any(|holder| holder.has_failed.get());
+        has_failed && cx.worker.has_seen_stall() || holders.iter().any(|holder| !holder.may_read(request.key))
     };
     let place = match cx.last? {
         ReplyRef::Failed {
             error: UpstreamError::Timeout | UpstreamError::Tko,
             ..
-        } if search.has_first_missed && (has_claim || search.is_patient) => search.first,
-        reply if has_claim && reply.is_miss() && has_silent_owner() => search.last,
+        } if search.has_first_placeholder || search.has_first_missed && search.is_patient => search.first,
+        reply if reply.found_placeholder() && has_silent_owner() => search.last,
         _ => return None,
     };
     cx.memo = place.into();
@@ -540,17 +539,17 @@ fn take_back<'o>(owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Mem
 fn others<'o>(owners: &'o Owners, search: Search, request: &RequestRef<'_>) -> Vec<&'o Member> {
     let mut others = owners.in_order(request.key, request.hashed).holders;
     others.retain(|member| member.place != usize::from(search.first));
-    let nearby = (0..others.len().min(u16::BITS as usize)).filter(|turn| search.nearby >> turn & 1 != 0);
+    let nearby = (0..others.len().min(NEARBY_MAX)).filter(|turn| search.nearby >> turn & 1 != 0);
     for (front, turn) in nearby.enumerate() {
         others[front..=turn].rotate_right(1);
     }
     others
 }
 
-/// A bit for each nearby server among the first 16 of `members`.
+/// A bit for each nearby server among the first [`NEARBY_MAX`] of `members`.
 fn nearby_bits(members: &[&Member], key: &[u8]) -> u16 {
     let is_nearby = nearby_among(members, key);
-    let turns = (0..u16::BITS).zip(members);
+    let turns = (0..NEARBY_MAX).zip(members);
     turns.fold(0, |bits, (turn, member)| {
         bits | u16::from(is_nearby(member)) << turn
     })

@@ -216,10 +216,8 @@ impl Lane {
             Reply::Encoded {
                 kind: Kind::Stored,
                 bytes,
-            } => Reply::Encoded {
-                kind: Kind::Deleted,
-                bytes,
-            },
+                ..
+            } => Reply::encoded(Kind::Deleted, bytes),
             reply => reply,
         };
         // No store can mark an item as stale. A value that is stored between these two requests is marked too, which
@@ -329,10 +327,7 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
     {
         reply = cx.ask(direct, &Rc::new(first)).await;
         if reply.kind() == Kind::Stored {
-            reply = Reply::Encoded {
-                kind: Kind::Number,
-                bytes: format!("{number}\r\n").into(),
-            };
+            reply = Reply::encoded(Kind::Number, format!("{number}\r\n").into());
         } else if reply.kind() == Kind::NotStored {
             // Another client created the item first, so retry the command.
             reply = cx.ask(direct, &classic).await;

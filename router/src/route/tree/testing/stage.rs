@@ -229,8 +229,7 @@ fn without_claims(reply: Reply, expect: ReplyFormat) -> Reply {
     match reply.bytes() {
         Some(bytes) if reply.is_hit() && matches!(expect, ReplyFormat::Retrieval | ReplyFormat::MetaGet) => {
             let (kind, bytes) = client::without_placeholders(bytes, expect);
-            let bytes = bytes.freeze();
-            Reply::Encoded { kind, bytes }
+            ReplyRef::read(kind, &bytes, kind == Kind::Miss).to_reply()
         }
         _ => reply,
     }
@@ -257,10 +256,7 @@ fn reply(said: &str, expect: ReplyFormat) -> Reply {
         (Response::End, ReplyFormat::Retrieval) => Kind::Miss,
         (response, expect) => Kind::of(response, expect).expect("a reply to the request"),
     };
-    Reply::Encoded {
-        kind,
-        bytes: bytes.into(),
-    }
+    Reply::encoded(kind, bytes.into())
 }
 
 fn tell(reply: ReplyRef<'_>) -> String {

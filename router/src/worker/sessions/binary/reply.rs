@@ -48,7 +48,7 @@ pub(crate) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
 
 fn write(out: &mut Vec<u8>, tag: Tag, key: &[u8], reply: ReplyRef<'_>) {
     let (kind, bytes) = match reply {
-        ReplyRef::Encoded { kind, bytes } => (kind, bytes),
+        ReplyRef::Encoded { kind, bytes, .. } => (kind, bytes),
         ReplyRef::Failed {
             gets: FailureReply::Miss,
             ..
@@ -239,10 +239,7 @@ mod tests {
             ),
         ] {
             let bytes = sent.replace('~', "\r\n");
-            let reply = ReplyRef::Encoded {
-                kind,
-                bytes: bytes.as_bytes(),
-            };
+            let reply = ReplyRef::encoded(kind, bytes.as_bytes());
             assert_eq!(frame_of(opcode, reply), frame, "{opcode:#x} {sent}");
         }
     }
