@@ -80,6 +80,11 @@ pub mod internal {
         &server.client_queues
     }
 
+    /// Where the workers note how long this server takes to reply.
+    pub fn reply_times(server: &crate::ServerBacklog) -> &servers::internal::ReplyTimes {
+        &server.reply_times
+    }
+
     /// A new window for work of the router's own at `server`.
     pub fn own_window(
         ledger: &crate::Ledger,

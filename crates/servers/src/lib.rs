@@ -29,6 +29,7 @@ mod beat;
 mod host_name;
 pub mod login;
 mod process;
+mod reply_times;
 pub mod stream;
 
 pub mod tls;
@@ -53,6 +54,7 @@ pub mod internal {
     pub use crate::beat::next_beat;
     pub use crate::key_list::probe::{exact_key_list, refuses_key_lists};
     pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
+    pub use crate::reply_times::ReplyTimes;
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
 
     /// The window of the router's own work.

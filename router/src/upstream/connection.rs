@@ -169,6 +169,8 @@ pub(crate) struct ServerConnection {
     pub retired: bool,
     /// The latency of the newest reply, until the worker takes it.
     pub round_trip_us: Option<u64>,
+    /// The next request that is sent from this time on is a sample for the server's shared reply times.
+    pub(super) sample_from: Micros,
     /// An operator has drained the server. In-flight requests complete, but no new ones are sent.
     drained: bool,
     pub(super) ledger: Arc<Ledger>,
@@ -248,6 +250,7 @@ impl ServerConnection {
             dirty: false,
             retired: false,
             round_trip_us: None,
+            sample_from: Micros(0),
             drained: false,
             is_special: Arc::clone(&account.is_behind),
             ledger: Arc::clone(ledger),

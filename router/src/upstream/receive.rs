@@ -1,6 +1,7 @@
 //! Reads a server's replies and matches them to requests.
 
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use client::internal::{FirstValues, split_reply};
@@ -23,6 +24,10 @@ use crate::wire::request::{Op, ReplyFormat};
 /// Minimum and maximum bytes reserved at a time for the rest of an incomplete reply.
 const PARTIAL_MIN_BYTES: usize = 4096;
 const PARTIAL_STEP_BYTES: usize = 16 * 1024 * 1024;
+
+/// While replies take less than this many microseconds, they are sampled only once in a while.
+const QUICK_US: u64 = 1000;
+const SAMPLE_QUICK_EVERY: Duration = Duration::from_millis(50);
 
 /// memcached's reply to a connection above its limit (`-c`).
 const TOO_MANY: &[u8] = b"ERROR Too many open connections";
@@ -202,6 +207,9 @@ impl ServerConnection {
                 }
                 let micros = entry.tag.latency_us(entry.sent_at, now);
                 self.round_trip_us = Some(micros);
+                if entry.sent_at >= self.sample_from {
+                    self.sample(micros, now);
+                }
                 self.counters.latency.record(entry.tag.op.family(), micros);
             }
             if *kind == Kind::UnknownCommand
@@ -213,6 +221,16 @@ impl ServerConnection {
             }
         }
         matched
+    }
+
+    #[cold]
+    fn sample(&mut self, took_us: u64, now: Micros) {
+        invalidation::internal::reply_times(&self.account).note(took_us, clock::micros());
+        self.sample_from = if took_us < QUICK_US {
+            now.after(SAMPLE_QUICK_EVERY)
+        } else {
+            now
+        };
     }
 
     /// Takes the complete values from an incomplete reply to a line of a multiget, so that the connection need not

@@ -3,7 +3,7 @@
 //!
 //! A client that gives up on a write sends its next one on another connection, which another worker may have. So a
 //! write waits for each earlier write of its key that may have been given up: one that is late, or whose client has left.
-//! Writes that merely overlap have no order on memcached either. They do not wait, so a popular key keeps its speed.
+//! Writes that merely overlap have no order on memcached either. They do not wait, so a hot key keeps its speed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,18 +14,16 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::RemoteWaker;
 use crate::wire::ids::ClientId;
+use crate::wire::reply::Kind;
 use crate::wire::request::Op;
 
 /// The keys are spread over this many locks.
 const SLOTS: usize = 512;
 /// A slot without writes keeps room for at most this many.
 const WRITES_KEPT: usize = 16;
-/// A write is late after this many microseconds, unless its key has a [`Pace`] that allows more.
-const LATE_MIN_US: u64 = 5_000;
-/// A write is late when it has taken this many times as long as is usual.
+/// A write is late when it has taken this many times the round trip of its server, and at least so many microseconds.
 const LATE_FACTOR: u64 = 3;
-/// For how many keys a slot remembers the pace.
-const PACES_MAX: usize = 4;
+const LATE_MIN_US: u64 = 5_000;
 
 /// A write at the moment when its worker reads it. Times are the microseconds of the process.
 #[derive(Debug, Clone, Copy)]
@@ -74,21 +72,16 @@ struct Write {
 struct Delay {
     waker: Option<RemoteWaker>,
     doubts: Option<Arc<[Doubt]>>,
-}
-
-/// How long the writes of a key take that has had several at a time.
-struct Pace {
-    key: u64,
-    /// The times of two writes that did not overlap, so that one stall lengthens only one of them.
-    took_us: [u64; 2],
-    measured_at_us: u64,
+    /// How long a write of this key usually takes.
+    usual_us: u64,
+    /// When an earlier write of the key last got a reply.
+    replied_at_us: u64,
 }
 
 #[derive(Default)]
 struct Slot {
     /// The oldest comes first.
     writes: VecDeque<Write>,
-    paces: Vec<Pace>,
     last_number: u64,
     /// How many of the writes wait, and how many have no client any more.
     waiting: u32,
@@ -111,10 +104,8 @@ impl Slot {
         }
     }
 
-    /// The places of those among the first `count` writes that `later` must wait for.
-    fn obstacles(&self, count: usize, later: Arrival) -> impl Iterator<Item = usize> {
-        let pace = self.paces.iter().find(|pace| pace.key == later.key);
-        let usual_us = pace.map_or(0, |pace| pace.took_us[0].min(pace.took_us[1]));
+    /// The places of those among the first `count` writes that `later` must wait for, if writes take `usual_us`.
+    fn obstacles(&self, count: usize, later: Arrival, usual_us: u64) -> impl Iterator<Item = usize> {
         let late_us = LATE_MIN_US.max(LATE_FACTOR * usual_us);
         let is_late = move |write: &Write| write.arrival.at_us + late_us <= later.at_us;
         let earlier = self
@@ -140,44 +131,35 @@ impl Slot {
         // A long pipeline for one key is searched once.
         let is_repeat = |last: &Write| last.stage == Stage::Sent && facts(last.arrival) == facts(arrival);
         self.writes.back().is_some_and(|last| !is_repeat(last))
-            && self.obstacles(self.writes.len(), arrival).next().is_some()
+            && self.obstacles(self.writes.len(), arrival, 0).next().is_some()
     }
 
-    #[cold]
-    fn release(&mut self, key: u64, now_us: u64) {
-        for place in 0..self.writes.len() {
-            let Write { arrival, stage, .. } = self.writes[place];
-            if stage == Stage::Waiting
-                && arrival.key == key
-                && self.obstacles(place, arrival).next().is_none()
-            {
-                self.waiting -= 1;
-                let write = &mut self.writes[place];
-                (write.stage, write.began_us) = (Stage::Sent, now_us);
-                if let Some(waker) = write.delay.as_mut().and_then(|delay| delay.waker.take()) {
-                    waker.wake();
-                }
+    fn obstacles_of(&self, place: usize) -> impl Iterator<Item = usize> {
+        let Write { arrival, delay, .. } = &self.writes[place];
+        self.obstacles(place, *arrival, delay.as_ref().map_or(0, |delay| delay.usual_us))
+    }
+
+    /// Ends the wait of the write in this `place`, unless it still has an obstacle.
+    fn release(&mut self, place: usize, now_us: u64) {
+        if self.writes[place].stage == Stage::Waiting && self.obstacles_of(place).next().is_none() {
+            self.waiting -= 1;
+            let write = &mut self.writes[place];
+            (write.stage, write.began_us) = (Stage::Sent, now_us);
+            if let Some(waker) = write.delay.as_mut().and_then(|delay| delay.waker.take()) {
+                waker.wake();
             }
         }
     }
 
-    fn learn_pace(&mut self, ended: &Write, now_us: u64) {
-        let (key, took_us) = (ended.arrival.key, now_us.saturating_sub(ended.began_us));
-        if let Some(pace) = self.paces.iter_mut().find(|pace| pace.key == key) {
-            if pace.measured_at_us <= ended.began_us {
-                (pace.took_us, pace.measured_at_us) = ([pace.took_us[1], took_us], now_us);
+    /// Lets the waiting writes of `key` learn what has become of an earlier one, and releases those that may go.
+    #[cold]
+    fn release_all(&mut self, key: u64, now_us: u64, learn: impl Fn(&mut Delay)) {
+        for place in 0..self.writes.len() {
+            let write = &mut self.writes[place];
+            if write.stage == Stage::Waiting && write.arrival.key == key {
+                learn(write.delay.get_or_insert_default());
+                self.release(place, now_us);
             }
-        } else if LATE_FACTOR * took_us > LATE_MIN_US
-            && self.writes.iter().any(|other| other.arrival.key == key)
-        {
-            self.paces
-                .sort_by_key(|pace| std::cmp::Reverse(pace.measured_at_us));
-            self.paces.truncate(PACES_MAX - 1);
-            self.paces.push(Pace {
-                key,
-                took_us: [0, took_us],
-                measured_at_us: now_us,
-            });
         }
     }
 }
@@ -240,7 +222,7 @@ impl OpenWrites {
 
     /// Forgets a write that has its reply. If that is an error, the ledger has taken over.
     #[inline]
-    pub(super) fn end(&self, ticket: Ticket, now_us: u64) {
+    pub(super) fn end(&self, ticket: Ticket, reply: Kind, now_us: u64) {
         let mut slot = self.slot(ticket.key);
         let ended = match slot.place(ticket) {
             Some(0) => slot.writes.pop_front(),
@@ -248,14 +230,23 @@ impl OpenWrites {
         };
         let Some(ended) = ended else { return };
         slot.left -= u32::from(ended.has_left);
-        match ended.stage {
-            Stage::Waiting => slot.waiting -= 1,
-            _ => slot.learn_pace(&ended, now_us),
-        }
+        slot.waiting -= u32::from(ended.stage == Stage::Waiting);
+        // A write that has waited was sent after the stall, so its time is the usual one, with all steps of its routes.
+        // Without that, the writes of a hot key could queue up faster than they are done.
+        let has_waited = ended.began_us > ended.arrival.at_us;
+        let took_us = if has_waited {
+            now_us.saturating_sub(ended.began_us)
+        } else {
+            0
+        };
         // Its doubts become pending deletes before the next write begins, so that this write can end them.
         drop(ended);
         if slot.waiting > 0 {
-            slot.release(ticket.key, now_us);
+            slot.release_all(ticket.key, now_us, |delay| {
+                if reply != Kind::ServerError {
+                    (delay.usual_us, delay.replied_at_us) = (delay.usual_us.max(took_us), now_us);
+                }
+            });
         } else if slot.writes.is_empty() && slot.writes.capacity() > WRITES_KEPT {
             slot.writes.shrink_to(1);
         }
@@ -276,9 +267,21 @@ impl OpenWrites {
                 write.stage = stage;
             }
             if stage == Stage::InLine && slot.waiting > 0 {
-                slot.release(ticket.key, now_us);
+                slot.release_all(ticket.key, now_us, |_| {});
             }
         });
+    }
+
+    /// Tells a write that has just begun to wait the round-trip time of its servers. Returns its stage after that.
+    pub(super) fn expect(&self, ticket: Ticket, usual_us: u64) -> Stage {
+        let stage = self.with(ticket, |slot, place| {
+            let write = &mut slot.writes[place];
+            let arrived_us = write.arrival.at_us;
+            write.delay.get_or_insert_default().usual_us = usual_us;
+            slot.release(place, arrived_us);
+            slot.writes[place].stage
+        });
+        stage.unwrap_or(Stage::Sent)
     }
 
     /// Notes that no client waits for this write.
@@ -295,14 +298,15 @@ impl OpenWrites {
         Block(self, ticket)
     }
 
-    /// Whether the write must still wait. If so, the end of its wait wakes `waker`.
-    pub(super) fn waits(&self, ticket: Ticket, waker: RemoteWaker) -> bool {
-        let waits = self.with(ticket, |slot, place| {
+    /// If the write must still wait: when an earlier write of its key last got a reply, or 0. The end of its wait wakes
+    /// `waker`.
+    pub(super) fn waits(&self, ticket: Ticket, waker: RemoteWaker) -> Option<u64> {
+        self.with(ticket, |slot, place| {
             let write = &mut slot.writes[place];
-            write.delay.get_or_insert_default().waker = Some(waker);
-            write.stage == Stage::Waiting
-        });
-        waits == Some(true)
+            let delay = write.delay.get_or_insert_default();
+            delay.waker = Some(waker);
+            (write.stage == Stage::Waiting).then_some(delay.replied_at_us)
+        })?
     }
 
     /// Calls `note`, unless a `set` of the same item has arrived since and has no reply yet. No write of the key begins
@@ -332,7 +336,7 @@ impl OpenWrites {
     pub(super) fn doubt_obstacles(&self, ticket: Ticket, doubt: impl Fn() -> Arc<[Doubt]>) {
         self.with(ticket, |slot, own| {
             let mut doubts = None;
-            for place in Vec::from_iter(slot.obstacles(own, slot.writes[own].arrival)) {
+            for place in Vec::from_iter(slot.obstacles_of(own)) {
                 let write = &mut slot.writes[place];
                 if write.arrival.op.may_land_late() {
                     let shared = || Arc::clone(doubts.get_or_insert_with(&doubt));
@@ -351,7 +355,7 @@ pub(super) struct Block<'w>(&'w OpenWrites, Ticket);
 
 impl Drop for Block<'_> {
     fn drop(&mut self) {
-        self.0.end(self.1, servers::clock::micros());
+        self.0.end(self.1, Kind::Deleted, servers::clock::micros());
     }
 }
 
@@ -442,7 +446,9 @@ mod tests {
         let tickets =
             [(0, 0), (1, 1), (2, 250), (3, 500), (4, 750)].map(|(worker, at)| table.set(worker, at));
         for (ended, waiting) in [3, 2, 1, 0].into_iter().enumerate() {
-            table.writes.end(tickets[ended], (900 + ended as u64) * MS);
+            table
+                .writes
+                .end(tickets[ended], Kind::Stored, (900 + ended as u64) * MS);
             assert_eq!(
                 tickets.iter().filter(|ticket| table.waits(**ticket)).count(),
                 waiting
@@ -451,14 +457,23 @@ mod tests {
     }
 
     #[test]
-    fn the_writes_of_a_popular_key_at_a_far_server_wait_only_for_its_first_two_replies() {
+    fn writes_that_overlap_at_a_slow_server_wait_only_for_late_ones() {
+        let table = Table::default();
+        let stages = [0, 20, 40, 1799, 1800].map(|at_ms| {
+            let ticket = table.set(usize::try_from(at_ms).unwrap(), at_ms);
+            table.writes.expect(ticket, 600 * MS) == Stage::Waiting
+        });
+        assert_eq!(stages, [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn the_writes_of_a_hot_key_with_slow_routes_wait_only_for_its_first_two_replies() {
         let table = Table::default();
         let tickets = Vec::from_iter((0..20).map(|worker| table.set(worker, 10 * worker as u64)));
-        table.writes.end(tickets[0], 200 * MS);
-        table.writes.end(tickets[1], 400 * MS);
+        table.writes.end(tickets[0], Kind::Stored, 200 * MS);
+        assert!(table.waits(tickets[2]));
+        table.writes.end(tickets[1], Kind::Stored, 400 * MS);
         assert!(tickets.iter().all(|ticket| !table.waits(*ticket)));
-        assert!(!table.waits(table.set(20, 500)));
-        assert!(table.waits(table.set(21, 1200)), "the others are late by now");
     }
 
     #[test]

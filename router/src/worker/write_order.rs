@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use invalidation::internal::Doubt;
+use invalidation::internal::{Doubt, reply_times};
 
 use super::common::Common;
 use super::core::Core;
@@ -53,10 +53,16 @@ impl Core {
         let (ticket, stage) = self.common.open_writes.begin(arrival, prefix);
         // The ticket comes first. A worker that has overtaken this one in a pause has then noticed that pause.
         if self.is_catching_up() && self.was_left_in_pause(id, request.op, (to, quiet)) {
-            self.common.open_writes.end(ticket, self.now_us());
+            self.common
+                .open_writes
+                .end(ticket, Kind::ServerError, self.now_us());
             return self.refuse(request, (to, quiet));
         }
-        let is_held = follows_get || stage == Stage::Waiting && !host::without("WritesKeepTheirOrder");
+        let way = match stage {
+            Stage::Waiting => self.way_behind_others(ticket, request),
+            _ => None,
+        };
+        let is_held = follows_get || way.is_some();
         let recipient = recipient(to).expect("a client's write has a recipient");
         (self.own_writes.by_recipient).insert(
             recipient,
@@ -68,7 +74,7 @@ impl Core {
             },
         );
         match is_held {
-            true => self.hold_write((ticket, stage), follows_get, request, (to, quiet)),
+            true => self.hold_write((ticket, way), follows_get, request, (to, quiet)),
             false => self.send_write((Some(id), ticket), root, request, (to, quiet)),
         }
     }
@@ -119,17 +125,26 @@ impl Core {
         }
     }
 
+    /// The way of a write that must wait, unless the earlier writes are no later than its servers usually are.
+    #[cold]
+    fn way_behind_others(&self, ticket: Ticket, request: &RequestRef<'_>) -> Option<Box<Explanation>> {
+        let way = self.clean_up.way_of(request);
+        let usual_us = |server| reply_times(&self.shared.invalidations.replica(server)).usual_us();
+        let usual_us = way.servers().iter().map(|server| usual_us(server)).max();
+        let stage = self.common.open_writes.expect(ticket, usual_us.unwrap_or(0));
+        (stage == Stage::Waiting && !host::without("WritesKeepTheirOrder")).then(|| Box::new(way))
+    }
+
     #[cold]
     fn hold_write(
         &mut self,
-        (ticket, stage): (Ticket, Stage),
+        (ticket, way): (Ticket, Option<Box<Explanation>>),
         follows_get: bool,
         request: &RequestRef<'_>,
         whom: (ReplyTo, bool),
     ) {
         let mut patience = Duration::ZERO;
-        if stage == Stage::Waiting {
-            let way = self.clean_up.way_of(request);
+        if let Some(way) = way {
             let timeouts = way.servers().iter().map(|server| server.server_timeout);
             patience = timeouts.max().unwrap_or_default();
             if way.servers().len() != 1 || self.common.open_writes.has_steps(ticket) {
@@ -190,7 +205,7 @@ impl Core {
         if let Some(refused) = own.replaces.filter(|_| kind == Kind::Stored) {
             self.common.refused_writes.end(&refused);
         }
-        self.common.open_writes.end(own.ticket, self.now_us());
+        self.common.open_writes.end(own.ticket, kind, self.now_us());
     }
 
     /// Lets later writes wait for those of a client that has closed its connection.
@@ -207,7 +222,7 @@ impl Core {
     pub(super) fn forget_writes(&mut self) {
         let now_us = self.now_us();
         for (_, own) in self.own_writes.by_recipient.extract_if(|_, own| !own.is_held) {
-            self.common.open_writes.end(own.ticket, now_us);
+            self.common.open_writes.end(own.ticket, Kind::ServerError, now_us);
         }
     }
 }
@@ -225,7 +240,12 @@ impl Held {
     async fn wait(&self, cx: &TaskContext) -> bool {
         let mut timer = None;
         std::future::poll_fn(|context| {
-            if !self.common.open_writes.waits(self.ticket, cx.remote_waker()) {
+            if self
+                .common
+                .open_writes
+                .waits(self.ticket, cx.remote_waker())
+                .is_none()
+            {
                 return Poll::Ready(true);
             }
             let timer = timer.get_or_insert_with(|| cx.sleep(self.patience));

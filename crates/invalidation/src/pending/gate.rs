@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use servers::clock;
+use servers::internal::ReplyTimes;
 use servers::internal::own_window::{ClientQueues, OwnWindow};
 use servers::server::{Address, Server};
 use tokio::sync::Notify;
@@ -46,6 +47,7 @@ pub struct ServerBacklog {
     /// Locked while the server's keys are listed and deleted, so that only one such sweep runs at a time.
     pub(crate) exclusive: tokio::sync::Mutex<()>,
     pub(crate) client_queues: Arc<ClientQueues>,
+    pub(crate) reply_times: ReplyTimes,
 }
 
 impl ServerBacklog {
@@ -65,6 +67,7 @@ impl ServerBacklog {
             changed: Notify::new(),
             exclusive: tokio::sync::Mutex::default(),
             client_queues: Arc::default(),
+            reply_times: ReplyTimes::default(),
         }
     }
 
