@@ -117,7 +117,7 @@ fn a_late_write_does_not_undo_the_next_one_at_another_worker() {
 
 #[test]
 #[ignore = "slow without optimisation"]
-fn a_write_waits_within_its_timeout_and_then_leaves_no_old_value() {
+fn a_write_outlasts_a_row_of_slow_abandoned_ones_and_leaves_no_stale_value() {
     in_cluster(with_workers(2, 1, Extra::Nothing), async |world| {
         for server in 0..world.servers.len() {
             (world.routers[0].machine).set_link(world.machine(Process::Server(server)), Link::Slow(700 * MS));
@@ -127,16 +127,58 @@ fn a_write_waits_within_its_timeout_and_then_leaves_no_old_value() {
             sleep(50 * MS).await;
         }
         let mut talk = Talk::with(&world, 0).await;
-        let (reply, took) = talk.ask("delete k0~", 1).await;
-        assert!(
-            reply == ["NOT_FOUND"] && took < 1500 * MS,
-            "{reply:?} after {took:?}"
-        );
+        assert_eq!(talk.ask("delete k0~", 1).await.0, ["DELETED"]);
         let mut reader = Talk::with(&world, 1).await;
         for _ in 0..300 {
             assert_eq!(reader.ask("get k0~", 1).await.0, ["END"]);
             sleep(10 * MS).await;
         }
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_silent_server_costs_each_write_of_a_key_one_timeout() {
+    for (extra, write) in [
+        (Extra::Nothing, "set KEY 0 0 1~x~"),
+        (Extra::Nothing, "append KEY 0 0 1~x~"),
+        (Extra::Failover, "set KEY 0 0 1~x~"),
+    ] {
+        in_cluster(with_workers(1, 1, extra), async move |world| {
+            fill(&world, 0, "session").await;
+            world.machine(Process::Server(0)).pause();
+            let save = async |(key, after_ms): (usize, u32)| {
+                sleep(after_ms * MS).await;
+                let write = write.replace("KEY", &format!("k{key}"));
+                Talk::with(&world, 0).await.ask(&write, 1).await
+            };
+            let saves = KEYS.flat_map(|key| [0, 20, 500, 900].map(|after_ms| (key, after_ms)));
+            let replies = join_all(saves.map(save)).await;
+            let longest = replies.iter().map(|(_, took)| *took).max().unwrap();
+            assert!(
+                (SECOND..1100 * MS).contains(&longest),
+                "{write}, {extra:?}: {longest:?}"
+            );
+            let are_stored = replies.iter().all(|(reply, _)| reply == &["STORED"]);
+            assert_eq!(are_stored, extra == Extra::Failover);
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_held_write_is_sent_if_its_server_returns_within_its_own_timeout() {
+    in_cluster(with_workers(1, 1, Extra::Nothing), async |world| {
+        // A connection that was idle is closed at its first timeout, so all must have been used.
+        for _ in 0..5 {
+            fill(&world, 0, "session").await;
+        }
+        let saves = async {
+            let _first = send(&world, 0, "set KEY 0 0 3~old~").await;
+            sleep(600 * MS).await;
+            fill(&world, 0, "new").await;
+        };
+        stall_servers(&world, 1400 * MS, saves).await;
     });
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod config_barrier;
 mod core;
 mod dispatch;
 mod downloads;
+mod held_write;
 pub(crate) mod listener;
 mod open_writes;
 mod overwrites;

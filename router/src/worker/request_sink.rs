@@ -98,7 +98,9 @@ impl RequestSink for Core {
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
-        if request.op == Op::Set && self.calls.worker.sheds_set.get() {
+        if request.op == Op::Set && self.calls.worker.sheds_set.get()
+            || self.silent_server.as_ref() == Some(&upstream.destination)
+        {
             let refusal = refused(upstream, UpstreamError::Late, request, &self.shared.invalidations);
             self.write_failed(server, (request.op, to), UpstreamError::Late);
             return refusal;

@@ -1,30 +1,24 @@
 //! Keeps the writes of a key in order across clients and workers. [`OpenWrites`](super::open_writes) decides which write
 //! waits, and this module lets it wait before it enters the routes.
 
-use std::borrow::Cow;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use invalidation::internal::{Doubt, reply_times};
 
-use super::common::Common;
 use super::core::Core;
+use super::held_write::{Ended, HeldWrite, STEPS_TAKE};
 use super::open_writes::{Arrival, Stage, Ticket};
 use super::own_writes::{OwnWrite, recipient};
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::walk::{self, Way};
-use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::route::engine::{Explanation, Handle, Tried};
+use crate::route::pool::server;
 use crate::wire::fate::{Event, Fate};
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{Op, OwnedRequest, RequestRef};
-
-/// How much longer than its server's timeout a write waits for one that takes several steps. That one may have to
-/// outlast the fence of a change, or the turn of a router that has died.
-const STEPS_TAKE: Duration = Duration::from_secs(4);
+use crate::wire::request::{Op, RequestRef};
 
 impl Core {
     /// Routes a client's write. One that `follows_get` must first wait for its client's earlier gets of the key.
@@ -143,27 +137,38 @@ impl Core {
         request: &RequestRef<'_>,
         whom: (ReplyTo, bool),
     ) {
-        let mut patience = Duration::ZERO;
+        let (mut timeout, mut longest, mut server) = (Duration::ZERO, Duration::ZERO, None);
         if let Some(way) = way {
             let timeouts = way.servers().iter().map(|server| server.server_timeout);
-            patience = timeouts.max().unwrap_or_default();
+            timeout = timeouts.max().unwrap_or_default();
+            (longest, server) = (timeout + STEPS_TAKE, self.first_server(&way));
             if way.servers().len() != 1 || self.common.open_writes.has_steps(ticket) {
-                patience += STEPS_TAKE;
+                timeout = longest;
             }
         } else {
             self.advance(ticket, Stage::InSteps);
         }
-        let common = Arc::clone(&self.common);
-        let route: Handle = Rc::new(Held {
-            common,
+        let route: Handle = Rc::new(HeldWrite {
+            common: Arc::clone(&self.common),
             ticket,
-            patience,
+            timeout,
+            longest,
+            server,
+            began_us: self.began_micros,
             follows_get,
         });
         walk::begin_task(self, &route, Tried::default(), request.owned(), whom);
     }
 
-    /// Routes the write of a [`Held`] task, which has ended with `reply`. Returns false for any other task.
+    /// The route to the first server on this way. A write to replicas has none, because it goes to all of them at once.
+    fn first_server(&self, way: &Explanation) -> Option<Handle> {
+        let is_replica = |server| (self.config.replicated.iter()).any(|pool| pool.servers.contains(server));
+        let first = way.servers().first().filter(|first| !is_replica(first))?;
+        let (id, _) = (self.servers.iter()).find(|(_, upstream)| upstream.destination == *first)?;
+        Some(server::over(id, first))
+    }
+
+    /// Routes the write of a [`HeldWrite`] task, which has ended with `reply`. Returns false for any other task.
     pub(super) fn end_hold(
         &mut self,
         (client, request): (Option<ClientId>, &RequestRef<'_>),
@@ -177,9 +182,15 @@ impl Core {
         let (ticket, root) = (own.ticket, Rc::clone(&self.root));
         let silent = client.filter(|_| matches!(whom.0, ReplyTo::Unread { .. }));
         let serving = std::mem::replace(&mut self.serving, silent);
-        match reply.failed() {
-            true => self.fail_stuck(ticket, request, whom),
-            false => self.send_write((client, ticket), &root, request, whom),
+        match Ended::of(reply) {
+            Ended::InTurn => self.send_write((client, ticket), &root, request, whom),
+            // The write fails at that server without being sent, so a failover route still goes on to its next child.
+            Ended::SilentServer => {
+                self.silent_server = self.clean_up.way_of(request).servers().first().cloned();
+                self.send_write((client, ticket), &root, request, whom);
+                self.silent_server = None;
+            }
+            Ended::Stuck => self.fail_stuck(ticket, request, whom),
         }
         self.serving = serving;
         true
@@ -221,62 +232,9 @@ impl Core {
     #[cold]
     pub(super) fn forget_writes(&mut self) {
         let now_us = self.now_us();
+        self.silent_server = None;
         for (_, own) in self.own_writes.by_recipient.extract_if(|_, own| !own.is_held) {
             self.common.open_writes.end(own.ticket, Kind::ServerError, now_us);
         }
-    }
-}
-
-/// The wait of one write. Its task replies with an error if the earlier writes have taken too long.
-struct Held {
-    common: Arc<Common>,
-    ticket: Ticket,
-    patience: Duration,
-    follows_get: bool,
-}
-
-impl Held {
-    /// Returns false at the deadline.
-    async fn wait(&self, cx: &TaskContext) -> bool {
-        let mut timer = None;
-        std::future::poll_fn(|context| {
-            if self
-                .common
-                .open_writes
-                .waits(self.ticket, cx.remote_waker())
-                .is_none()
-            {
-                return Poll::Ready(true);
-            }
-            let timer = timer.get_or_insert_with(|| cx.sleep(self.patience));
-            Pin::new(timer).poll(context).map(|()| false)
-        })
-        .await
-    }
-}
-
-impl Route for Held {
-    fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
-        Step::Task
-    }
-
-    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        Box::pin(async move {
-            let arrived = cx.now();
-            // After a pause of the router, the replies to the earlier writes have yet to be read.
-            let was_paused = || cx.worker().resumed_at.get() > arrived;
-            match self.wait(&cx).await || was_paused() && self.wait(&cx).await {
-                true => Reply::nothing(&request),
-                false => Reply::server_error("earlier writes of the key take too long"),
-            }
-        })
-    }
-
-    fn keeps_order_of_reads(&self) -> bool {
-        self.follows_get
-    }
-
-    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        None
     }
 }
