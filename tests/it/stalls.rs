@@ -133,3 +133,41 @@ fn a_router_that_resumes_to_a_long_listen_queue_forgets_all_abandoned_sets() {
     let stored = (0..CLIENTS).filter(|number| direct.get(&format!("session:{number}")).is_some());
     assert_eq!(stored.count(), 0);
 }
+
+#[test]
+#[ignore = "waits for a stall of 6 s"]
+fn a_full_receive_buffer_of_a_stalled_server_frees_no_lock() {
+    let servers = nodes(1);
+    let router = router(
+        &[
+            &DEFAULT_TIMEOUTS[..],
+            &["--sharded", &server_list(&servers), "-t", "1"],
+        ]
+        .concat(),
+    );
+    let mut client = Client::behind_router(router.addr());
+    eventually(PATIENCE, "the lock is stored", || {
+        match client.ask("ms lock 6\r\nholder") {
+            reply if reply == "HD" => Ok(()),
+            reply => Err(reply),
+        }
+    });
+    servers[0].freeze();
+    let frozen_at = tests::clock::now();
+    client.send("add lock 0 0 6\r\nwaiter\r\n");
+    for page in 0..60 {
+        client.send(format!("set page:{page} 0 0 10000\r\n{}\r\n", "x".repeat(10_000)));
+    }
+    let mut reader = Client::behind_router(router.addr());
+    eventually(PATIENCE, "the stall outlasts TCP_USER_TIMEOUT", || {
+        reader.get("other");
+        (frozen_at.elapsed() > Duration::from_secs(6))
+            .then_some(())
+            .ok_or(String::new())
+    });
+    servers[0].signal(Signal::CONT);
+    let found = eventually(PATIENCE, "the lock is read again", || {
+        reader.get("lock").ok_or(String::new())
+    });
+    assert_eq!(found, b"holder");
+}

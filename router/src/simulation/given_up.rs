@@ -271,11 +271,11 @@ fn the_first_meta_add_of_a_connection_frees_no_lock_in_a_stall() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_router_that_stops_during_a_stall_frees_no_lock() {
-    // At the later time, the servers are marked as down.
+    // At the later time, the servers are marked as down. The stall ends before the last add is two timeouts old.
     for (server_kind, stops_ms) in [
         (ServerKind::Node, 1200),
-        (ServerKind::Node, 3500),
-        (ServerKind::Memcached, 3500),
+        (ServerKind::Node, 2400),
+        (ServerKind::Memcached, 2400),
     ] {
         let cluster = Cluster {
             server_kind,
@@ -286,12 +286,24 @@ fn a_router_that_stops_during_a_stall_frees_no_lock() {
             let stop = async {
                 let stops_at = elapsed() + stops_ms * MS;
                 while elapsed() < stops_at {
-                    drop(send(&world, 0, "add KEY 0 0 3~add~").await);
+                    let is_early = elapsed() + 1300 * MS < stops_at;
+                    drop(
+                        send(
+                            &world,
+                            0,
+                            if is_early {
+                                "get KEY~"
+                            } else {
+                                "add KEY 0 0 3~add~"
+                            },
+                        )
+                        .await,
+                    );
                     sleep(300 * MS).await;
                 }
                 world.running(0).unwrap().terminate.notify_one();
             };
-            stall_servers(&world, (stops_ms + 2000) * MS, stop).await;
+            stall_servers(&world, (stops_ms + 600) * MS, stop).await;
             sleep(2 * SECOND).await;
             assert!(!world.routers[0].machine.is_alive(), "{cluster:?}");
             sleep(8 * SECOND).await;
@@ -300,6 +312,22 @@ fn a_router_that_stops_during_a_stall_frees_no_lock() {
                 KEYS.len(),
                 "{stops_ms}, {cluster:?}"
             );
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_router_stops_without_the_reply_to_an_add_that_is_two_timeouts_old() {
+    for (stops_ms, takes_ms) in [(1200, 1400), (8000, 600)] {
+        in_cluster(cluster(1, 1), async move |world| {
+            fill(&world, 0, "holder").await;
+            world.machine(Process::Server(0)).pause();
+            let _adds = send(&world, 0, "add KEY 0 0 3~add~").await;
+            sleep(stops_ms * MS).await;
+            world.running(0).unwrap().terminate.notify_one();
+            sleep(takes_ms * MS).await;
+            assert!(!world.routers[0].machine.is_alive(), "{stops_ms}");
         });
     }
 }
@@ -323,7 +351,7 @@ fn no_router_acts_on_the_doubts_that_a_stopped_one_has_ended() {
                 server.pause();
                 count(send(&world, 0, "add KEY 0 0 3~add~").await, "").await;
                 world.running(0).unwrap().terminate.notify_one();
-                sleep(SECOND).await;
+                sleep(SECOND / 2).await;
                 server.resume();
                 while router.is_alive() {
                     sleep(MS).await;

@@ -32,8 +32,9 @@ use tracing::{debug, warn};
 
 use super::backlog::Backlog;
 use super::greet::greet;
+use super::late_adds::LateAdds;
 use super::late_replies::LateReplies;
-use super::open::open;
+use super::open::{open, unacknowledged_max};
 use super::second_tries::SecondTries;
 use super::window::Window;
 use super::{PendingRequest, closing};
@@ -111,8 +112,7 @@ pub(crate) struct ServerConnection {
     pub window: Window,
     pub(super) backlog: Backlog,
     pub(super) second_tries: SecondTries,
-    /// Wakes the worker. Each closing connection that owes the reply to an `add` has a clone.
-    late_adds: Arc<Waker>,
+    pub(super) late_adds: LateAdds,
     /// The send buffer, of which the first `sent` bytes are already written. It always starts at a request
     /// boundary.
     pub(super) out: BytesMut,
@@ -212,7 +212,7 @@ impl ServerConnection {
         let lanes = destination.connections.max(1);
         let account = ledger.replica(&destination);
         Self {
-            late_adds: Arc::new(Waker::from(Arc::clone(&ready))),
+            late_adds: LateAdds::default(),
             window: Window::new(limits.window_max_bytes / lanes, destination.server_timeout),
             backlog: Backlog::default(),
             second_tries: SecondTries::default(),
@@ -426,6 +426,7 @@ impl ServerConnection {
 
     pub(super) fn connected(&mut self, socket: Socket, now: Micros) {
         let server = &self.destination;
+        self.late_adds.extend(unacknowledged_max(server), now);
         let by = now.after(server.server_timeout.max(server.connect_timeout) + FIRST_CONTACT_MAX);
         let greeting = greet(socket, Arc::clone(&self.ledger), Arc::clone(server));
         self.link = ConnectionState::Greeting(Box::pin(greeting), by);
@@ -588,6 +589,9 @@ impl ServerConnection {
         while let Some((place, entry, note)) = flight.give_up(Micros(u64::MAX)) {
             if entry.tag.may_land_late() && place < first_unsent {
                 late.push(note.into());
+                if entry.tag.op == Op::Add {
+                    self.late_adds.newest_sent_at = entry.sent_at;
+                }
             }
             if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.errors.count(error);
@@ -611,21 +615,28 @@ impl ServerConnection {
         let has_add = flight.tags().any(|asked| asked.op == Op::Add);
         let needs_replies = !named.can_be_fenced() || has_add;
         if error == UpstreamError::Timeout && named.has_late_writes() && needs_replies {
+            let since = flight.head_sent_at().unwrap_or(now);
             let replies = LateReplies {
                 flight,
                 partial,
-                worker: has_add.then(|| Arc::clone(&self.late_adds)),
+                _owing: has_add.then(|| self.late_adds.keep(&socket, since)),
             };
-            return closing::close_with_quit(socket, (begun, replies), named, &self.counters);
+            closing::close_with_quit(socket, (begun, replies), named, &self.counters);
+            if has_add && !self.retired {
+                // A new connection shows whether the server's machine is still there.
+                self.preconnect(now);
+            }
+            return;
         }
         // Reset the connection, so that buffered requests cannot reach the server after newer writes.
         socket.abort();
         named.end(Ending::Reset);
     }
 
-    /// Whether the reply to an `add` is still to come, also after its timeout. It may show that a lock can stay.
-    pub(crate) fn awaits_add(&self) -> bool {
-        Arc::strong_count(&self.late_adds) > 1 || self.flight.tags().any(|asked| asked.op == Op::Add)
+    /// Whether a router that stops must still wait for the reply to an `add` that has timed out.
+    pub(crate) fn awaits_add(&self, now: Micros) -> bool {
+        self.late_adds.are_recent(self.destination.server_timeout, now)
+            && (self.late_adds.has_closing() || self.flight.tags().any(|asked| asked.op == Op::Add))
     }
 
     /// Whether the server was found unresponsive since the last call.

@@ -1,7 +1,6 @@
 //! Reads the replies to writes that have timed out, and reports them to the ledger. This module does no I/O.
 
 use std::sync::Arc;
-use std::task::Waker;
 
 use bytes::{Buf as _, BytesMut};
 use client::{ParsedReply, Pipeline};
@@ -9,6 +8,7 @@ use invalidation::NamedConnection;
 use servers::clock::Micros;
 
 use super::PendingRequest;
+use super::late_adds::Owing;
 use crate::wire::fate::{Event, Fate};
 use crate::wire::reply::Kind;
 use crate::wire::request::ReplyFormat;
@@ -38,16 +38,8 @@ pub(super) struct LateReplies {
     pub flight: Pipeline<PendingRequest, Micros>,
     /// The start of an incomplete reply.
     pub partial: BytesMut,
-    /// A worker that stops waits for these replies.
-    pub worker: Option<Arc<Waker>>,
-}
-
-impl Drop for LateReplies {
-    fn drop(&mut self) {
-        if let Some(worker) = &self.worker {
-            worker.wake_by_ref();
-        }
-    }
+    /// Set if one of them is the reply to an `add`.
+    pub _owing: Option<Arc<Owing>>,
 }
 
 impl LateReplies {

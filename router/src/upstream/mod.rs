@@ -7,6 +7,7 @@ mod greet;
 mod idle;
 mod key_counts;
 mod late;
+mod late_adds;
 mod late_replies;
 mod open;
 pub(crate) mod queue;

@@ -18,11 +18,16 @@ use crate::net::socket::Socket;
 /// client then gets an error, so the write must not arrive when the network is back.
 const RESEND_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long the machine of `server` may leave a request unacknowledged.
+pub(super) fn unacknowledged_max(server: &Server) -> Duration {
+    server.server_timeout + RESEND_AFTER_TIMEOUT
+}
+
 /// Connects to `destination` and completes the TLS handshake and the login, if any. Connections to a proxy are spread
 /// over the addresses of its name.
 pub(super) async fn open(destination: Arc<Server>, tls: Tls, ledger: Arc<Ledger>) -> io::Result<Socket> {
     #[cfg_attr(not(any(test, target_os = "linux")), expect(unused_variables))]
-    let unacknowledged_max = destination.server_timeout + RESEND_AFTER_TIMEOUT;
+    let unacknowledged_max = unacknowledged_max(&destination);
     Ok(match &destination.address {
         #[cfg(test)]
         _ if host::simulation::is_running() => {

@@ -17,6 +17,7 @@ use super::PendingRequest;
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, ReplyTo};
+use crate::wire::request::Op;
 
 /// After this many timeouts, a request fails also if its server keeps sending.
 const TIMEOUTS_MAX: u32 = 10;
@@ -211,6 +212,9 @@ impl ServerConnection {
         while let Some((place, entry, note)) = self.flight.give_up(before) {
             let error = if place < first_unsent {
                 late.extend(entry.tag.may_land_late().then(|| note.into()));
+                if entry.tag.op == Op::Add {
+                    self.late_adds.newest_sent_at = entry.sent_at;
+                }
                 UpstreamError::Timeout
             } else {
                 UpstreamError::Late

@@ -75,6 +75,8 @@ const SCRATCH_BYTES: usize = 64 * 1024;
 const ACCEPTS_PER_ITERATION: usize = 64;
 /// Pause before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
+/// How often a worker that is stopping looks whether its last writes have ended.
+const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// A worker stops after this many event loop iterations in a row have panicked.
 const PANICS_MAX: u32 = 100;
 /// Shortest delay for which the worker's timer is set.
@@ -457,7 +459,8 @@ impl Worker {
         } else {
             touched
         };
-        let nearest = nearer(nearest, self.accept_again);
+        let drain_check = self.draining.then(|| self.core.now.after(DRAIN_CHECK_EVERY));
+        let nearest = nearer(nearest, drain_check.or(self.accept_again));
         // Never move the timer to a later time. Otherwise a busy worker would postpone it in every loop
         // iteration, and it would never fire.
         if let Some(nearest) = nearest.map(|nearest| nearest.max(self.core.now.after(TICK_MIN)))

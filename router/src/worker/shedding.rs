@@ -286,7 +286,7 @@ impl Core {
             || self
                 .servers
                 .iter()
-                .any(|(_, upstream)| upstream.has_writes() || upstream.awaits_add())
+                .any(|(_, upstream)| upstream.has_writes() || upstream.awaits_add(self.now))
     }
 
     /// Leaves a pending delete for each write that a worker which ends at once has not finished.
