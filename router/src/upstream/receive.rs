@@ -226,6 +226,9 @@ impl ServerConnection {
     #[cold]
     fn sample(&mut self, took_us: u64, now: Micros) {
         invalidation::internal::reply_times(&self.account).note(took_us, clock::micros());
+        if u128::from(took_us) > self.destination.server_timeout.as_micros() {
+            self.window.note_overload();
+        }
         self.sample_from = if took_us < QUICK_US {
             now.after(SAMPLE_QUICK_EVERY)
         } else {

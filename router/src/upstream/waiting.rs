@@ -237,6 +237,9 @@ impl ServerConnection {
         }
         let (patience, timeout) = (self.patience(now), self.destination.server_timeout);
         self.backlog.check_at = now.after(patience / CHECKS);
+        if self.backlog.has_lasted(patience / 2, now) {
+            self.window.note_overload();
+        }
         self.window.hurry(match self.backlog.has_copies {
             true => COPIES_QUEUEING_MAX.min(patience / 2),
             false => patience / 2,

@@ -5,6 +5,9 @@
 //! keeps its window: its replies take as long with few requests as with many. While replies take no longer than that, a
 //! full window doubles in each round trip.
 //!
+//! Uneven replies look like a queue too. So the window keeps room for a few dozen requests until there is proof of
+//! overload: requests have kept waiting in the router, or a server that keeps sending has needed more than the timeout.
+//!
 //! The unit is bytes: those of the request, those that its reply is expected to have, and a fixed price.
 
 use std::time::Duration;
@@ -25,6 +28,10 @@ const ALONE_MIN: u32 = 6;
 const NOISE_PART: u64 = 8;
 /// While requests wait and replies are in time, the window grows by at least this part in each round trip.
 const PROBE_PART: usize = 8;
+/// Without proof of overload, the window has room for so many small requests and so many usual values, within a limit.
+const FLOOR_REQUESTS: usize = 64;
+const FLOOR_VALUES: usize = 24;
+const FLOOR_MAX_BYTES: usize = 128 << 10;
 /// The newest value has a weight of one over this number in the expected size.
 const SMOOTHING: usize = 16;
 
@@ -56,6 +63,8 @@ pub(crate) struct Window {
     known_us: Option<u64>,
     /// How many more requests must be sent without a wait, until the server no longer counts as busy.
     busy_for: u32,
+    /// Whether there was proof of overload since the window was last fully open.
+    is_overloaded: bool,
 }
 
 impl Window {
@@ -74,6 +83,7 @@ impl Window {
             alone: (0, 0),
             known_us: None,
             busy_for: 0,
+            is_overloaded: false,
         }
     }
 
@@ -202,9 +212,22 @@ impl Window {
             // A request that had the connection to itself has not waited behind others.
             let was_in_use = backlog > u64::from(cost) || self.used_bytes > 0 || self.busy_for > 0;
             if was_in_use && !host::without(host::Rule::WindowsShrink) {
-                self.limit_bytes = self.limit_bytes.min(fitting);
+                self.limit_bytes = self.limit_bytes.min(fitting.max(self.floor_bytes()));
             }
         }
+        self.is_overloaded &= self.limit_bytes < self.max_bytes;
+    }
+
+    fn floor_bytes(&self) -> usize {
+        match self.is_overloaded {
+            true => 0,
+            false => FLOOR_MAX_BYTES.min(FLOOR_REQUESTS * REQUEST_BYTES + FLOOR_VALUES * self.value_bytes),
+        }
+    }
+
+    /// Lets the window shrink to a single request.
+    pub(super) const fn note_overload(&mut self) {
+        self.is_overloaded = true;
     }
 
     /// Aims at shorter queues at the server, in which a request spends at most `queueing`.
@@ -220,7 +243,7 @@ impl Window {
 
     /// Opens the window fully, because nothing has had to wait for a long time.
     pub(super) const fn widen(&mut self) {
-        self.limit_bytes = self.max_bytes;
+        (self.limit_bytes, self.is_overloaded) = (self.max_bytes, false);
     }
 
     /// Counts only these requests as unanswered, after others were taken back or have failed.
@@ -252,6 +275,7 @@ mod tests {
             }
             let (load, sent_at, due) = sent.pop_front().unwrap();
             now = due;
+            window.note_overload();
             window.answered(load, u32::from(sent_at > 0), now - sent_at);
             if ((seconds - 1) * 1000 * MS..seconds * 1000 * MS).contains(&now) {
                 (replies, longest) = (replies + 1, longest.max(now - sent_at));
@@ -299,6 +323,19 @@ mod tests {
     }
 
     #[test]
+    fn uneven_replies_leave_room_for_the_requests_of_a_quiet_connection() {
+        for (seed, value_bytes) in (0..100).zip([10, 4000].into_iter().cycle()) {
+            let (mut dice, mut window) = (Dice(seed), window());
+            (0..100).for_each(|_| window.learn(value_bytes, 1));
+            let cost = window.cost(20, 1);
+            for _ in 0..100 {
+                burst(&mut window, 1 + dice.below(20), cost, dice.below(900) as u64 * MS);
+                assert!(window.has_room(24 * cost), "seed {seed}: {window:?}");
+            }
+        }
+    }
+
+    #[test]
     fn every_state_reaches_the_full_window_within_a_few_round_trips() {
         for seed in 0..2000 {
             let (mut dice, mut window) = (Dice(seed), window());
@@ -309,6 +346,7 @@ mod tests {
             for _ in 0..dice.below(30) {
                 let loads = Vec::from_iter((0..=dice.below(5)).map(|_| window.send(cost)));
                 for load in loads {
+                    window.note_overload();
                     window.answered(load, dice.pick(&[0, 1000]), dice.below(2000) as u64 * MS);
                 }
             }
@@ -343,6 +381,7 @@ mod tests {
                 sent.pop_front().filter(|(.., now)| *now < 100_000 * MS)
             {
                 let window = &mut windows[number];
+                window.note_overload();
                 window.answered(load, 1000, now - sent_at);
                 longest = longest.max(now - sent_at);
                 // Each reply lets up to two more requests arrive.
