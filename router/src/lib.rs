@@ -5,6 +5,8 @@
 //!
 //! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.
 
+mod timeouts;
+
 mod args;
 mod net;
 mod wire;

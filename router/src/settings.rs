@@ -14,6 +14,7 @@ use crate::args::{CommandLine, Coordinator, FlushPolicy, Options};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
+use crate::timeouts::LONG_DEFAULT;
 use crate::upstream::connection;
 
 /// The most that the windows of all threads for one server hold. If the server stalls, every write in them is in doubt,
@@ -78,6 +79,7 @@ impl Settings {
             },
             upstream: connection::UpstreamConfig {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
+                has_default_tko: line.has_default_tko,
                 first_probe_after: line.first_probe_after,
                 max_inflight: options.max_inflight.max(1),
                 window_max_bytes: (client_memory / 8)
@@ -109,7 +111,7 @@ impl Settings {
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
             own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
-            defaults: defaults(options, &tls),
+            defaults: defaults(line, &tls),
             outside: BuildContext {
                 params: config_file::params(
                     &host_id(),
@@ -127,9 +129,11 @@ impl Settings {
 }
 
 /// The defaults for all pools and routes, from the command line.
-fn defaults(options: &Options, tls: &Tls) -> Defaults {
+fn defaults(line: &CommandLine, tls: &Tls) -> Defaults {
+    let options = &line.options;
     Defaults {
         server_timeout: options.server_timeout,
+        long_timeout: line.has_default_timeout.then_some(LONG_DEFAULT),
         connect_timeout: options.connect_timeout,
         timeouts_until_tko: options.timeouts_until_tko,
         host_id: host_id(),

@@ -22,7 +22,7 @@ use crate::{eventually, ports};
 /// Every router starts with these timeouts, so that a busy machine causes no misses. A test's own flags override them.
 const LONG_TIMEOUTS: [&str; 4] = ["--server-timeout", "30s", "--connect-timeout", "30s"];
 
-/// The timeouts that users get, for tests in which a server stops answering.
+/// The timeouts that users of replicas get, for tests in which a server stops answering.
 pub const DEFAULT_TIMEOUTS: [&str; 4] = ["--server-timeout", "1s", "--connect-timeout", "1s"];
 
 /// Timeouts for tests in which servers stop answering many times.

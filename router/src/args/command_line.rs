@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::FromArgMatches as _;
+use clap::parser::ValueSource;
 use service::logins::without_login;
 
 use super::{NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
@@ -16,6 +17,9 @@ pub(crate) struct CommandLine {
     pub first_probe_after: Duration,
     /// Whether `--check-config` fails if a promise is not kept.
     pub is_strict: bool,
+    /// Whether `--server-timeout` and `--timeouts-until-tko` were left out. The `Options` of a program count as given.
+    pub has_default_timeout: bool,
+    pub has_default_tko: bool,
 }
 
 impl From<Options> for CommandLine {
@@ -23,6 +27,8 @@ impl From<Options> for CommandLine {
         Self {
             first_probe_after: mcrouter::first_probe_after(&options.notes),
             is_strict: false,
+            has_default_timeout: false,
+            has_default_tko: false,
             options,
         }
     }
@@ -71,10 +77,13 @@ impl CommandLine {
         if options.asynclog_disable {
             options.spool = None;
         }
+        let is_default = |option| matches.value_source(option) == Some(ValueSource::DefaultValue);
         Ok(Self {
             options,
             first_probe_after: translated.first_probe_after,
             is_strict: matches.get_flag(STRICT),
+            has_default_timeout: is_default("server_timeout"),
+            has_default_tko: is_default("timeouts_until_tko"),
         })
     }
 }

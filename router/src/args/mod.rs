@@ -418,9 +418,9 @@ pub struct Options {
     /// Example: --spool-sync each
     #[arg(long, default_value = "off", value_name = "WHEN", help_heading = heading::FAILURES, hide_short_help = true)]
     pub spool_sync: SyncPolicy,
-    /// Timeout for server replies
+    /// Timeout for server replies [default: 2s, or 1s with replicas or failover]
     ///
-    /// The setting `server_timeout` of a pool overrides this.
+    /// A given value holds for all pools. The setting `server_timeout` of a pool overrides this.
     ///
     /// Example: --server-timeout 250ms
     #[arg(long, default_value = "1s", value_parser = timeout, value_name = "TIME", help_heading = heading::FAILURES)]
@@ -456,7 +456,8 @@ pub struct Options {
     pub cross_region_timeout: Duration,
     /// Timeouts in a row after which a server is marked down
     ///
-    /// A server that is down gets only probes until it answers one. Against a server that keeps failing and returning,
+    /// With the default timeout of 2 s, one timeout is enough, unless you give this option or the server answers other
+    /// requests. A server that is down gets only probes until it answers one. Against a server that keeps failing and returning,
     /// add --probe-timeout-initial TIME. The server then stays down for at least that time.
     ///
     /// Example: --timeouts-until-tko 10
@@ -464,7 +465,8 @@ pub struct Options {
     pub timeouts_until_tko: u32,
     /// What a get returns if no server answers
     ///
-    /// The setting `get_errors` of a pool overrides this.
+    /// The setting `get_errors` of a pool overrides this. Do not use `error` with Dalli 5, which can then return the value
+    /// of another key.
     ///
     /// Example: --get-errors error
     #[arg(long, default_value = "miss", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
@@ -480,7 +482,8 @@ pub struct Options {
     ///
     /// After a flush or a loss of servers, every read goes to the database. If it becomes slow, the router gives out only
     /// as many misses as it can answer. Other clients wait for up to 200 ms, and get a miss (`miss`) or SERVER_ERROR
-    /// (`error`) if the database is still slow. `off` gives every client its miss at once.
+    /// (`error`) if the database is still slow. `off` gives every client its miss at once. Do not use `error` with Dalli 5,
+    /// which can then return the value of another key.
     ///
     /// Example: --protect-database error
     #[arg(long, default_value = "off", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]

@@ -43,6 +43,7 @@ use crate::counters::closed::ClosedConnections;
 use crate::counters::large_keys::LARGE_BYTES;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
+use crate::timeouts::SHORT_DEFAULT;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, MultigetId, ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};
@@ -139,6 +140,9 @@ pub(crate) struct ServerConnection {
     /// requests were in flight on it, together with the start of its next reply.
     pub(super) parting: Option<(Socket, BytesMut)>,
     pub(super) health: Health,
+    /// The timeout from which the limits of queues and stalls derive. The long default timeout does not lengthen it.
+    pub(super) short_timeout: Duration,
+    pub(super) has_default_tko: bool,
     /// When the server last sent data, or took more of a long request. Such a server is not late.
     pub(super) progress_at: Micros,
     /// Nothing times out before this time, because the router itself has stood still.
@@ -216,6 +220,8 @@ impl ServerConnection {
             window: Window::new(limits.window_max_bytes / lanes, destination.server_timeout),
             backlog: Backlog::default(),
             second_tries: SecondTries::default(),
+            short_timeout: destination.server_timeout,
+            has_default_tko: limits.has_default_tko,
             destination,
             lane,
             counters,
@@ -258,6 +264,26 @@ impl ServerConnection {
             named: None,
             ended: Rc::default(),
             open_line: None,
+        }
+    }
+
+    /// Says whether the server's timeout is the [long default](crate::timeouts::LONG_DEFAULT).
+    pub(crate) fn set_waits_long(&mut self, waits_long: bool) {
+        self.short_timeout = if waits_long {
+            SHORT_DEFAULT
+        } else {
+            self.destination.server_timeout
+        };
+        self.window.aim_at(self.short_timeout);
+    }
+
+    /// Counts a timeout in a silence. One is enough if it was the long default, and the server answers no other worker.
+    pub(super) fn count_timeout(&mut self) -> Change {
+        let replied_at = Micros(invalidation::internal::reply_times(&self.account).replied_at_us());
+        let is_long = self.short_timeout < self.destination.server_timeout;
+        match is_long && self.has_default_tko && replied_at.after(self.short_timeout).0 <= clock::micros() {
+            true => self.health.fail(),
+            false => self.health.on(Outcome::Timeout),
         }
     }
 
@@ -438,7 +464,7 @@ impl ServerConnection {
         self.counters.failures.add(1);
         let change = match self.health.tko() {
             Some(_) => self.health.on(Outcome::ProbeFailed),
-            None => self.health.on(Outcome::Timeout),
+            None => self.count_timeout(),
         };
         self.reset(ConnectionState::Idle);
         self.changed(change, now);
@@ -707,6 +733,8 @@ pub(crate) enum AdminState {
 #[derive(Debug, Clone)]
 pub(crate) struct UpstreamConfig {
     pub timeouts_until_tko: u32,
+    /// Whether that number is the default, and not a given one.
+    pub has_default_tko: bool,
     pub first_probe_after: Duration,
     pub max_inflight: usize,
     /// The widest window of a worker for one server.

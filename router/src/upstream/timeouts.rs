@@ -15,14 +15,13 @@ use tracing::debug;
 
 use super::PendingRequest;
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
+use crate::timeouts::STALL_TIMEOUTS;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, ReplyTo};
 use crate::wire::request::Op;
 
 /// After this many timeouts, a request fails also if its server keeps sending.
 const TIMEOUTS_MAX: u32 = 10;
-/// A silence counts as one timeout until it has lasted this many.
-const STALL_TIMEOUTS: u32 = 2;
 
 /// Whether any request timed out. Requests that time out together count as one failure for the server's
 /// health.
@@ -141,7 +140,7 @@ impl ServerConnection {
                     }
                     self.counters.failures.add(1);
                     let change = match self.is_silent(now) {
-                        true if !self.may_be_stalled(now) => self.health.on(Outcome::Timeout),
+                        true if !self.may_be_stalled(now) => self.count_timeout(),
                         _ => Change::None,
                     };
                     if matches!(change, Change::Down(_)) {
@@ -173,7 +172,7 @@ impl ServerConnection {
             asked.attempt != Attempt::NONE || matches!(asked.to, ReplyTo::Call(_) | ReplyTo::Task { .. })
         };
         let is_excused = self.counted_silence.replace(since) == Some(since)
-            && now < since.after(self.destination.server_timeout.saturating_mul(STALL_TIMEOUTS))
+            && now < since.after(self.short_timeout.saturating_mul(STALL_TIMEOUTS))
             && !self.flight.tags().all(has_other_way);
         if is_excused {
             self.excused_silence = Some(since);

@@ -94,7 +94,7 @@ impl ServerConnection {
 
     /// Whether a store would take the place of a get: the server answers, but not as many requests as it gets.
     pub(crate) fn lacks_time(&self, now: Micros) -> bool {
-        let is_answering = now < self.progress_at.after(self.destination.server_timeout / 2);
+        let is_answering = now < self.progress_at.after(self.short_timeout / 2);
         // The queue of one thread may be empty for a moment, while those of the others are not.
         let is_crowded = || {
             invalidation::internal::client_queues(&self.account)
@@ -194,7 +194,7 @@ impl ServerConnection {
 
     /// How long a get may wait, so that its reply still comes in time.
     fn patience(&self, now: Micros) -> Duration {
-        let timeout = self.destination.server_timeout;
+        let timeout = self.short_timeout;
         let longest = timeout.saturating_sub(self.window.allowed()).max(timeout / 2);
         let longest = match self.backlog.has_copies {
             true => longest.min(COPIES_PATIENCE_MIN.max(timeout / COPIES_PATIENCE_PART)),
@@ -246,7 +246,10 @@ impl ServerConnection {
         });
         invalidation::internal::client_queues(&self.account)
             .note(self.window.limit_bytes() * self.peers, patience / 2);
+        // A server that has been silent since a get arrived is stalled, and not overloaded.
+        let (progress_at, longer) = (self.progress_at, timeout - self.short_timeout);
         let expired = self.backlog.queue.expire(|waiting| match waiting.class {
+            Class::Read if progress_at <= waiting.since => waiting.since.after(patience + longer) <= now,
             Class::Read => waiting.since.after(patience) <= now,
             Class::Step | Class::Write => waiting.since.after(timeout) <= now,
         });

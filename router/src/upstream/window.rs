@@ -53,6 +53,7 @@ pub(crate) struct Window {
     /// The time that a reply takes without a backlog, and what a backlog may add to it.
     base_us: u64,
     queueing_us: u64,
+    queueing_max_us: u64,
     /// The backlog and the time of the first slow reply since the last quick one.
     first_slow: Option<(u64, u64)>,
     /// The same for the first of the last replies that were in time, but took longer than `base_us`.
@@ -78,6 +79,7 @@ impl Window {
             timeout_us,
             base_us: 0,
             queueing_us: timeout_us / QUEUEING_PART,
+            queueing_max_us: timeout_us / QUEUEING_PART,
             first_slow: None,
             first_timely: None,
             alone: (0, 0),
@@ -233,7 +235,13 @@ impl Window {
     /// Aims at shorter queues at the server, in which a request spends at most `queueing`.
     pub(super) fn hurry(&mut self, queueing: Duration) {
         let queueing_us = u64::try_from(queueing.as_micros()).unwrap_or(u64::MAX);
-        self.queueing_us = (self.timeout_us / QUEUEING_PART).min(queueing_us);
+        self.queueing_us = self.queueing_max_us.min(queueing_us);
+    }
+
+    /// Keeps the queues at the server as short as this timeout asks for.
+    pub(super) fn aim_at(&mut self, timeout: Duration) {
+        self.queueing_max_us = u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX / 2) / QUEUEING_PART;
+        self.queueing_us = self.queueing_us.min(self.queueing_max_us);
     }
 
     /// How long a request that is sent now may take.

@@ -293,6 +293,7 @@ impl Core {
             });
             kept.insert(id.index());
             if let Some(upstream) = servers.get_mut(id) {
+                upstream.set_waits_long(config.waits_long_by_default(&settings.defaults, destination));
                 upstream.preconnect(*now);
                 let counters = Arc::clone(&upstream.counters);
                 (worker.server_counters.borrow_mut()).insert(Arc::clone(destination), counters);

@@ -76,6 +76,9 @@ pub(crate) struct Checker<'v> {
     pub rings: BTreeMap<String, Vec<Arc<KeyRing>>>,
     /// The pools that some handle takes as `Pool|NAME`.
     pub listed: BTreeSet<String>,
+    /// The pools whose requests are known to have another way, and those that have got the long default timeout.
+    pub backed_up: &'v BTreeSet<String>,
+    pub long_waiting: BTreeSet<String>,
     pub failovers: Arc<Failovers>,
     pub key_changes: KeyChanges,
     pub regions: Regions,
@@ -135,7 +138,7 @@ impl<'v> Checker<'v> {
         defaults: &'v Defaults,
         live: &'v LiveState,
         handles: &'static HandleTable,
-        epoch: u64,
+        (epoch, backed_up): (u64, &'v BTreeSet<String>),
     ) -> Result<Self, ConfigError> {
         let source = definition.written();
         let mut checker = Self {
@@ -154,6 +157,8 @@ impl<'v> Checker<'v> {
             placed: BTreeMap::new(),
             rings: BTreeMap::new(),
             listed: BTreeSet::new(),
+            backed_up,
+            long_waiting: BTreeSet::new(),
             failovers: Arc::default(),
             key_changes: KeyChanges::default(),
             regions: Regions::of(definition, defaults.route_prefix.as_deref()),

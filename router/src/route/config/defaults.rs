@@ -13,6 +13,8 @@ use crate::args::OwnZone;
 #[derive(Debug, Clone)]
 pub(crate) struct Defaults {
     pub server_timeout: Duration,
+    /// What replaces `server_timeout` in a pool without replicas or failover.
+    pub long_timeout: Option<Duration>,
     pub connect_timeout: Duration,
     /// Consecutive timeouts after which a server is marked TKO.
     pub timeouts_until_tko: u32,
@@ -54,6 +56,7 @@ impl Default for Defaults {
     fn default() -> Self {
         Self {
             server_timeout: Duration::from_secs(1),
+            long_timeout: None,
             connect_timeout: Duration::from_secs(1),
             timeouts_until_tko: 3,
             host_id: "host".to_owned(),

@@ -113,7 +113,7 @@ impl<'v> Checker<'v> {
 
     /// Returns the settings that all servers of a pool share, falling back to the command line. A region or
     /// cluster timeout overrides `server_timeout`.
-    fn pool_defaults(&self, name: &str, given: &PoolSettings) -> Result<PoolDefaults, ConfigError> {
+    fn pool_defaults(&mut self, name: &str, given: &PoolSettings) -> Result<PoolDefaults, ConfigError> {
         let defaults = self.defaults;
         let own = defaults.route_prefix.as_deref().unwrap_or(DEFAULT_PREFIX);
         let place = given.region.as_ref().zip(given.cluster.as_ref());
@@ -124,12 +124,20 @@ impl<'v> Checker<'v> {
             (None, Some(more)) => more.0 + 1,
             (None, None) => defaults.connections,
         };
+        let has_other_way = given.copies.is_some_and(|copies| copies.0 > 1)
+            || self.backed_up.contains(name)
+            || self.regions.routers.contains(name);
+        let long = (defaults.long_timeout)
+            .filter(|_| !has_other_way && far.is_none() && given.server_timeout.is_none());
+        self.long_waiting.extend(long.map(|_| name.to_owned()));
         let (tls, tls_if_written) = self.tls_of(given.tls.clone())?;
         Ok(PoolDefaults {
             tls,
             tls_if_written,
             certified: self.definition.certified_name(name),
-            server_timeout: far.unwrap_or(or(given.server_timeout, defaults.server_timeout)),
+            server_timeout: far
+                .or(long)
+                .unwrap_or(or(given.server_timeout, defaults.server_timeout)),
             connect_timeout: or(given.connect_timeout, defaults.connect_timeout),
             get_errors: given.get_errors.unwrap_or(defaults.get_errors),
             set_errors: given.set_errors.unwrap_or(defaults.set_errors),

@@ -111,6 +111,21 @@ impl<R: Clone> Effect<R> {
         )
     }
 
+    /// Whether another route can answer if one below this effect fails.
+    pub(crate) fn has_alternatives(&self) -> bool {
+        match self {
+            Self::Failover(_) | Self::InStep(_) => true,
+            Self::Any(parts) | Self::All(parts) => {
+                parts
+                    .iter()
+                    .filter(|part| !matches!(part, Self::Background(_)))
+                    .count()
+                    > 1
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn each<'r>(routes: impl IntoIterator<Item = &'r R>) -> Vec<Self>
     where
         R: 'r,

@@ -81,7 +81,11 @@ fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<
     let is_outermost = matches!(checker.path(), "" | ".route");
     let last_values = limit.serve_stale().map(|_| guard.last_values());
     let watcher = format!("limiter at {name}");
-    let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
+    let defaults = checker.defaults();
+    let (epoch, write_time) = (
+        checker.epoch,
+        defaults.long_timeout.unwrap_or(defaults.server_timeout),
+    );
     let effect = match last_values {
         None => Effect::to(&target),
         Some(_) => Effect::to(&target).remembers(name).breaks(

@@ -70,6 +70,8 @@ pub(crate) struct Config {
     listed: BTreeSet<String>,
     /// The hashes of each pool, by the indexes in the statements of its routes.
     hashes: BTreeMap<String, Vec<String>>,
+    /// The pools that have the long default timeout.
+    long_waiting: BTreeSet<String>,
     setup: Setup,
     promises: Arc<OnceLock<Promises>>,
 }
@@ -131,8 +133,48 @@ impl Config {
         live: &LiveState,
         epoch: u64,
     ) -> Result<Self, ConfigError> {
-        let definition = definition.into();
-        let mut checker = Checker::new(&definition, defaults, live, &TABLE, epoch)?;
+        let config = Self::check_with(definition.into(), defaults, live, (epoch, &BTreeSet::new()))?;
+        // The pools are read before the routes, which show only then whether a pool must keep the short timeout.
+        let backed_up = config.backed_up_pools();
+        match backed_up.is_disjoint(&config.long_waiting) {
+            true => Ok(config),
+            false => Self::check_with(config.definition, defaults, live, (epoch, &backed_up)),
+        }
+    }
+
+    /// The pools whose requests a replica or another child of a route can answer too.
+    fn backed_up_pools(&self) -> BTreeSet<String> {
+        let mut pools = BTreeSet::from_iter(self.replicated.iter().map(|pool| pool.name.clone()));
+        let mut note = |effect: &Effect| {
+            if let Effect::Pool { name, .. } | Effect::Member { pool: name, .. } = effect {
+                pools.insert(name.clone());
+            }
+        };
+        self.root.visit(&mut |_, effect| {
+            if effect.has_alternatives() {
+                effect.visit(&mut |part| {
+                    (part.routes().iter()).for_each(|route| route.visit(&mut |_, effect| note(effect)));
+                });
+            }
+        });
+        pools
+    }
+
+    /// Whether the server's timeout is the long default, and not a given one.
+    pub(crate) fn waits_long_by_default(&self, defaults: &Defaults, server: &Arc<Server>) -> bool {
+        let is_given = |view: &PoolView| {
+            !self.long_waiting.contains(&view.pool.name) && view.pool.servers.contains(server)
+        };
+        defaults.long_timeout == Some(server.server_timeout) && !self.pools.iter().any(is_given)
+    }
+
+    fn check_with(
+        definition: Definition,
+        defaults: &Defaults,
+        live: &LiveState,
+        (epoch, backed_up): (u64, &BTreeSet<String>),
+    ) -> Result<Self, ConfigError> {
+        let mut checker = Checker::new(&definition, defaults, live, &TABLE, (epoch, backed_up))?;
         let root = checker.within("", |checker| read_root(definition.written(), checker))?;
         let zone = checker.own_zone();
         let Checker {
@@ -146,6 +188,7 @@ impl Config {
             ignored,
             advice,
             key_changes,
+            long_waiting,
             ..
         } = checker;
         let names = |rings: &Vec<Arc<KeyRing>>| rings.iter().map(|ring| ring.hash_name()).collect();
@@ -190,6 +233,7 @@ impl Config {
             key_changes,
             listed,
             hashes,
+            long_waiting,
             setup: defaults.setup,
             promises: Arc::default(),
         })

@@ -554,3 +554,35 @@ fn blanks_around_names_mean_nothing() {
     let typed = r#"{"pools": {"A ": {"servers": [" n1=h:1", "h:2\r\n"]}}, "route": "PoolRoute| A"}"#;
     assert_eq!(servers(typed), servers(plain));
 }
+
+#[test]
+fn only_a_pool_without_another_way_or_a_given_timeout_gets_the_long_default() {
+    let defaults = Defaults {
+        long_timeout: Some(crate::timeouts::LONG_DEFAULT),
+        ..Defaults::default()
+    };
+    let failover = r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#;
+    let beside = r#"{"type": "PrefixSelectorRoute", "wildcard": "PoolRoute|A", "policies": {"b:": "FailoverRoute|Pool|B"}}"#;
+    for (setting, route, (seconds, is_default)) in [
+        ("", r#""PoolRoute|A""#, (2, true)),
+        ("", beside, (2, true)),
+        (r#", "copies": 2"#, r#""PoolRoute|A""#, (1, false)),
+        (r#", "server_timeout": "1s""#, r#""PoolRoute|A""#, (1, false)),
+        (r#", "server_timeout": "2s""#, r#""PoolRoute|A""#, (2, false)),
+        ("", failover, (1, false)),
+        ("", r#""ReplicatedPoolRoute|A""#, (1, false)),
+        ("", r#""AllSyncRoute|Pool|A""#, (1, false)),
+    ] {
+        let pools =
+            format!(r#"{{"A": {{"servers": ["h:1", "h:2"]{setting}}}, "B": {{"servers": ["h:3", "h:4"]}}}}"#);
+        let text = format!(r#"{{"pools": {pools}, "route": {route}}}"#);
+        let written: serde_json::Value = serde_json::from_str(&text).unwrap();
+        let config = Config::check(written, &defaults, &LiveState::default(), 1).unwrap();
+        let server = &config.pool("A").unwrap().pool.servers[0];
+        let found = (
+            server.server_timeout.as_secs(),
+            config.waits_long_by_default(&defaults, server),
+        );
+        assert_eq!(found, (seconds, is_default), "{text}");
+    }
+}

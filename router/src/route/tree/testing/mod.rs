@@ -61,6 +61,7 @@ impl Recording {
         let mut destinations: Vec<(ServerId, Arc<Server>)> = Vec::new();
         let limits = UpstreamConfig {
             timeouts_until_tko: 3,
+            has_default_tko: false,
             first_probe_after: std::time::Duration::ZERO,
             max_inflight: 10,
             window_max_bytes: 1 << 20,
