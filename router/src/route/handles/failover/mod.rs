@@ -39,6 +39,7 @@ pub(crate) use exptime::build as build_with_exptime;
 use gutters::{Gutters, tagged};
 use limit::{Bucket, FailoverLimit};
 use policy::{OrderSettings, Policy, PolicySettings};
+use writes::Repeat;
 
 /// How many children the failover routes of this process have had.
 static CHILDREN_SO_FAR: AtomicUsize = AtomicUsize::new(0);
@@ -291,7 +292,7 @@ impl FailoverRoute {
             let reply = self.ask_child(child, (&request, &request), &cx).await;
             return self.after_write((child, reply), (&[0], &[]), &request, &cx).await;
         }
-        let (child, reply) = self.ask(last, request, cx).await;
+        let (child, reply) = self.ask((last, None), request, cx).await;
         match reply.lease_won() {
             Some(token) if child > 0 || Leases::looks_like_ours(token) => {
                 reply.with_cas(pairing.keep(child, token))
@@ -301,10 +302,10 @@ impl FailoverRoute {
     }
 
     /// Runs the failover loop and returns the index of the replying child with its reply. `first` is the
-    /// first child's reply, if it was already tried.
+    /// first child's reply, if it was already tried. A write that may have reached a child goes on only if `repeat` allows it.
     async fn ask(
         self: Rc<Self>,
-        first: Option<Reply>,
+        (mut first, repeat): (Option<Reply>, Option<&Repeat>),
         request: Rc<OwnedRequest>,
         cx: TaskContext,
     ) -> (usize, Reply) {
@@ -319,11 +320,6 @@ impl FailoverRoute {
         // A failure to return to the client in place of the last child's reply, if that child was never sent
         // the request or its reply would hide a worse failure.
         let mut preferred: Option<(usize, Reply)> = None;
-        let mut first = first;
-        // The caller has then made sure that the write may be repeated.
-        let is_repeated = first
-            .as_ref()
-            .is_some_and(|first| writes::is_in_doubt(request.op, first));
         // The children that have failed, without and with a pending delete of the key.
         let (mut behind, mut forgetting) = (Vec::new(), Vec::new());
         let answer = loop {
@@ -336,7 +332,8 @@ impl FailoverRoute {
                         ..
                     }
                 );
-                let is_in_doubt = !is_repeated && writes::is_in_doubt(request.op, failed);
+                let is_in_doubt = writes::is_in_doubt(request.op, failed)
+                    && repeat.is_none_or(|repeat| !self.may_repeat(repeat, failed, &request, &cx));
                 if errors >= policy.max_error_tries() || *child > 0 && (is_unannounced || is_in_doubt) {
                     break None;
                 }
@@ -477,7 +474,9 @@ impl Route for FailoverRoute {
         let pairing = self.settings.pairing.clone();
         match pairing.and_then(|pairing| Some((pairing, LeaseUse::of(&RequestRef::from(&request))?))) {
             Some((pairing, used)) => Box::pin(self.paired(pairing, (used, tried.last), request, cx)),
-            None if request.op.is_get() => Box::pin(async move { self.ask(tried.last, request, cx).await.1 }),
+            None if request.op.is_get() => {
+                Box::pin(async move { self.ask((tried.last, None), request, cx).await.1 })
+            }
             None if tried.last.is_none() => Box::pin(self.write(tried.memo, request, cx)),
             None => Box::pin(self.write_again(tried, request, cx)),
         }

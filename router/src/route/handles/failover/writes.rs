@@ -5,13 +5,13 @@
 //! | goes to a later child, a gutter | its key is first recorded in [`GutterKeys`](invalidation::gutter_keys::GutterKeys) |
 //! | is answered there | the children that failed, and other gutters that may hold the key, delete it |
 //! | is answered by the first child | the gutters delete the key if it is recorded, or if another router has set its [mark](invalidation::internal::FailoverMark) |
-//! | may have reached the first child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
-//! | may have reached a gutter, and no child before it | only a `touch` and a delete go on |
+//! | may have reached a child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
 //! | fails, or may not fail over | the gutters delete the key all the same, because a pending delete can stand for the write |
 //!
 //! The client gets its reply after these deletes. A child that is down gets a pending delete. If a delete at a gutter
 //! is neither done nor saved, the write fails.
 
+use std::cell::OnceCell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -55,7 +55,36 @@ pub(super) fn is_in_doubt(op: Op, reply: &Reply) -> bool {
         && matches!(reply, Reply::Failed { error, .. } if error.may_have_been_done())
 }
 
+/// What decides whether a write that may have reached a child goes on to the next one.
+pub(super) struct Repeat {
+    /// The key's version when the write began.
+    version: u64,
+    /// The first failure that leaves it unknown whether the write has taken effect.
+    doubt: OnceCell<Reply>,
+}
+
 impl FailoverRoute {
+    /// A router with a coordinator cannot know whether another router has taken a later write.
+    fn is_overtaken(&self, repeat: &Repeat, key: &[u8], cx: &TaskContext) -> bool {
+        self.gutters.mark.is_some() || self.versions.of(key, &cx.worker().flushes) != repeat.version
+    }
+
+    /// Whether a write goes on after this `failure` of a child that may have executed it.
+    pub(super) fn may_repeat(
+        &self,
+        repeat: &Repeat,
+        failure: &Reply,
+        request: &OwnedRequest,
+        cx: &TaskContext,
+    ) -> bool {
+        let goes_on = matches!(request.op, Op::Set | Op::Add) && !self.is_overtaken(repeat, &request.key, cx);
+        // Any other write that ends here leaves the gutters their item, which may be a lock or a counter.
+        if goes_on || request.op == Op::Set {
+            repeat.doubt.get_or_init(|| failure.clone());
+        }
+        goes_on
+    }
+
     const fn gutter(&self, child: usize) -> Gutter {
         Gutter {
             route: self.settings.id,
@@ -96,23 +125,32 @@ impl FailoverRoute {
         request: Rc<OwnedRequest>,
         cx: TaskContext,
     ) -> Reply {
-        // A router with a coordinator cannot know whether another router has taken a later write.
-        let is_overtaken = || {
-            self.gutters.mark.is_some() || self.versions.of(&request.key, &cx.worker().flushes) != tried.memo
+        let first = tried.last.clone().filter(|first| is_in_doubt(request.op, first));
+        let repeat = Repeat {
+            version: tried.memo,
+            doubt: first.clone().map(OnceCell::from).unwrap_or_default(),
         };
-        let doubt = tried.last.clone().filter(|first| is_in_doubt(request.op, first));
-        let mut reply = match &doubt {
-            Some(failure) if !matches!(request.op, Op::Set | Op::Add) || is_overtaken() => failure.clone(),
+        let is_overtaken = || self.is_overtaken(&repeat, &request.key, &cx);
+        let mut reply = match &first {
+            Some(failure) if !self.may_repeat(&repeat, failure, &request, &cx) => failure.clone(),
             _ => {
                 Rc::clone(&self)
-                    .ask(tried.last.clone(), Rc::clone(&request), cx.clone())
+                    .ask((tried.last, Some(&repeat)), Rc::clone(&request), cx.clone())
                     .await
                     .1
             }
         };
+        let doubt = repeat.doubt.get().cloned();
         if let Some(failure) = doubt.filter(|_| is_overtaken() || !matches!(request.op, Op::Set | Op::Add)) {
-            // The failover children lose the key, as if they had evicted it.
-            let cleared = self.clear(1..self.children.len(), None, &request, &cx).await;
+            // The children lose the key, as if they had evicted it. A first child in doubt has its pending delete.
+            let cleared = self
+                .clear(
+                    usize::from(first.is_some())..self.children.len(),
+                    None,
+                    &request,
+                    &cx,
+                )
+                .await;
             reply = match cleared.is_some() && self.are_pending_deletes_kept(&cx).await {
                 false => NOT_CLEARED,
                 true if request.op == Op::Set && is_overtaken() => Reply::plain(Kind::Stored, &request),
@@ -342,16 +380,23 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_may_have_reached_a_gutter_goes_to_no_further_one() {
+    fn a_write_that_may_have_reached_a_gutter_goes_on_only_if_it_can_be_repeated() {
+        let says: [(&str, &[&str]); 3] = [("x", &["tko"]), ("y", &["timeout"]), ("z", &["store or delete"])];
+        let overtaken = tree(r#""FailoverRoute|Pool|R""#).play_both(SET, "delete k~", &says);
+        assert!(!overtaken.contains(&format!("z: {SET}")), "{overtaken}");
         for (write, goes_on) in [
-            (SET, false),
-            ("add k 0 0 1~x~", false),
+            (SET, true),
+            ("add k 0 0 1~x~", true),
             ("append k 0 0 1~x~", false),
             ("incr k 1~", false),
             ("touch k 9~", true),
             ("get k~", true),
         ] {
-            let last = if write == "get k~" { "END~" } else { "NOT_FOUND~" };
+            let last = match write {
+                "get k~" => "END~",
+                "touch k 9~" => "NOT_FOUND~",
+                _ => "store or delete",
+            };
             let says: [(&str, &[&str]); 3] = [("x", &["tko"]), ("y", &["timeout"]), ("z", &[last])];
             let story = tree(r#""FailoverRoute|Pool|R""#).play(write, &says);
             assert!(story.contains(&format!("y: {write}")), "{story}");
