@@ -256,6 +256,29 @@ fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn a_failed_delete_with_an_outdated_cas_unique_frees_no_lock() {
+    for stall_ms in [1500, 6000] {
+        in_cluster(with_workers(2, 1, Extra::Nothing), async move |world| {
+            fill(&world, 0, "holder").await;
+            let release = "md KEY C987654321~";
+            assert_eq!(count(send(&world, 0, release).await, "EX").await, KEYS.len());
+            let releases = async {
+                for _ in 0..stall_ms / 1400 {
+                    assert_eq!(
+                        count(send(&world, 0, release).await, "SERVER_ERROR").await,
+                        KEYS.len()
+                    );
+                }
+            };
+            stall_servers(&world, stall_ms * MS, releases).await;
+            sleep(8 * SECOND).await;
+            assert_eq!(keys_with(&world, "holder").await, KEYS.len(), "{stall_ms}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn the_first_meta_add_of_a_connection_frees_no_lock_in_a_stall() {
     for stall_ms in [1500, 6000] {
         in_cluster(with_workers(2, 1, Extra::Nothing), async move |world| {

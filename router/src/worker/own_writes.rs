@@ -18,6 +18,8 @@ pub(super) struct OwnWrite {
     /// The client, unless it waits for no reply.
     pub awaited_by: Option<ClientId>,
     pub is_held: bool,
+    /// Whether this is a delete with a cas unique, on which no route or migration relies.
+    pub is_conditional_delete: bool,
     /// The refused write that needs no clean-up any more if this one is stored.
     pub replaces: Option<Box<Refused>>,
 }

@@ -74,8 +74,9 @@ impl RequestSink for Core {
             return Err((UpstreamError::Removed, FailureReply::Miss));
         };
         let admitted = takes(upstream, request, &self.shared);
-        if admitted.is_err() {
+        if let Err((error, _)) = admitted {
             upstream.count_unsent(request, self.calls.worker.attempt.get());
+            self.missed(server, (request.op, request.key, ReplyTo::Discard), error);
             if request.op.leaves_old() {
                 self.withhold(self.serving, server, Entries::All);
             }
@@ -95,6 +96,7 @@ impl RequestSink for Core {
         };
         if let Err(refusal) = takes(upstream, request, &self.shared) {
             upstream.count_unsent(request, self.calls.worker.attempt.get());
+            self.missed(server, (request.op, request.key, to), refusal.0);
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
@@ -102,6 +104,7 @@ impl RequestSink for Core {
             || self.silent_server.as_ref() == Some(&upstream.destination)
         {
             let refusal = refused(upstream, UpstreamError::Late, request, &self.shared.invalidations);
+            self.missed(server, (request.op, request.key, to), UpstreamError::Late);
             self.write_failed(server, (request.op, to), UpstreamError::Late);
             return refusal;
         }
@@ -366,8 +369,7 @@ fn takes(
     }
 }
 
-/// Counts a rejected request, and queues a pending delete if the server thereby misses a write. A server with
-/// pending deletes still accepts requests that those deletes do not affect.
+/// Counts a rejected request. A server with pending deletes still accepts requests that those deletes do not affect.
 #[cold]
 fn refused(
     upstream: &ServerConnection,
@@ -383,13 +385,25 @@ fn refused(
     }
     upstream.counters.requests.add(1);
     upstream.counters.errors.count(error);
-    if Fate::at(server, (request.op, request.key), error).deletes() {
-        invalidations.miss(server, request.key);
-    }
     Err((error, request.op.failure_at(server)))
 }
 
 impl Core {
+    /// Queues a pending delete if the server may hold a stale value, now that the request for `to` has failed.
+    #[cold]
+    fn missed(&mut self, server: ServerId, (op, key, to): (Op, &[u8], ReplyTo), error: UpstreamError) {
+        let server = self
+            .servers
+            .get(server)
+            .map(|upstream| Arc::clone(&upstream.destination));
+        if let Some(server) = server.filter(|_| error != UpstreamError::Circle)
+            && Fate::at(&server, (op, key), error).deletes()
+            && !self.spares_item(to, &server)
+        {
+            self.shared.invalidations.miss(&server, key);
+        }
+    }
+
     /// Delays the reply to a failed write until its pending delete is saved and announced to other routers.
     /// This is needed if the write may still execute, or if a route handle may report success.
     #[cold]
@@ -841,9 +855,7 @@ impl Core {
                 if let Some(ticket) = asked.overwrite {
                     core.overwrites.end(ticket);
                 }
-                if Fate::at(&server, (asked.op, note), error).deletes() {
-                    core.shared.invalidations.miss(&server, note);
-                }
+                core.missed(id, (asked.op, note, to), error);
                 core.write_failed(id, (asked.op, to), error);
                 let failure = ReplyRef::Failed { error, gets };
                 if asked.attempt.pool != PoolId::NONE

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use invalidation::internal::{Doubt, reply_times};
+use servers::server::{FailureReply, Server};
 
 use super::core::Core;
 use super::held_write::{Ended, HeldWrite, STEPS_TAKE};
@@ -64,6 +65,9 @@ impl Core {
                 ticket,
                 awaited_by,
                 is_held,
+                is_conditional_delete: request.op == Op::Delete
+                    && request.has_condition()
+                    && self.config.is_only_sharded(),
                 replaces: None,
             },
         );
@@ -111,6 +115,14 @@ impl Core {
 
     fn advance(&self, ticket: Ticket, stage: Stage) {
         (self.common.open_writes).advance(ticket, (stage, ConfigId::of(&self.config)), self.now_us());
+    }
+
+    /// Whether the failed request that replies to `to` is a conditional delete whose client gets the error. It leaves no
+    /// pending delete, which would also remove an item with another cas unique, such as the next holder's lock.
+    #[cold]
+    pub(super) fn spares_item(&mut self, to: ReplyTo, server: &Server) -> bool {
+        let own = self.own_writes.get_mut(self.calls.origin(to));
+        server.set_failure() == FailureReply::Error && own.is_some_and(|own| own.is_conditional_delete)
     }
 
     pub(super) fn note_in_line(&mut self, to: ReplyTo) {
@@ -200,6 +212,9 @@ impl Core {
     #[cold]
     fn fail_stuck(&mut self, ticket: Ticket, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
         let way = self.clean_up.way_of(request);
+        if (way.servers().first()).is_some_and(|server| self.spares_item(whom.0, server)) {
+            return self.refuse(request, whom);
+        }
         if Fate::of(request.op, Event::StuckBehindStore).is_in_doubt() {
             let doubt = || Doubt::of_all(&self.shared.invalidations, way.places().to_vec()).into();
             self.common.open_writes.doubt_obstacles(ticket, doubt);

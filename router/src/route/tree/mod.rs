@@ -72,6 +72,7 @@ pub(crate) struct Config {
     hashes: BTreeMap<String, Vec<String>>,
     /// The pools that have the long default timeout.
     long_waiting: BTreeSet<String>,
+    is_only_sharded: bool,
     setup: Setup,
     promises: Arc<OnceLock<Promises>>,
 }
@@ -112,6 +113,11 @@ impl Config {
     /// Whether the key alone chooses a pool, and no handle keeps or copies items.
     pub(crate) fn has_only_pools(&self) -> bool {
         !self.has_effect(|effect| !effect.only_chooses_by_key())
+    }
+
+    /// Whether each write goes to one server and nowhere else: there are no replicas, no other routes and no resize.
+    pub(crate) const fn is_only_sharded(&self) -> bool {
+        self.is_only_sharded
     }
 
     /// Whether each key has its item in one pool, so that a cas unique guards a delete. Any write clears what the router
@@ -217,7 +223,10 @@ impl Config {
             }
         });
         let pools: Vec<PoolView> = pools.collect();
+        let mut is_only_sharded = replicated.is_empty() && live.transitions.is_empty();
+        root.visit(&mut |_, effect| is_only_sharded &= effect.only_chooses_by_key());
         Ok(Self {
+            is_only_sharded,
             root,
             mixed: mixed(&pools),
             pools,
