@@ -49,7 +49,7 @@ fn meta(request: &Request) -> String {
         Command::Get => format!("mg {key} v f t{unique} {OPAQUE}\r\n"),
         // Versions of memcached differ in whether `t` is the time before or after `T`.
         Command::GetAndTouch(ttl) => format!("mg {key} v f T{ttl}{unique} {OPAQUE}\r\n"),
-        Command::Lease => format!("mg {key} v f N{CREATED_TTL}{unique} {OPAQUE}\r\n"),
+        Command::Lease => format!("mg {key} v f c N{CREATED_TTL} {OPAQUE}\r\n"),
         Command::Touch(ttl) => format!("mg {key} T{ttl} {OPAQUE}\r\n"),
         Command::Store(mode, Value { data, flags, ttl }) => {
             let mode = match mode {
@@ -141,6 +141,10 @@ fn meta_reply(command: &Command, lines: &mut Lines<'_>) -> Option<Reply> {
     let flag = |letter| words[1..].iter().find_map(|word| word.strip_prefix(letter));
     let outcome = match words[0] {
         "VA" if matches!(command, Command::Count { .. }) => status(command, lines.next()?),
+        // A router answers a failed `mg` with `N` as a miss that has won, with a cas unique that no server has.
+        "VA" if flag('W').is_some() && flag('c') == Some("9223372036854775807") => {
+            lines.next().map(|_| Outcome::Absent)?
+        }
         "VA" => Outcome::Hit(Hit {
             data: lines.next()?.to_owned(),
             flags: flag('f').and_then(|flags| flags.parse().ok()).unwrap_or(u32::MAX),
@@ -153,6 +157,8 @@ fn meta_reply(command: &Command, lines: &mut Lines<'_>) -> Option<Reply> {
         code @ ("HD" | "NS" | "EX") if words.contains(&OPAQUE) => status(command, code),
         _ => status(command, line),
     };
-    let unique = flag('c').and_then(|unique| unique.parse().ok());
+    let unique = flag('c')
+        .filter(|_| outcome != Outcome::Absent)
+        .and_then(|unique| unique.parse().ok());
     Some(Reply { outcome, unique })
 }

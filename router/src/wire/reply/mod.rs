@@ -268,13 +268,19 @@ impl RequestRef<'_> {
     }
 }
 
+/// The reply to an `mg` with `N` whose failure counts as a miss. Its client computes the value only after a `W`.
+pub(crate) fn won(expect: ReplyFormat, note: &[u8]) -> Option<&[u8]> {
+    let start = memchr::memchr(b'\n', note).filter(|_| expect == ReplyFormat::MetaGet)?;
+    Some(&note[start + 1..])
+}
+
 /// Appends the default reply for a request that is not sent to any server, and returns its kind.
 pub(crate) fn nothing(op: Op, expect: ReplyFormat, note: &[u8], out: &mut Vec<u8>) -> Kind {
     let (kind, line) = match expect {
         ReplyFormat::Retrieval => (Kind::Miss, lines::END),
         ReplyFormat::MetaGet => {
             out.extend_from_slice(b"EN");
-            out.extend_from_slice(note);
+            out.extend_from_slice(&note[..memchr::memchr(b'\n', note).unwrap_or(note.len())]);
             (Kind::Miss, protocol::encode::CRLF)
         }
         ReplyFormat::MetaDebug | ReplyFormat::MetaPeek => (Kind::Miss, b"EN\r\n".as_slice()),

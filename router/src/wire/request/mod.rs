@@ -16,7 +16,7 @@ use bytes::{BufMut, BytesMut};
 pub(crate) use client::ReplyFormat;
 use protocol::encode;
 use protocol::meta::{self, KeyScratch};
-use protocol::{Arith, ArithVerb, Delete, Get, Key, Request, Store, StoreVerb, Touch};
+use protocol::{Arith, ArithVerb, Delete, Exptime, Get, Key, Request, Store, StoreVerb, Touch};
 use servers::server::{FailureReply, Server};
 
 pub(crate) use claim::{CLAIM_FLAGS, Condition, write_claim, write_store_under};
@@ -181,7 +181,7 @@ pub(crate) enum OpGroup {
 pub(crate) enum KeyRequest<'a> {
     Get {
         with_cas: bool,
-        touch: Option<protocol::Exptime>,
+        touch: Option<Exptime>,
         key: Key<'a>,
     },
     Store(Store<'a>),
@@ -381,13 +381,16 @@ impl<'a> KeyRequest<'a> {
     }
 
     /// Appends the bytes needed to handle the reply. For `get`, that is the key that the reply must name. For
-    /// `mg`, it is the flags that follow `EN` on a miss.
+    /// `mg`, it is the flags that follow `EN` on a miss. With `N`, a line feed and the [reply to a miss](won_reply) follow.
     pub(crate) fn note(&self, note: &mut Vec<u8>) {
         match self {
             Self::Get { key, .. } => note.extend_from_slice(key.as_bytes()),
             Self::MetaGet(get) => {
                 if get.flags.has(b'k') || get.flags.has(b'O') {
                     miss_flags(note, get);
+                }
+                if let Some(exptime) = get.vivify {
+                    won_reply(note, get, exptime);
                 }
             }
             Self::Store(_)
@@ -432,22 +435,49 @@ fn loud_flags(out: &mut BytesMut, flags: meta::Flags<'_>) {
 
 /// Appends the flags that an `mg` miss echoes: opaque and key, in request order.
 fn miss_flags(note: &mut Vec<u8>, get: &meta::Get<'_>) {
-    for flag in get.flags {
-        match flag.letter {
-            b'O' => {
-                note.extend_from_slice(b" O");
-                note.extend_from_slice(flag.arg);
-            }
-            b'k' => {
-                note.extend_from_slice(b" k");
-                note.extend_from_slice(get.key.wire());
-                if get.key.is_base64() {
-                    note.extend_from_slice(b" b");
-                }
-            }
-            _ => {}
+    get.flags
+        .into_iter()
+        .for_each(|flag| echo(note, get, flag.letter, flag.arg));
+}
+
+/// Appends a flag that each reply to `get` repeats.
+fn echo(note: &mut Vec<u8>, get: &meta::Get<'_>, letter: u8, arg: &[u8]) {
+    match letter {
+        b'O' => {
+            note.extend_from_slice(b" O");
+            note.extend_from_slice(arg);
         }
+        b'k' => {
+            note.extend_from_slice(b" k");
+            note.extend_from_slice(get.key.wire());
+            if get.key.is_base64() {
+                note.extend_from_slice(b" b");
+            }
+        }
+        _ => {}
     }
+}
+
+/// Appends what memcached answers if an `mg` with `N` misses: an empty item, and the flag `W`. No server has the cas
+/// unique, so a conditional store with it fails.
+#[cold]
+fn won_reply(note: &mut Vec<u8>, get: &meta::Get<'_>, Exptime(ttl): Exptime) {
+    let has_value = get.flags.has(b'v');
+    note.extend_from_slice(if has_value { b"\nVA 0" } else { b"\nHD" });
+    for flag in get.flags {
+        let number = match flag.letter {
+            b'c' => i64::MAX,
+            b'f' | b'h' | b'l' | b's' => 0,
+            b't' if ttl == 0 => -1,
+            b't' => ttl.clamp(0, Exptime::RELATIVE_MAX),
+            letter => {
+                echo(note, get, letter, flag.arg);
+                continue;
+            }
+        };
+        note.extend_from_slice(format!(" {}{number}", char::from(flag.letter)).as_bytes());
+    }
+    note.extend_from_slice(if has_value { b" W\r\n\r\n" } else { b" W\r\n" });
 }
 
 /// Builds the single-key get for one key of a multiget.

@@ -388,7 +388,9 @@ impl Sessions {
             self.counters.get_misses.add(1);
             let hidden = target.quiet && Kind::Miss.hidden_when_quiet(target.expect);
             self.answer((id, seq), target.note.len(), Got::Unanswered, |out| {
-                if !hidden {
+                if let Some(reply) = crate::wire::reply::won(target.expect, target.note) {
+                    out.extend_from_slice(reply);
+                } else if !hidden {
                     nothing(target.op, target.expect, target.note, out);
                 }
             });
