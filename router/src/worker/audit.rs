@@ -1,11 +1,11 @@
 //! What the simulation asserts after each iteration of a worker: something will end each [hold](Hold), and the memory of the
 //! clients adds up.
 
-use super::acks::Waiter;
 use super::core::Core;
 use super::sessions::Client;
 use super::sessions::flow::{Hold, Resume};
 use super::sessions::reservations::Reservation;
+use super::writes::acks::Waiter;
 
 /// An audit visits each client. For each group of this many, a millisecond passes without one, or spikes would be slow.
 const CLIENTS_PER_PAUSE: u64 = 32;

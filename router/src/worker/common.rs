@@ -6,9 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
 
-use super::open_writes::OpenWrites;
-use super::refused_writes::RefusedWrites;
-use super::shed_gets::ShedGets;
+use super::writes::Tables;
 use crate::net::timer::TimerThread;
 use crate::route::engine::reloads::Reloads;
 
@@ -21,11 +19,9 @@ pub(crate) struct Common {
     /// The timer thread, which wakes workers at their deadlines.
     pub(super) timer: TimerThread,
     pub(super) reloads: Arc<Reloads>,
-    pub(super) open_writes: OpenWrites,
+    pub(super) writes: Arc<Tables>,
     /// When the last pause ended that a worker has noticed, in the microseconds of the process.
     pub(super) resumed_at_us: AtomicU64,
-    pub(super) shed_gets: ShedGets,
-    pub(super) refused_writes: RefusedWrites,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
     pub background: OnceLock<Handle>,
 }
@@ -38,10 +34,8 @@ impl Common {
             client_bytes: Arc::default(),
             timer: TimerThread::start()?,
             reloads: Arc::default(),
-            open_writes: OpenWrites::default(),
+            writes: Arc::default(),
             resumed_at_us: AtomicU64::new(0),
-            shed_gets: ShedGets::default(),
-            refused_writes: RefusedWrites::default(),
             background: OnceLock::new(),
         })
     }

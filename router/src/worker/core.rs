@@ -11,12 +11,12 @@ use servers::clock::Micros;
 use socket_ring::Ring;
 use tokio::task::JoinSet;
 
-use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
-use super::clean_up::CleanUp;
-use super::overwrites::Overwrites;
-use super::own_writes::OwnWrites;
 use super::retired_routes::RetiredRoutes;
+use super::writes::acks::AckQueue;
+use super::writes::clean_up::CleanUp;
+use super::writes::overwrites::Overwrites;
+use super::writes::own_writes::OwnWrites;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::deadline::SERVER_WAITS_MAX;
 use crate::route::engine::reloads::ConfigId;
@@ -164,7 +164,7 @@ impl Core {
             calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::pool::null::handle(),
-            clean_up: CleanUp::new(&closed, &shared, &common),
+            clean_up: CleanUp::new(&closed, &shared, &common.writes),
             closed,
             is_open: false,
             recovery: None,

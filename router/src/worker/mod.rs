@@ -5,13 +5,11 @@
 //! sockets, polls its tasks, and then writes to servers and to clients. Requests that arrive together are
 //! therefore sent together.
 
-mod acks;
 mod attempts;
 #[cfg(test)]
 mod audit;
 mod backpressure;
 mod batch_delay;
-mod clean_up;
 mod client_memory;
 mod clients;
 pub(crate) mod common;
@@ -19,21 +17,16 @@ pub(crate) mod config_barrier;
 mod core;
 mod dispatch;
 mod downloads;
-mod held_write;
 pub(crate) mod listener;
-mod open_writes;
-mod overwrites;
-mod own_writes;
 mod panics;
 mod pauses;
-mod refused_writes;
 mod request_sink;
 mod retired_routes;
 mod rounds;
 pub(crate) mod sessions;
-mod shed_gets;
 mod shedding;
 mod write_order;
+mod writes;
 
 use std::future::Future;
 use std::io;

@@ -11,13 +11,13 @@ use invalidation::internal::{Overwrite, is_turn};
 use invalidation::{Entries, Ledger};
 use servers::server::FailureReply;
 
-use super::acks::Waiter;
 use super::core::Core;
 use super::dispatch::routers::would_circle;
 use super::panics::Panicked;
 use super::sessions::flow::Hold;
 use super::sessions::multiget_reply::{Multiget, Room};
 use super::sessions::reads::HeldRequest;
+use super::writes::acks::Waiter;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::{Origin, PendingWrite, Task, TaskWaker};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};

@@ -1,6 +1,6 @@
 //! Carries out the [fate](Fate) of the writes that the router does not send.
 //!
-//! The store that follows a [shed get](super::shed_gets) would displace another get. It is dropped while one of its
+//! The store that follows a [shed get](super::writes::shed_gets) would displace another get. It is dropped while one of its
 //! servers answers, and is short of time for the number of its requests.
 
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
 
 use super::core::Core;
-use super::refused_writes::Refused;
+use super::writes::refused_writes::Refused;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::unix;
 use crate::route::engine::walk::{self, RequestSink as _};
@@ -28,7 +28,7 @@ use crate::wire::request::{FROM_ROUTER, KeyRequest, Op, OwnedRequest, RequestRef
 
 impl Core {
     pub(super) fn note_overload(&self) {
-        self.common.shed_gets.note_overload(self.now_us());
+        self.common.writes.shed_gets.note_overload(self.now_us());
     }
 
     /// Notes a get whose failure goes to `to`, if that is a client. A key with a pending delete counts too: its miss
@@ -47,11 +47,12 @@ impl Core {
         {
             // Such misses can begin most of a timeout before the first request expires.
             let mut upstreams = self.servers.iter().map(|(_, upstream)| upstream);
-            if !self.common.shed_gets.may_have_any() && upstreams.any(|one| one.falls_behind(self.now)) {
+            if !self.common.writes.shed_gets.may_have_any() && upstreams.any(|one| one.falls_behind(self.now))
+            {
                 self.note_overload();
             }
             client.dropped_store.set(None);
-            self.common.shed_gets.note(client.from, key, self.now_us());
+            self.common.writes.shed_gets.note(client.from, key, self.now_us());
         }
     }
 
@@ -111,6 +112,7 @@ impl Core {
         matches!(request.op, Op::Set | Op::Add)
             && self
                 .common
+                .writes
                 .shed_gets
                 .take(request.from, request.key, self.now_us())
             && self.sessions.clients.get(client).is_some_and(|client| {
@@ -165,7 +167,7 @@ impl Core {
     fn check_when_idle(&self, request: &RequestRef<'_>, busy: Arc<ServerBacklog>) -> bool {
         let mut refused = self.refused(request);
         refused.busy = Some(busy);
-        self.common.refused_writes.add(refused)
+        self.common.writes.refused.add(refused)
     }
 
     /// Lets the servers of a `set` miss it. Returns false if the other routers would not learn that at once.
@@ -180,7 +182,7 @@ impl Core {
         if !(way.places().iter()).all(|(server, key)| has_room_for(ledger, server, key)) {
             return false;
         }
-        self.common.refused_writes.forget(&self.clean_up.name_of(request));
+        self.common.writes.refused.forget(&self.clean_up.name_of(request));
         self.note_overload();
         self.calls.worker.sheds_set.set(true);
         walk::begin(self, root, request, to, quiet);
@@ -253,11 +255,12 @@ impl Core {
         let ticket = self.own_writes.get_mut(to).map(|own| own.ticket);
         let refused = self.refused(request);
         let is_same_item = |prefix: &[u8]| self.clean_up.is_same_item(&refused, prefix);
-        let add = || self.common.refused_writes.add(refused.clone());
+        let add = || self.common.writes.refused.add(refused.clone());
         let has_room = match ticket {
             Some(ticket) => self
                 .common
-                .open_writes
+                .writes
+                .open
                 .unless_superseded(ticket, is_same_item, add),
             None => Some(add()),
         };
@@ -269,7 +272,7 @@ impl Core {
 
     /// Starts the worker's task for the next batch of refused writes, unless it has one.
     pub(super) fn begin_clean_up(&mut self) {
-        let is_due = self.common.refused_writes.has_any() && !host::without("RefusedWritesAreCleanedUp");
+        let is_due = self.common.writes.refused.has_any() && !host::without("RefusedWritesAreCleanedUp");
         if is_due && self.cleaner.is_none() {
             let (route, serving) = (Rc::clone(&self.clean_up) as Handle, self.serving.take());
             let request = Rc::new(OwnedRequest::sample(Op::Get, b"any"));

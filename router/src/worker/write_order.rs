@@ -1,4 +1,4 @@
-//! Keeps the writes of a key in order across clients and workers. [`OpenWrites`](super::open_writes) decides which write
+//! Keeps the writes of a key in order across clients and workers. [`OpenWrites`](super::writes::open_writes) decides which write
 //! waits, and this module lets it wait before it enters the routes.
 
 use std::rc::Rc;
@@ -9,9 +9,9 @@ use invalidation::internal::{Doubt, reply_times};
 use servers::server::{FailureReply, Server};
 
 use super::core::Core;
-use super::held_write::{Ended, HeldWrite, STEPS_TAKE};
-use super::open_writes::{Arrival, Stage, Ticket};
-use super::own_writes::{OwnWrite, recipient};
+use super::writes::held_write::{Ended, HeldWrite, STEPS_TAKE};
+use super::writes::open_writes::{Arrival, Stage, Ticket};
+use super::writes::own_writes::{OwnWrite, recipient};
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::walk::{self, Way};
 use crate::route::engine::{Explanation, Handle, Tried};
@@ -38,18 +38,19 @@ impl Core {
         }
         let bare = self.clean_up.bare(request.key);
         let arrival = Arrival {
-            key: self.common.open_writes.hash(bare),
+            key: self.common.writes.open.hash(bare),
             op: request.op,
             sender: (self.number, id),
             routes: ConfigId::of(&self.config),
             at_us: self.now_us(),
         };
         let prefix = &request.key[..request.key.len() - bare.len()];
-        let (ticket, stage) = self.common.open_writes.begin(arrival, prefix);
+        let (ticket, stage) = self.common.writes.open.begin(arrival, prefix);
         // The ticket comes first. A worker that has overtaken this one in a pause has then noticed that pause.
         if self.is_catching_up() && self.was_left_in_pause(id, request.op, (to, quiet)) {
             self.common
-                .open_writes
+                .writes
+                .open
                 .end(ticket, Kind::ServerError, self.now_us());
             return self.refuse(request, (to, quiet));
         }
@@ -85,12 +86,12 @@ impl Core {
         request: &RequestRef<'_>,
         (to, quiet): (ReplyTo, bool),
     ) {
-        if self.common.shed_gets.may_have_any()
+        if self.common.writes.shed_gets.may_have_any()
             && client.is_some_and(|client| self.sheds_store((client, root), request, (to, quiet)))
         {
             return;
         }
-        if self.common.refused_writes.has_any() {
+        if self.common.writes.refused.has_any() {
             self.replace_refused(request, to);
         }
         if walk::begin(self, root, request, to, quiet) == Way::InSteps {
@@ -101,7 +102,7 @@ impl Core {
     /// Keeps the clean-up of a refused write away from the value of this newer one.
     #[cold]
     fn replace_refused(&mut self, request: &RequestRef<'_>, to: ReplyTo) {
-        let (table, name) = (&self.common.refused_writes, self.clean_up.name_of(request));
+        let (table, name) = (&self.common.writes.refused, self.clean_up.name_of(request));
         match request.op {
             // These replace the old value, leave a pending delete, or are refused in their turn.
             Op::Set => table.forget(&name),
@@ -114,7 +115,7 @@ impl Core {
     }
 
     fn advance(&self, ticket: Ticket, stage: Stage) {
-        (self.common.open_writes).advance(ticket, (stage, ConfigId::of(&self.config)), self.now_us());
+        (self.common.writes.open).advance(ticket, (stage, ConfigId::of(&self.config)), self.now_us());
     }
 
     /// Whether the failed request that replies to `to` is a conditional delete whose client gets the error. It leaves no
@@ -137,7 +138,7 @@ impl Core {
         let way = self.clean_up.way_of(request);
         let usual_us = |server| reply_times(&self.shared.invalidations.replica(server)).usual_us();
         let usual_us = way.servers().iter().map(|server| usual_us(server)).max();
-        let stage = self.common.open_writes.expect(ticket, usual_us.unwrap_or(0));
+        let stage = self.common.writes.open.expect(ticket, usual_us.unwrap_or(0));
         (stage == Stage::Waiting && !host::without("WritesKeepTheirOrder")).then(|| Box::new(way))
     }
 
@@ -154,14 +155,14 @@ impl Core {
             let timeouts = way.servers().iter().map(|server| server.server_timeout);
             timeout = timeouts.max().unwrap_or_default();
             (longest, server) = (timeout + STEPS_TAKE, self.first_server(&way));
-            if way.servers().len() != 1 || self.common.open_writes.has_steps(ticket) {
+            if way.servers().len() != 1 || self.common.writes.open.has_steps(ticket) {
                 timeout = longest;
             }
         } else {
             self.advance(ticket, Stage::InSteps);
         }
         let route: Handle = Rc::new(HeldWrite {
-            common: Arc::clone(&self.common),
+            writes: Arc::clone(&self.common.writes),
             ticket,
             timeout,
             longest,
@@ -217,7 +218,7 @@ impl Core {
         }
         if Fate::of(request.op, Event::StuckBehindStore).is_in_doubt() {
             let doubt = || Doubt::of_all(&self.shared.invalidations, way.places().to_vec()).into();
-            self.common.open_writes.doubt_obstacles(ticket, doubt);
+            self.common.writes.open.doubt_obstacles(ticket, doubt);
         }
         self.fail_unsent(&way, request, whom);
     }
@@ -229,9 +230,9 @@ impl Core {
             return;
         };
         if let Some(refused) = own.replaces.filter(|_| kind == Kind::Stored) {
-            self.common.refused_writes.end(&refused);
+            self.common.writes.refused.end(&refused);
         }
-        self.common.open_writes.end(own.ticket, kind, self.now_us());
+        self.common.writes.open.end(own.ticket, kind, self.now_us());
     }
 
     /// Lets later writes wait for those of a client that has closed its connection.
@@ -239,7 +240,7 @@ impl Core {
         if (self.sessions.clients.get(id)).is_some_and(|client| !client.queue.is_empty()) {
             let own = self.own_writes.by_recipient.values();
             own.filter(|own| own.awaited_by == Some(id))
-                .for_each(|own| self.common.open_writes.leave(own.ticket));
+                .for_each(|own| self.common.writes.open.leave(own.ticket));
         }
     }
 
@@ -249,7 +250,7 @@ impl Core {
         let now_us = self.now_us();
         self.silent_server = None;
         for (_, own) in self.own_writes.by_recipient.extract_if(|_, own| !own.is_held) {
-            self.common.open_writes.end(own.ticket, Kind::ServerError, now_us);
+            self.common.writes.open.end(own.ticket, Kind::ServerError, now_us);
         }
     }
 }

@@ -13,8 +13,8 @@ use crate::route::engine::explanation::Explanation;
 use crate::wire::ids::ClientId;
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
-use crate::worker::acks::Waiter;
 use crate::worker::sessions::flow::Hold;
+use crate::worker::writes::acks::Waiter;
 
 impl Core {
     /// Like [`Self::awaits_clearing`], for a request of the text protocol.

@@ -29,7 +29,7 @@ use invalidation::Ledger;
 use servers::clock::Micros;
 use servers::server::FailureReply;
 
-use super::acks::{AckQueue, Waiter};
+use super::writes::acks::{AckQueue, Waiter};
 use crate::counters::WorkerCounters;
 use crate::counters::prefixes::Sampled;
 use crate::route::engine::walk::ReplyTarget;

@@ -27,7 +27,7 @@ const LATE_MIN_US: u64 = 5_000;
 
 /// A write at the moment when its worker reads it. Times are the microseconds of the process.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Arrival {
+pub(crate) struct Arrival {
     /// From [`OpenWrites::hash`].
     pub key: u64,
     pub op: Op,
@@ -39,14 +39,14 @@ pub(super) struct Arrival {
 
 /// Names a write until [`OpenWrites::end`].
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     key: u64,
     number: u64,
 }
 
 /// How far a write has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     Waiting,
     Sent,
     /// Its route may need several round trips, or wait for a change of servers.
@@ -186,7 +186,7 @@ impl Default for OpenWrites {
 
 impl OpenWrites {
     #[inline]
-    pub(super) fn hash(&self, key: &[u8]) -> u64 {
+    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         self.hasher.hash_one(key)
     }
 
@@ -197,7 +197,7 @@ impl OpenWrites {
 
     /// Notes a write. It is [`Stage::Waiting`] or [`Stage::Sent`].
     #[inline]
-    pub(super) fn begin(&self, arrival: Arrival, prefix: &[u8]) -> (Ticket, Stage) {
+    pub(crate) fn begin(&self, arrival: Arrival, prefix: &[u8]) -> (Ticket, Stage) {
         let prefix = match arrival.op == Op::Set && !prefix.is_empty() {
             true => prefix.into(),
             false => Box::default(),
@@ -222,7 +222,7 @@ impl OpenWrites {
 
     /// Forgets a write that has its reply. If that is an error, the ledger has taken over.
     #[inline]
-    pub(super) fn end(&self, ticket: Ticket, reply: Kind, now_us: u64) {
+    pub(crate) fn end(&self, ticket: Ticket, reply: Kind, now_us: u64) {
         let mut slot = self.slot(ticket.key);
         let ended = match slot.place(ticket) {
             Some(0) => slot.writes.pop_front(),
@@ -258,7 +258,7 @@ impl OpenWrites {
     }
 
     /// Moves a write that does not wait to a later stage, which it has reached by these `routes`.
-    pub(super) fn advance(&self, ticket: Ticket, (stage, routes): (Stage, ConfigId), now_us: u64) {
+    pub(crate) fn advance(&self, ticket: Ticket, (stage, routes): (Stage, ConfigId), now_us: u64) {
         self.with(ticket, |slot, place| {
             let write = &mut slot.writes[place];
             if write.stage == Stage::Sent {
@@ -273,7 +273,7 @@ impl OpenWrites {
     }
 
     /// Tells a write that has just begun to wait the round-trip time of its servers. Returns its stage after that.
-    pub(super) fn expect(&self, ticket: Ticket, usual_us: u64) -> Stage {
+    pub(crate) fn expect(&self, ticket: Ticket, usual_us: u64) -> Stage {
         let stage = self.with(ticket, |slot, place| {
             let write = &mut slot.writes[place];
             let arrived_us = write.arrival.at_us;
@@ -285,14 +285,14 @@ impl OpenWrites {
     }
 
     /// Notes that no client waits for this write.
-    pub(super) fn leave(&self, ticket: Ticket) {
+    pub(crate) fn leave(&self, ticket: Ticket) {
         self.with(ticket, |slot, place| {
             slot.left += u32::from(!std::mem::replace(&mut slot.writes[place].has_left, true));
         });
     }
 
     /// Notes a write of the router's own. All later writes of its key wait until the result is dropped.
-    pub(super) fn block(&self, arrival: Arrival) -> Block<'_> {
+    pub(crate) fn block(&self, arrival: Arrival) -> Block<'_> {
         let (ticket, _) = self.begin(arrival, b"");
         self.leave(ticket);
         Block(self, ticket)
@@ -300,7 +300,7 @@ impl OpenWrites {
 
     /// If the write must still wait: when an earlier write of its key last got a reply, or 0. The end of its wait wakes
     /// `waker`.
-    pub(super) fn waits(&self, ticket: Ticket, waker: RemoteWaker) -> Option<u64> {
+    pub(crate) fn waits(&self, ticket: Ticket, waker: RemoteWaker) -> Option<u64> {
         self.with(ticket, |slot, place| {
             let write = &mut slot.writes[place];
             let delay = write.delay.get_or_insert_default();
@@ -311,7 +311,7 @@ impl OpenWrites {
 
     /// Calls `note`, unless a `set` of the same item has arrived since and has no reply yet. No write of the key begins
     /// meanwhile. `is_same_item` gets the routing prefix of such a `set`.
-    pub(super) fn unless_superseded<R>(
+    pub(crate) fn unless_superseded<R>(
         &self,
         ticket: Ticket,
         is_same_item: impl Fn(&[u8]) -> bool,
@@ -326,14 +326,14 @@ impl OpenWrites {
     }
 
     /// Whether a write of the same key may take longer than one reply of a server.
-    pub(super) fn has_steps(&self, ticket: Ticket) -> bool {
+    pub(crate) fn has_steps(&self, ticket: Ticket) -> bool {
         let has_steps = |write: &Write| matches!(write.stage, Stage::InSteps | Stage::InLine);
         let slot = self.slot(ticket.key);
         (slot.writes.iter()).any(|write| write.arrival.key == ticket.key && has_steps(write))
     }
 
     /// Lets the stores that hold up this write keep its key in doubt until they have ended.
-    pub(super) fn doubt_obstacles(&self, ticket: Ticket, doubt: impl Fn() -> Arc<[Doubt]>) {
+    pub(crate) fn doubt_obstacles(&self, ticket: Ticket, doubt: impl Fn() -> Arc<[Doubt]>) {
         self.with(ticket, |slot, own| {
             let mut doubts = None;
             for place in Vec::from_iter(slot.obstacles_of(own)) {
@@ -351,7 +351,7 @@ impl OpenWrites {
     }
 }
 
-pub(super) struct Block<'w>(&'w OpenWrites, Ticket);
+pub(crate) struct Block<'w>(&'w OpenWrites, Ticket);
 
 impl Drop for Block<'_> {
     fn drop(&mut self) {

@@ -9,21 +9,21 @@ use invalidation::internal::Overwrite;
 type Ticket = NonZeroU16;
 
 #[derive(Default)]
-pub(super) struct Overwrites {
+pub(crate) struct Overwrites {
     open: AHashMap<Ticket, Overwrite>,
     last: u16,
 }
 
 impl Overwrites {
     /// Returns `None` if too many are under way. The pending delete then stays.
-    pub(super) fn begin(&mut self, overwrite: Overwrite) -> Option<Ticket> {
+    pub(crate) fn begin(&mut self, overwrite: Overwrite) -> Option<Ticket> {
         self.last = self.last.wrapping_add(1);
         let ticket = Ticket::new(self.last).filter(|ticket| !self.open.contains_key(ticket))?;
         self.open.insert(ticket, overwrite);
         Some(ticket)
     }
 
-    pub(super) fn end(&mut self, ticket: Ticket) -> Option<Overwrite> {
+    pub(crate) fn end(&mut self, ticket: Ticket) -> Option<Overwrite> {
         self.open.remove(&ticket)
     }
 }

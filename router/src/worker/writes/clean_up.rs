@@ -13,7 +13,7 @@ use std::time::Duration;
 use invalidation::internal::client_queues;
 use servers::clock::{self, Micros};
 
-use super::common::Common;
+use super::Tables;
 use super::open_writes::Arrival;
 use super::refused_writes::Refused;
 use crate::route::engine::reloads::ConfigId;
@@ -67,10 +67,10 @@ impl Pace {
 }
 
 /// One worker's share of the clean-up. As a route, it runs one batch for any request.
-pub(super) struct CleanUp {
+pub(crate) struct CleanUp {
     closed: Rc<ClosedRoute>,
     shared: Arc<Shared>,
-    common: Arc<Common>,
+    writes: Arc<Tables>,
     pace: Cell<Pace>,
     rest: Cell<Duration>,
     /// The keys that the running task checks.
@@ -99,11 +99,11 @@ fn is_crowded(refused: &Refused) -> bool {
 }
 
 impl CleanUp {
-    pub(super) fn new(closed: &Rc<ClosedRoute>, shared: &Arc<Shared>, common: &Arc<Common>) -> Rc<Self> {
+    pub(crate) fn new(closed: &Rc<ClosedRoute>, shared: &Arc<Shared>, writes: &Arc<Tables>) -> Rc<Self> {
         Rc::new(Self {
             closed: Rc::clone(closed),
             shared: Arc::clone(shared),
-            common: Arc::clone(common),
+            writes: Arc::clone(writes),
             pace: Cell::new(Pace::FIRST),
             rest: Cell::default(),
             batch: RefCell::default(),
@@ -114,19 +114,19 @@ impl CleanUp {
         })
     }
 
-    pub(super) fn configure(&self, config: &Config) {
+    pub(crate) fn configure(&self, config: &Config) {
         self.has_prefixes.set(config.has_routing_prefixes());
         self.has_only_pools.set(config.has_only_pools());
         self.has_one_item_per_key.set(config.has_one_item_per_key());
     }
 
-    pub(super) const fn has_only_pools(&self) -> bool {
+    pub(crate) const fn has_only_pools(&self) -> bool {
         self.has_only_pools.get()
     }
 
     /// The key without its routing prefix.
     #[inline]
-    pub(super) fn bare<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+    pub(crate) fn bare<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         if self.has_prefixes.get() {
             without_prefix(key)
         } else {
@@ -135,7 +135,7 @@ impl CleanUp {
     }
 
     /// See [`Refused::name`]. It keeps a routing prefix only if that leads to other servers than the default route.
-    pub(super) fn name_of<'r>(&self, request: &RequestRef<'r>) -> Cow<'r, [u8]> {
+    pub(crate) fn name_of<'r>(&self, request: &RequestRef<'r>) -> Cow<'r, [u8]> {
         let (bare, apart) = (self.bare(request.key), request.routing_prefix());
         if bare.len() == request.key.len() && apart.is_empty() {
             return bare.into();
@@ -149,7 +149,7 @@ impl CleanUp {
     }
 
     /// Whether the key of `refused` names the same item with this routing prefix.
-    pub(super) fn is_same_item(&self, refused: &Refused, prefix: &[u8]) -> bool {
+    pub(crate) fn is_same_item(&self, refused: &Refused, prefix: &[u8]) -> bool {
         let set = Rc::new(OwnedRequest::sample(
             Op::Set,
             &[prefix, self.bare(&refused.key)].concat(),
@@ -158,30 +158,30 @@ impl CleanUp {
     }
 
     /// Stops waiting for room at the servers, because the router stops.
-    pub(super) fn hurry(&self, now: Micros) {
+    pub(crate) fn hurry(&self, now: Micros) {
         self.ends_at.set(Some(now.after(STOP_WITHIN)));
     }
 
     /// The servers that a write would reach by the latest routes.
-    pub(super) fn way_of(&self, request: &RequestRef<'_>) -> Explanation {
+    pub(crate) fn way_of(&self, request: &RequestRef<'_>) -> Explanation {
         Explanation::of(&self.closed.routes.borrow(), request)
     }
 
     /// Gives the key a pending delete at each of its servers.
-    pub(super) fn save(&self, refused: &Refused) {
+    pub(crate) fn save(&self, refused: &Refused) {
         for (server, key) in self.way_of(&(&Rc::new(refused.sample())).into()).places() {
             self.shared.invalidations.miss(server, key);
         }
     }
 
-    pub(super) fn save_all(&self) {
-        let all = self.common.refused_writes.take_all();
+    pub(crate) fn save_all(&self) {
+        let all = self.writes.refused.take_all();
         all.iter().for_each(|refused| self.save(refused));
     }
 
     /// Ends a task. One that has met its deadline or a bug leaves keys behind. Returns whether another must follow.
-    pub(super) fn goes_on(&self) -> bool {
-        let table = &self.common.refused_writes;
+    pub(crate) fn goes_on(&self) -> bool {
+        let table = &self.writes.refused;
         let left = self.batch.take().into_iter().filter(|refused| table.end(refused));
         left.for_each(|refused| self.save(&refused));
         if !table.has_any() {
@@ -192,7 +192,7 @@ impl CleanUp {
 
     /// Checks the next keys. Returns how long to rest.
     async fn run_batch(&self, cx: &TaskContext) -> Duration {
-        let (table, is_stopping) = (&self.common.refused_writes, self.ends_at.get().is_some());
+        let (table, is_stopping) = (&self.writes.refused, self.ends_at.get().is_some());
         let (is_open, now_us) = (self.shared.gate.is_open(), clock::micros());
         if (self.ends_at.get()).is_some_and(|end| end <= cx.now() || !is_open) {
             self.save_all();
@@ -310,11 +310,11 @@ impl CleanUp {
 
     /// Ends the check of a key. A miss needs a delete too, because another copy or route may have an item.
     async fn end(&self, refused: &Refused, found: Option<Found>, cx: &TaskContext) {
-        let (table, counters) = (&self.common.refused_writes, &cx.worker().counters);
+        let (table, counters) = (&self.writes.refused, &cx.worker().counters);
         counters.refused_checked.add(1);
         let mut has_failed = false;
         if !found.as_ref().is_some_and(|(item, _)| refused.spares(item)) {
-            let writes = &self.common.open_writes;
+            let writes = &self.writes.open;
             let _newer_writes_wait = writes.block(Arrival {
                 key: writes.hash(self.bare(&refused.key)),
                 op: Op::Delete,

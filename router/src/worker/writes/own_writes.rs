@@ -8,12 +8,12 @@ use crate::wire::ids::{ClientId, ReplyTo};
 
 /// The open writes of one worker, by the recipients of their replies.
 #[derive(Default)]
-pub(super) struct OwnWrites {
+pub(crate) struct OwnWrites {
     pub by_recipient: AHashMap<u128, OwnWrite>,
     pub last_unread: u32,
 }
 
-pub(super) struct OwnWrite {
+pub(crate) struct OwnWrite {
     pub ticket: Ticket,
     /// The client, unless it waits for no reply.
     pub awaited_by: Option<ClientId>,
@@ -26,7 +26,7 @@ pub(super) struct OwnWrite {
 
 /// One number for each recipient of a client's write, because that is the cheapest to hash.
 #[inline]
-pub(super) fn recipient(to: ReplyTo) -> Option<u128> {
+pub(crate) fn recipient(to: ReplyTo) -> Option<u128> {
     let (kind, id, number) = match to {
         ReplyTo::Client { id, seq } => (0, id.bits(), seq),
         ReplyTo::Unread { id, number } => (1, id.bits(), number),
@@ -38,11 +38,11 @@ pub(super) fn recipient(to: ReplyTo) -> Option<u128> {
 
 impl OwnWrites {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_recipient.is_empty()
     }
 
-    pub(super) fn get_mut(&mut self, to: ReplyTo) -> Option<&mut OwnWrite> {
+    pub(crate) fn get_mut(&mut self, to: ReplyTo) -> Option<&mut OwnWrite> {
         self.by_recipient.get_mut(&recipient(to)?)
     }
 }

@@ -78,7 +78,7 @@ impl AckQueue {
     }
 
     /// Whether such a waiter has an outcome that is not taken yet, or an ack that can still bring one.
-    pub(super) fn awaits(&self, is_meant: impl Fn(Waiter) -> bool) -> bool {
+    pub(crate) fn awaits(&self, is_meant: impl Fn(Waiter) -> bool) -> bool {
         self.outcome.lock().iter().any(|(waiter, _)| is_meant(*waiter))
             || (self.given.lock().iter())
                 .any(|witness| witness.upgrade().is_some_and(|waiter| is_meant(*waiter)))

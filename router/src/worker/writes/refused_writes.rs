@@ -39,7 +39,7 @@ impl Content {
 
 /// What a `set` would have stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Digest {
+pub(crate) struct Digest {
     content: Content,
     ttl: Option<u64>,
 }
@@ -77,7 +77,7 @@ impl Digest {
 
 /// The last refused write of a key.
 #[derive(Debug, Clone)]
-pub(super) struct Refused {
+pub(crate) struct Refused {
     pub key: Bytes,
     /// Equal for all spellings of the key whose routing prefixes lead to the same item.
     pub name: Bytes,
@@ -97,7 +97,7 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    pub(super) fn new(request: &RequestRef<'_>, name: &[u8], now: UnixSeconds, now_us: u64) -> Self {
+    pub(crate) fn new(request: &RequestRef<'_>, name: &[u8], now: UnixSeconds, now_us: u64) -> Self {
         Self {
             key: Bytes::copy_from_slice(request.key),
             name: Bytes::copy_from_slice(name),
@@ -117,12 +117,12 @@ impl Refused {
     }
 
     /// Whether `item` is what this write would have stored, so that it may stay.
-    pub(super) fn spares(&self, item: &CopiedItem) -> bool {
+    pub(crate) fn spares(&self, item: &CopiedItem) -> bool {
         self.digest.is_some_and(|digest| digest.fits(item))
     }
 
     /// A request that takes the way of the write.
-    pub(super) fn sample(&self) -> OwnedRequest {
+    pub(crate) fn sample(&self) -> OwnedRequest {
         OwnedRequest {
             from: self.from,
             routing_prefix: self.routing_prefix.clone(),
@@ -147,7 +147,7 @@ pub(crate) struct RefusedWrites {
 impl RefusedWrites {
     /// This is all that a write costs on a good day.
     #[inline]
-    pub(super) fn has_any(&self) -> bool {
+    pub(crate) fn has_any(&self) -> bool {
         self.has_any.load(Relaxed)
     }
 
@@ -162,7 +162,7 @@ impl RefusedWrites {
     }
 
     /// Returns false if the table is full.
-    pub(super) fn add(&self, mut refused: Refused) -> bool {
+    pub(crate) fn add(&self, mut refused: Refused) -> bool {
         self.change(|Table { by_key, line, count }| {
             *count += 1;
             (refused.number, refused.place) = (*count, Some(*count));
@@ -182,12 +182,12 @@ impl RefusedWrites {
         })
     }
 
-    pub(super) fn get(&self, name: &[u8]) -> Option<Refused> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Refused> {
         self.table.lock().by_key.get(name).cloned()
     }
 
     /// Forgets a key, because a later write takes care of its old value.
-    pub(super) fn forget(&self, key: &[u8]) {
+    pub(crate) fn forget(&self, key: &[u8]) {
         self.change(|table| {
             let place = table.by_key.remove(key).and_then(|refused| refused.place);
             place.map(|place| table.line.remove(&place));
@@ -195,7 +195,7 @@ impl RefusedWrites {
     }
 
     /// Takes up to `most` keys out of the line that are due. Call [`Self::end`] for each.
-    pub(super) fn next(&self, most: usize, is_due: impl Fn(&Refused) -> bool) -> Vec<Refused> {
+    pub(crate) fn next(&self, most: usize, is_due: impl Fn(&Refused) -> bool) -> Vec<Refused> {
         self.change(|Table { by_key, line, count }| {
             let mut batch = Vec::new();
             for _ in 0..line.len().min(SEARCHED_MAX) {
@@ -215,13 +215,13 @@ impl RefusedWrites {
     }
 
     /// Whether no later write of the key has come.
-    pub(super) fn is_last(&self, refused: &Refused) -> bool {
+    pub(crate) fn is_last(&self, refused: &Refused) -> bool {
         let table = self.table.lock();
         (table.by_key.get(&refused.name)).is_some_and(|last| last.number == refused.number)
     }
 
     /// Forgets a refused write. Returns false if a later write has come.
-    pub(super) fn end(&self, refused: &Refused) -> bool {
+    pub(crate) fn end(&self, refused: &Refused) -> bool {
         self.change(|table| match table.by_key.entry(refused.name.clone()) {
             Entry::Occupied(last) if last.get().number == refused.number => {
                 last.remove().place.map(|place| table.line.remove(&place));
@@ -232,7 +232,7 @@ impl RefusedWrites {
     }
 
     /// Empties the table, including the keys that are being checked.
-    pub(super) fn take_all(&self) -> Vec<Refused> {
+    pub(crate) fn take_all(&self) -> Vec<Refused> {
         self.change(|table| {
             let mut all = Vec::from_iter(table.by_key.drain().map(|(_, refused)| refused));
             all.sort_unstable_by_key(|refused| refused.number);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use servers::clock::Micros;
 
-use super::common::Common;
+use super::Tables;
 use super::open_writes::Ticket;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::wire::failure::UpstreamError;
@@ -20,11 +20,11 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
 /// How much longer than its server's timeout a write waits for one that takes several steps, and for a row of slow ones.
 /// A write in steps may have to outlast the fence of a resize, or the lease of a router that has died.
-pub(super) const STEPS_TAKE: Duration = Duration::from_secs(4);
+pub(crate) const STEPS_TAKE: Duration = Duration::from_secs(4);
 
 /// How a wait has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(crate) enum Ended {
     InTurn,
     /// The earlier writes have ended, but the first server has been silent for a whole timeout.
     SilentServer,
@@ -34,7 +34,7 @@ pub(super) enum Ended {
 
 impl Ended {
     /// Reads the reply of a [`HeldWrite`].
-    pub(super) fn of(reply: &Reply) -> Self {
+    pub(crate) fn of(reply: &Reply) -> Self {
         match reply {
             Reply::Failed {
                 error: UpstreamError::Timeout | UpstreamError::Late,
@@ -47,8 +47,8 @@ impl Ended {
 }
 
 /// A route whose task waits. The worker routes the write when the task has [ended](Ended).
-pub(super) struct HeldWrite {
-    pub common: Arc<Common>,
+pub(crate) struct HeldWrite {
+    pub writes: Arc<Tables>,
     pub ticket: Ticket,
     /// How long the write waits for the next reply to an earlier one, and how long in all.
     pub timeout: Duration,
@@ -65,7 +65,7 @@ impl HeldWrite {
     async fn await_turn(&self, cx: &TaskContext) -> bool {
         let (arrived, mut timer) = (cx.now(), None);
         std::future::poll_fn(|_| {
-            let Some(replied_at_us) = self.common.open_writes.waits(self.ticket, cx.remote_waker()) else {
+            let Some(replied_at_us) = self.writes.open.waits(self.ticket, cx.remote_waker()) else {
                 return Poll::Ready(true);
             };
             // After a pause of the router, the replies to the earlier writes have yet to be read.
