@@ -9,6 +9,37 @@ pub(crate) const SHORT_DEFAULT: Duration = Duration::from_secs(1);
 pub(crate) const STALL_TIMEOUTS: u32 = 2;
 /// The default timeout of any other server. Failing sooner would only cost items, because no other server can answer.
 pub(crate) const LONG_DEFAULT: Duration = Duration::from_secs(2);
+/// After this many timeouts, a request fails also if its server keeps sending.
+pub(crate) const SENDING_TIMEOUTS: u32 = 10;
+/// A router that stops waits for the late reply to an `add` until that request is this many timeouts old.
+pub(crate) const LATE_ADD_TIMEOUTS: u32 = 2;
 
-// A dead server is marked down after the same silence with either default.
-const _: () = assert!(LONG_DEFAULT.as_millis() == SHORT_DEFAULT.saturating_mul(STALL_TIMEOUTS).as_millis());
+/// How long after a request's timeout the kernel may still resend its bytes.
+pub(crate) const RESEND_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a write to replicas waits for its key's lease, beyond one timeout. It outlasts the lease of a dead router.
+pub(crate) const LEASE_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a write waits for earlier writes of its key, beyond one timeout, if they take several steps or are slow.
+pub(crate) const HOLD_AFTER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The deadline of a task is this time, plus so many timeouts of the slowest server, plus the waits of its routes.
+pub(crate) const TASK_MAX: Duration = Duration::from_secs(15);
+pub(crate) const TASK_TIMEOUTS: u32 = 15;
+
+const fn is_shorter(shorter: Duration, longer: Duration) -> bool {
+    shorter.as_micros() < longer.as_micros()
+}
+
+const _: () = {
+    // A dead server is marked down after the same silence with either default.
+    assert!(LONG_DEFAULT.as_micros() == SHORT_DEFAULT.saturating_mul(STALL_TIMEOUTS).as_micros());
+    // A router in a network partition cannot announce a write in doubt. When it gives up on that, its client gets an
+    // error, so the write must not arrive after the partition.
+    assert!(is_shorter(
+        RESEND_AFTER_TIMEOUT,
+        invalidation::internal::ANNOUNCE_MAX
+    ));
+    // A held write outlasts one that waits for its lease.
+    assert!(is_shorter(LEASE_AFTER_TIMEOUT, HOLD_AFTER_TIMEOUT));
+    // Each wait ends by its own limit, and not by the deadline of its task.
+    assert!(is_shorter(HOLD_AFTER_TIMEOUT, TASK_MAX) && 1 + SENDING_TIMEOUTS < TASK_TIMEOUTS);
+};

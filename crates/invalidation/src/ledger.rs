@@ -34,7 +34,7 @@ use crate::pending::state::{LedgerState, Need, OnDiskError, Standing, Wakers};
 
 /// How long a request waits for its pending deletes to be saved and announced to other routers.
 /// `--replica-read-lease` is added to this.
-const WAIT_MAX: Duration = Duration::from_millis(2500);
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(2500);
 /// How long a starting router waits to learn the other routers' pending deletes.
 const FIRST_POLL_MAX: Duration = Duration::from_millis(500);
 

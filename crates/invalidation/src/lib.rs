@@ -75,6 +75,9 @@ pub mod internal {
     /// The most keys of one server that may be in doubt after writes without a reply. With more, it is emptied.
     pub const LATE_KEYS_MAX: usize = crate::pending::state::LATE_KEYS_MAX;
 
+    /// How long a write waits until the other routers know of its pending delete.
+    pub const ANNOUNCE_MAX: std::time::Duration = crate::ledger::WAIT_MAX;
+
     /// Where the workers note that requests wait for this server.
     pub fn client_queues(server: &crate::ServerBacklog) -> &servers::internal::own_window::ClientQueues {
         &server.client_queues

@@ -24,7 +24,7 @@ pub(super) struct Backlog {
     pub check_at: Micros,
     /// The requests that have waited in vain, until the worker takes them. Only gets keep their bytes.
     pub expired: Vec<(PendingRequest, BytesMut)>,
-    /// Whether gets of a pool with copies have waited here.
+    /// Whether gets of a pool with replicas have waited here.
     pub has_copies: bool,
     /// How long clients have recently waited before they closed their connections, and when the last one did.
     pub impatience: Option<(Duration, Micros)>,

@@ -122,7 +122,7 @@ pub(crate) struct ServerConnection {
     pub(super) partial: BytesMut,
     pub failures: Failures,
     /// The key of the write that the server has just answered with an error, if the server may still hold its
-    /// old value.
+    /// stale value.
     pub(super) refused_key: Vec<u8>,
     /// The keys of the get that was just answered, if some may have missed and a route handle watches for
     /// misses.
@@ -145,7 +145,7 @@ pub(crate) struct ServerConnection {
     pub(super) has_default_tko: bool,
     /// When the server last sent data, or took more of a long request. Such a server is not late.
     pub(super) progress_at: Micros,
-    /// Nothing times out before this time, because the router itself has stood still.
+    /// Nothing times out before this time, because the router itself was paused.
     pub(super) excused_until: Micros,
     pub(super) connected_at: Micros,
     /// When the silence began that has last counted as a timeout.

@@ -8,9 +8,8 @@ use servers::clock::Micros;
 use socket2::SockRef;
 
 use crate::net::socket::Socket;
+use crate::timeouts::LATE_ADD_TIMEOUTS;
 
-/// A router that stops waits for such a reply until the request is this many timeouts old.
-const STOP_AFTER_TIMEOUTS: u32 = 2;
 /// How long a closing connection may outlast a full receive buffer of its server.
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 
@@ -47,7 +46,7 @@ impl LateAdds {
     pub(super) fn are_recent(&self, timeout: Duration, now: Micros) -> bool {
         now < self
             .newest_sent_at
-            .after(timeout.saturating_mul(STOP_AFTER_TIMEOUTS))
+            .after(timeout.saturating_mul(LATE_ADD_TIMEOUTS))
     }
 
     /// Gives the closing connections the time `more`, because the server's machine has just accepted a new one.

@@ -11,12 +11,7 @@ use servers::tls::Tls;
 use tokio::net::UnixStream;
 
 use crate::net::socket::Socket;
-
-/// How long after a request's timeout the kernel may still resend its bytes.
-///
-/// A router that has lost its network cannot warn other routers of a write, and gives up on that after 2.5 s. The
-/// client then gets an error, so the write must not arrive when the network is back.
-const RESEND_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::timeouts::RESEND_AFTER_TIMEOUT;
 
 /// How long the machine of `server` may leave a request unacknowledged.
 pub(super) fn unacknowledged_max(server: &Server) -> Duration {

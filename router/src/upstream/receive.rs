@@ -35,14 +35,14 @@ const TOO_MANY: &[u8] = b"ERROR Too many open connections";
 /// The prefix of a server error reply.
 const SERVER_ERROR: &[u8] = b"SERVER_ERROR";
 
-/// Errors after which memcached holds no old value, because it drops an item that it fails to replace.
+/// Errors after which memcached holds no stale value, because it drops an item that it fails to replace.
 const LEAVES_NOTHING: [&[u8]; 3] = [
     b"SERVER_ERROR out of memory",
     b"SERVER_ERROR Out of memory",
     b"SERVER_ERROR object too large",
 ];
 
-/// Whether the server may still hold an old value after this error. A proxy returns such errors when its own
+/// Whether the server may still hold a stale value after this error. A proxy returns such errors when its own
 /// server fails.
 fn may_leave_old(op: Op, error: &[u8]) -> bool {
     op == Op::Delete
@@ -295,7 +295,7 @@ impl ServerConnection {
         if self.has_pending_deletes()
             && let Some((asked, key)) = self.flight.head()
             && asked.op == Op::Add
-            // A write to copies keeps its item at the other owners.
+            // A write to replicas keeps its item at the other owners.
             && !matches!(asked.to, ReplyTo::Task { .. })
             && invalidation::internal::has_pending_delete(&self.ledger, &self.destination, key)
             && !host::without("DeletedAddsFail")
@@ -311,7 +311,7 @@ impl ServerConnection {
         kind == Kind::Stored && entry.tag.op == Op::Add && !self.refused_key.is_empty()
     }
 
-    /// Returns the key if the last reply rejected a write and the server may still hold an old value.
+    /// Returns the key if the last reply rejected a write and the server may still hold a stale value.
     #[inline]
     pub(crate) fn refused_write(&self, entry: &Entry, kind: Kind) -> Option<&[u8]> {
         let is_refused = kind == Kind::ServerError && !entry.tag.op.is_get() && !self.refused_key.is_empty();

@@ -15,13 +15,10 @@ use tracing::debug;
 
 use super::PendingRequest;
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
-use crate::timeouts::STALL_TIMEOUTS;
+use crate::timeouts::{SENDING_TIMEOUTS, STALL_TIMEOUTS};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, ReplyTo};
 use crate::wire::request::Op;
-
-/// After this many timeouts, a request fails also if its server keeps sending.
-const TIMEOUTS_MAX: u32 = 10;
 
 /// Whether any request timed out. Requests that time out together count as one failure for the server's
 /// health.
@@ -36,7 +33,9 @@ impl ServerConnection {
     fn next_late(&self) -> Option<Micros> {
         let (sent, timeout) = (self.flight.oldest()?, self.destination.server_timeout);
         Some(match self.progress_at > sent {
-            true => (self.progress_at.after(timeout)).min(sent.after(timeout.saturating_mul(TIMEOUTS_MAX))),
+            true => {
+                (self.progress_at.after(timeout)).min(sent.after(timeout.saturating_mul(SENDING_TIMEOUTS)))
+            }
             false => sent.after(timeout),
         })
     }
@@ -195,7 +194,7 @@ impl ServerConnection {
         let age = if self.progress_at.after(timeout) <= now {
             timeout
         } else {
-            timeout.saturating_mul(TIMEOUTS_MAX)
+            timeout.saturating_mul(SENDING_TIMEOUTS)
         };
         let before = Micros(
             now.0

@@ -22,13 +22,13 @@ const CLIENT_REQUESTS_MAX: usize = 4096;
 const CLIENT_MAX_BYTES: usize = 512 << 10;
 /// The queue is checked this often within its patience.
 const CHECKS: u32 = 16;
-/// A write to copies waits at the server in each of its round trips. If it lasts long, it must renew its turn, and other
+/// A write to replicas waits at the server in each of its round trips. If it lasts long, it must renew its turn, and other
 /// writes wait for it. Their requests would then take the place of most gets.
-const COPIES_QUEUEING_MAX: Duration = Duration::from_millis(32);
+const REPLICA_QUEUEING_MAX: Duration = Duration::from_millis(32);
 /// A get of such a pool may wait at two servers in turn. It must fail well before its client gives up, or its store is
 /// not known to follow a shed get. It waits for this part of the timeout, unless that is very short.
-const COPIES_PATIENCE_PART: u32 = 3;
-const COPIES_PATIENCE_MIN: Duration = Duration::from_millis(250);
+const REPLICA_DEADLINE_PART: u32 = 3;
+const REPLICA_DEADLINE_MIN: Duration = Duration::from_millis(250);
 /// The window opens fully if no request has had to wait for this long.
 const CALM: Duration = Duration::from_secs(10);
 /// A client that closes its side sooner after a request still waits for the reply.
@@ -197,7 +197,7 @@ impl ServerConnection {
         let timeout = self.short_timeout;
         let longest = timeout.saturating_sub(self.window.allowed()).max(timeout / 2);
         let longest = match self.backlog.has_copies {
-            true => longest.min(COPIES_PATIENCE_MIN.max(timeout / COPIES_PATIENCE_PART)),
+            true => longest.min(REPLICA_DEADLINE_MIN.max(timeout / REPLICA_DEADLINE_PART)),
             false => longest,
         };
         self.backlog.impatience.map_or(longest, |(patience, since)| {
@@ -241,7 +241,7 @@ impl ServerConnection {
             self.window.note_overload();
         }
         self.window.hurry(match self.backlog.has_copies {
-            true => COPIES_QUEUEING_MAX.min(patience / 2),
+            true => REPLICA_QUEUEING_MAX.min(patience / 2),
             false => patience / 2,
         });
         invalidation::internal::client_queues(&self.account)

@@ -1,6 +1,6 @@
 //! Decides what becomes of a write that does not simply get its server's reply. This module does no I/O.
 //!
-//! Items are also logins, locks and rate limits, so the router removes one only if it may be old.
+//! Items are also sessions, locks and rate limits, so the router removes one only if it may be stale.
 //! `docs/how-it-works/removed-items.md` has the same rules for users.
 
 use invalidation::is_routers_item;
@@ -22,11 +22,11 @@ pub(crate) enum Errors {
 /// What has happened to a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// Its client has left while the router stood still, before the router had read it.
+    /// Its client has left while the router was paused, before the router had read it.
     LeftInPause(Errors),
     /// It follows a shed get, and would take the place of another get at a busy server.
     DisplacesGet(Errors),
-    /// It has waited in vain for an earlier write of its key, which could still bring back an old value.
+    /// It has waited in vain for an earlier write of its key, which could still bring back a stale value.
     StuckBehindStore,
     /// The routes have answered with an error, and no server has a pending delete for it.
     RefusedByRoutes,
@@ -109,13 +109,13 @@ impl Fate {
 }
 
 impl Op {
-    /// Whether the operation can bring back an old value if it reaches the server after a newer write. A delete
+    /// Whether the operation can bring back a stale value if it reaches the server after a newer write. A delete
     /// cannot: arriving late, it only causes a miss.
     pub(crate) const fn may_land_late(self) -> bool {
         Fate::of(self, Event::Unanswered(Errors::Shown)).is_in_doubt()
     }
 
-    /// Whether a server that misses the operation may hold an old value.
+    /// Whether a server that misses the operation may hold a stale value.
     pub(crate) const fn leaves_old(self) -> bool {
         Fate::of(self, Event::Unsent(Errors::Shown)).deletes()
     }

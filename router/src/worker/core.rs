@@ -18,7 +18,6 @@ use super::writes::clean_up::CleanUp;
 use super::writes::overwrites::Overwrites;
 use super::writes::own_writes::OwnWrites;
 use crate::net::ready::{Readiness, SocketWaker, Token};
-use crate::route::engine::deadline::SERVER_WAITS_MAX;
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
@@ -29,6 +28,7 @@ use crate::route::state::recovery::Recovery;
 use crate::route::tree::Config;
 use crate::settings::Settings;
 use crate::shared::Shared;
+use crate::timeouts::TASK_TIMEOUTS;
 use crate::upstream::connection::AdminState;
 use crate::upstream::{ServerConnection, usual_delay};
 use crate::wire::arena::Arena;
@@ -305,7 +305,7 @@ impl Core {
             .map(|(_, server)| server.server_timeout.max(server.connect_timeout));
         worker
             .allowed_wait
-            .set(slowest.max().unwrap_or_default().saturating_mul(SERVER_WAITS_MAX));
+            .set(slowest.max().unwrap_or_default().saturating_mul(TASK_TIMEOUTS));
         let mut builder = Builder {
             connect: &mut connect,
             invalidations: Arc::clone(&shared.invalidations),

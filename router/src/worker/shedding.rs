@@ -64,7 +64,7 @@ impl Core {
             .map(|upstream| upstream.take_expired());
         for (asked, wire) in expired.into_iter().flatten() {
             self.note_overload();
-            // The route of a pool with copies gets the failure, and may still find the item.
+            // The route of a pool with replicas gets the failure, and may still find the item.
             if asked.op.is_get() && asked.attempt.pool == PoolId::NONE {
                 self.note_expired_get(asked, &wire);
             }

@@ -9,13 +9,14 @@ use invalidation::internal::{Doubt, reply_times};
 use servers::server::{FailureReply, Server};
 
 use super::core::Core;
-use super::writes::held_write::{Ended, HeldWrite, STEPS_TAKE};
+use super::writes::held_write::{Ended, HeldWrite};
 use super::writes::open_writes::{Arrival, Stage, Ticket};
 use super::writes::own_writes::{OwnWrite, recipient};
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::walk::{self, Way};
 use crate::route::engine::{Explanation, Handle, Tried};
 use crate::route::pool::server;
+use crate::timeouts::HOLD_AFTER_TIMEOUT;
 use crate::wire::fate::{Event, Fate};
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::reply::{Kind, Reply};
@@ -104,7 +105,7 @@ impl Core {
     fn replace_refused(&mut self, request: &RequestRef<'_>, to: ReplyTo) {
         let (table, name) = (&self.common.writes.refused, self.clean_up.name_of(request));
         match request.op {
-            // These replace the old value, leave a pending delete, or are refused in their turn.
+            // These replace the stale value, leave a pending delete, or are refused in their turn.
             Op::Set => table.forget(&name),
             Op::Delete if !request.has_condition() && !request.owned().keeps_item() => table.forget(&name),
             Op::Add | Op::Replace | Op::Cas if let Some(own) = self.own_writes.get_mut(to) => {
@@ -154,7 +155,7 @@ impl Core {
         if let Some(way) = way {
             let timeouts = way.servers().iter().map(|server| server.server_timeout);
             timeout = timeouts.max().unwrap_or_default();
-            (longest, server) = (timeout + STEPS_TAKE, self.first_server(&way));
+            (longest, server) = (timeout + HOLD_AFTER_TIMEOUT, self.first_server(&way));
             if way.servers().len() != 1 || self.common.writes.open.has_steps(ticket) {
                 timeout = longest;
             }

@@ -7,14 +7,11 @@ use servers::clock::Micros;
 use tracing::error;
 
 use super::task::WorkerContext;
+use crate::timeouts::TASK_MAX;
 use crate::wire::ids::TaskId;
 
 /// A task that lasts longer than this is polled at least this often, also without a timer of its own.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_millis(200);
-/// The deadline, to which [`WorkerContext::allow_wait`] adds the waits that the configuration asks for.
-const TASK_MAX: Duration = Duration::from_secs(15);
-/// How many times in a row a request may wait for the slowest server.
-pub(crate) const SERVER_WAITS_MAX: u32 = 15;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {

@@ -23,7 +23,7 @@ pub(crate) enum Waiter {
     },
     /// A client whose replies are held back until the pending delete for its failed write is saved.
     Unsaved(ClientId),
-    /// A client whose next request waits until an old value of its key is deleted.
+    /// A client whose next request waits until a stale value of its key is deleted.
     Clearing(ClientId),
 }
 

@@ -1,7 +1,7 @@
-//! Removes the old values that [refused writes](super::refused_writes) have left.
+//! Removes the stale values that [refused writes](super::refused_writes) have left.
 //!
 //! The router reads each key through its routes. An item that equals the refused value stays, which spares the ordinary
-//! refills. So does one that replaces it during the check. Any other is deleted like the key of a changed row, so that copies,
+//! refills. So does one that replaces it during the check. Any other is deleted like the key of a changed row, so that replicas,
 //! gutters and near caches lose it too.
 
 use std::borrow::Cow;
@@ -308,7 +308,7 @@ impl CleanUp {
         .settles_delete()
     }
 
-    /// Ends the check of a key. A miss needs a delete too, because another copy or route may have an item.
+    /// Ends the check of a key. A miss needs a delete too, because another replica or route may have an item.
     async fn end(&self, refused: &Refused, found: Option<Found>, cx: &TaskContext) {
         let (table, counters) = (&self.writes.refused, &cx.worker().counters);
         counters.refused_checked.add(1);

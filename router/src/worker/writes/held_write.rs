@@ -18,10 +18,6 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
-/// How much longer than its server's timeout a write waits for one that takes several steps, and for a row of slow ones.
-/// A write in steps may have to outlast the fence of a resize, or the lease of a router that has died.
-pub(crate) const STEPS_TAKE: Duration = Duration::from_secs(4);
-
 /// How a wait has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ended {

@@ -51,7 +51,7 @@ pub(crate) enum Stage {
     Sent,
     /// Its route may need several round trips, or wait for a change of servers.
     InSteps,
-    /// It stands in the line of a pool with copies, which keeps the order among the writes of the same routes.
+    /// It stands in the line of a pool with replicas, which keeps the order among the writes of the same routes.
     InLine,
 }
 

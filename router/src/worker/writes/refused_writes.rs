@@ -1,7 +1,7 @@
 //! Remembers the sets and deletes that the router has refused, until they are [cleaned up](super::clean_up). This module
 //! does no I/O.
 //!
-//! Most applications ignore the reply to a `set`, so its key may still have an old value. All workers share the table,
+//! Most applications ignore the reply to a `set`, so its key may still have a stale value. All workers share the table,
 //! because a later write of the key makes the clean-up needless, whichever worker gets it.
 
 use std::collections::BTreeMap;
@@ -186,7 +186,7 @@ impl RefusedWrites {
         self.table.lock().by_key.get(name).cloned()
     }
 
-    /// Forgets a key, because a later write takes care of its old value.
+    /// Forgets a key, because a later write takes care of its stale value.
     pub(crate) fn forget(&self, key: &[u8]) {
         self.change(|table| {
             let place = table.by_key.remove(key).and_then(|refused| refused.place);

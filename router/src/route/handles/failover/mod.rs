@@ -2,7 +2,7 @@
 //! `errors` defines which failures count, `policy` the order and number of children, and `limit` the share of
 //! requests.
 //!
-//! [`writes`] keeps a write from leaving an old value on another child.
+//! [`writes`] keeps a write from leaving a stale value on another child.
 
 mod errors;
 mod exptime;
@@ -443,7 +443,7 @@ impl Route for FailoverRoute {
             self.remember(cx.tried - 1, reply);
         }
         if !self.settings.errors.next_after(reply, cx.request.op.group()) {
-            // A write continues as a task if a failover child may hold an old value of its key, which must be
+            // A write continues as a task if a failover child may hold a stale value of its key, which must be
             // deleted. Only gets fail over without a task.
             let is_write = !cx.request.op.is_get() && !cx.explains;
             if is_write {

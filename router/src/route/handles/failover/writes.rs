@@ -1,4 +1,4 @@
-//! Keeps the children of a failover route from holding an old value.
+//! Keeps the children of a failover route from holding a stale value.
 //!
 //! | a write | then |
 //! |---|---|
@@ -34,7 +34,7 @@ use crate::wire::request::{Op, OwnedRequest};
 /// How long a write to a failover child waits for its key to be recorded on disk.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The reply to a write that may have left an old value where a get can read it.
+/// The reply to a write that may have left a stale value where a get can read it.
 const NOT_CLEARED: Reply = Reply::Failed {
     error: UpstreamError::NotSpooled,
     gets: FailureReply::Error,
@@ -196,7 +196,7 @@ impl FailoverRoute {
         }
     }
 
-    /// Ends a request that `child` has answered with `reply`, and returns the client's reply. It removes the old values
+    /// Ends a request that `child` has answered with `reply`, and returns the client's reply. It removes the stale values
     /// of a write from the other children. Of those that have failed, `forgetting` have a pending delete of the key, and
     /// `behind` have none.
     pub(super) async fn after_write(
@@ -315,7 +315,7 @@ impl FailoverRoute {
             .unwrap_or_else(|| Reply::nothing(&request))
     }
 
-    /// Waits until the other routers know that the gutters may hold values. Returns false if they may not.
+    /// Waits until the other routers know that the gutters may hstale values. Returns false if they may not.
     async fn is_marked(&self, cx: &TaskContext) -> bool {
         match &self.gutters.mark {
             Some(mark) if !host::without(host::Rule::FailoversAreMarked) => {

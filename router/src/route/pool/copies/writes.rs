@@ -17,14 +17,11 @@ use super::write::{Order, Purpose, Written, write};
 use crate::route::engine::TaskContext;
 use crate::route::engine::queues::KeyQueues;
 use crate::route::pool::held::Held;
+use crate::timeouts::{LEASE_AFTER_TIMEOUT, SHORT_DEFAULT};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
-/// How long a write waits for its turn, beyond one server timeout. It outlasts the lease of a router that has died.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// A shorter server timeout does not shorten that wait.
-const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How many writes share one turn.
 const BATCH_MAX: usize = 1024;
 /// The keys are spread over this many locks, so that workers seldom wait for one.
@@ -57,7 +54,7 @@ pub(super) struct Writes {
     pub owners: Rc<Owners>,
     pub repairs: Repairs,
     pace: Pace,
-    patience: Duration,
+    lease_wait_max: Duration,
     shared: Arc<SharedWrites>,
 }
 
@@ -69,7 +66,7 @@ impl Writes {
     pub(super) fn new(owners: &Rc<Owners>, shared: &Arc<SharedWrites>) -> Self {
         let timeouts = owners.members.iter().map(|member| member.server.server_timeout);
         Self {
-            patience: PATIENCE.saturating_add(timeouts.fold(TIMEOUT_MIN, Duration::max)),
+            lease_wait_max: LEASE_AFTER_TIMEOUT.saturating_add(timeouts.fold(SHORT_DEFAULT, Duration::max)),
             owners: Rc::clone(owners),
             repairs: Repairs::new(owners),
             pace: Pace::new(owners),
@@ -83,7 +80,11 @@ impl Writes {
         }
         // A set that fails costs its item, so the wait begins again after a pause of the router.
         let arrived = cx.now();
-        let deadline = || arrived.max(cx.worker().resumed_at.get()).after(self.patience);
+        let deadline = || {
+            arrived
+                .max(cx.worker().resumed_at.get())
+                .after(self.lease_wait_max)
+        };
         let queues = self.shared.queues(&request.key);
         let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
         cx.worker().has_joined_line.set(true);
@@ -179,7 +180,7 @@ impl Writes {
             request,
             batch: &|| vec![Rc::clone(request)],
             purpose: Purpose::EqualCopies,
-            deadline: cx.now().after(self.patience),
+            deadline: cx.now().after(self.lease_wait_max),
         };
         while cx.now() < order.deadline
             && let Some(written) = write(&self.owners, &self.shared.rivals, order, cx).await
