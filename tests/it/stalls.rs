@@ -11,18 +11,18 @@ use tempfile::TempDir;
 use tests::client::Client;
 use tests::cluster::server_list;
 use tests::eventually;
-use tests::process::{DEFAULT_TIMEOUTS, Program};
+use tests::process::{DEFAULT_TIMEOUTS, Process, Program};
 
 use crate::operator_mistakes::{PATIENCE, nodes, router};
 
-/// Runs a part of `tests/bench/stalls`, unless the command `probe` shows that its client is missing.
-fn loses_nothing(part: &str, probe: &mut Command) {
+/// Runs a script of `tests/bench`, unless the command `probe` shows that its client is missing.
+fn loses_nothing(script: &str, args: &[&str], probe: &mut Command) {
     if !probe.output().is_ok_and(|output| output.status.success()) {
-        return crate::skipped(part, "the client is not installed");
+        return crate::skipped(script, "the client is not installed");
     }
     let program = Program::Router.locate().expect("the router is built");
-    let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("bench/stalls"))
-        .args(["--only-hearth", part])
+    let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("bench").join(script))
+        .args(args)
         .env("HEARTH_BIN_DIR", program.parent().expect("it lies in a folder"))
         .output()
         .expect("python3 starts");
@@ -33,18 +33,62 @@ fn loses_nothing(part: &str, probe: &mut Command) {
 #[test]
 #[ignore = "needs client libraries"]
 fn dalli_keeps_all_logins_in_a_pool_with_copies() {
-    loses_nothing("dalli", Command::new("ruby").args(["-e", "require 'dalli'"]));
+    loses_nothing(
+        "stalls",
+        &["--only-hearth", "dalli"],
+        Command::new("ruby").args(["-e", "require 'dalli'"]),
+    );
+}
+
+fn python_with(modules: &str) -> Command {
+    let usual = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients");
+    let clients = std::env::var_os("HEARTH_CLIENTS_DIR").map_or_else(usual, Into::into);
+    let mut python = Command::new(clients.join("venv/bin/python"));
+    python.args(["-c", &format!("import {modules}")]);
+    python
 }
 
 #[test]
 #[ignore = "needs client libraries"]
 fn django_keeps_all_locks_and_rate_limits() {
-    let usual = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients");
-    let clients = std::env::var_os("HEARTH_CLIENTS_DIR").map_or_else(usual, Into::into);
-    loses_nothing(
-        "django",
-        Command::new(clients.join("venv/bin/python")).args(["-c", "import django"]),
-    );
+    loses_nothing("stalls", &["--only-hearth", "django"], &mut python_with("django"));
+}
+
+#[test]
+#[ignore = "needs client libraries"]
+fn the_advice_for_applications_holds_with_a_stalled_and_a_dead_server() {
+    loses_nothing("applications", &[], &mut python_with("django, oslo_cache"));
+}
+
+#[test]
+#[ignore = "waits for a timeout of 2 s"]
+fn without_replicas_a_request_waits_two_seconds_and_its_server_is_then_down() {
+    let servers = nodes(1);
+    let router = Process::start_router_with_defaults(&["--sharded", &server_list(&servers), "-t", "1"]);
+    let mut client = Client::behind_router(router.addr());
+    eventually(PATIENCE, "the router serves", || {
+        match client.ask("ms session 1\r\nx") {
+            reply if reply == "HD" => Ok(()),
+            reply => Err(reply),
+        }
+    });
+    servers[0].freeze();
+    let mut timeouts = 0;
+    loop {
+        let sent_at = tests::clock::now();
+        let reply = client.ask("touch session 0");
+        if reply.contains("tko") {
+            break;
+        }
+        // The first timeout does not count if a firewall may have dropped an idle connection.
+        timeouts += 1;
+        assert!(
+            timeouts > 1 || sent_at.elapsed() >= Duration::from_secs(2),
+            "{reply}"
+        );
+        assert!(timeouts <= 3, "{reply}");
+    }
+    assert!(timeouts > 0);
 }
 
 #[test]

@@ -191,6 +191,15 @@ impl Process {
         }
     }
 
+    /// Starts a router with the timeouts that it has if no option gives any.
+    #[track_caller]
+    pub fn start_router_with_defaults(args: &[&str]) -> Self {
+        let port = ports::unused().to_string();
+        let admin = format!("127.0.0.1:{}", ports::unused());
+        let args = [&["-p", &port, "-l", "127.0.0.1", "--admin", &admin], args].concat();
+        Self::spawn_exactly(Program::Router, &args, &[]).unwrap_or_else(|error| panic!("{args:?}: {error}"))
+    }
+
     /// Writes `config` to `router.json` in `folder` and starts a router with it.
     #[track_caller]
     pub fn start_router(folder: &Path, config: &str, args: &[&str]) -> Self {
@@ -207,14 +216,20 @@ impl Process {
     }
 
     fn spawn(program: Program, args: &[&str], env: &[(&str, &str)]) -> Result<Self, String> {
+        let timeouts: &[&str] = if program == Program::Router {
+            &LONG_TIMEOUTS
+        } else {
+            &[]
+        };
+        Self::spawn_exactly(program, &[timeouts, args].concat(), env)
+    }
+
+    fn spawn_exactly(program: Program, args: &[&str], env: &[(&str, &str)]) -> Result<Self, String> {
         let scratch = TempDir::new().map_err(|error| format!("scratch folder: {error}"))?;
         let stderr =
             File::create(scratch.path().join("stderr")).map_err(|error| format!("stderr file: {error}"))?;
         let port_file = scratch.path().join("ports");
         let mut command = Command::new(program.locate()?);
-        if program == Program::Router {
-            command.args(LONG_TIMEOUTS);
-        }
         command
             .args(args)
             .stdin(Stdio::null())
