@@ -21,6 +21,7 @@ pub struct Pool {
     pub copies: usize,
     pub moved_share: Option<f64>,
     pub has_room: Option<bool>,
+    /// The most that the servers evict until the migration has ended.
     pub excess_bytes: Option<u64>,
     /// The expected time of the copying, at the fastest and the slowest pace.
     pub copy_s: Option<[u64; 2]>,
@@ -46,6 +47,11 @@ pub struct Server {
     pub bytes: Option<u64>,
     pub limit_bytes: Option<u64>,
     pub bytes_after: Option<u64>,
+    /// The memory limit that it needs during the migration, for its own items and those that it takes. `None` if it
+    /// takes none.
+    pub needed_bytes: Option<u64>,
+    /// The items that it has evicted since its start.
+    pub evictions: Option<u64>,
     pub share_after: Option<f64>,
     /// What the server lacks for its part in the copying.
     #[serde(skip_serializing_if = "Option::is_none")]

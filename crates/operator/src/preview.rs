@@ -1,5 +1,8 @@
 //! The dry run of a change of servers, as text.
 
+use std::collections::BTreeMap;
+
+use admin_api::checks::Overview;
 use admin_api::preview::{Lack, Pool, Preview, Role, Server};
 
 use crate::text::{bytes, count, paragraph, percent, sentence, table, time};
@@ -40,7 +43,13 @@ pub(crate) fn cold_text(preview: &Preview) -> String {
     let mut preview = preview.clone();
     for pool in &mut preview.pools {
         pool.copy_s = None;
+        // Without a migration, a server needs room only for the keys that it has in the end.
+        let staying = pool.servers.iter().filter(|server| server.change != Role::Leaves);
+        pool.excess_bytes = staying
+            .map(|server| Some(server.bytes_after?.saturating_sub(server.limit_bytes?)))
+            .sum();
         for server in &mut pool.servers {
+            server.needed_bytes = None;
             server.lacks.take_if(|lack| *lack != Lack::KeyListToClean);
         }
     }
@@ -99,8 +108,9 @@ fn of_pool(pool: &Pool) -> String {
     let room = match pool.excess_bytes {
         Some(0) => "The servers have room.".to_owned(),
         Some(excess) => format!(
-            "The servers do NOT have room: they will evict about {}.",
-            bytes(excess)
+            "The servers do NOT have room: they will evict up to {}.{}",
+            bytes(excess),
+            remedy(pool).unwrap_or_default()
         ),
         None => "It is unknown whether the servers have room.".to_owned(),
     };
@@ -121,6 +131,41 @@ fn of_pool(pool: &Pool) -> String {
         out += &paragraph("Warning: ", &warning);
     }
     out
+}
+
+/// Names the memory with which the migration evicts nothing, after a space.
+fn remedy(pool: &Pool) -> Option<String> {
+    let short = pool
+        .servers
+        .iter()
+        .filter(|server| server.needed_bytes > server.limit_bytes);
+    let most = short.clone().max_by_key(|server| server.needed_bytes)?;
+    // The text must not round the memory down.
+    let needed = bytes(most.needed_bytes?.saturating_add(most.needed_bytes? / 50));
+    let who = match short.count() {
+        1 => format!("{} needs {needed}", most.name),
+        servers => format!("{servers} servers need up to {needed} each"),
+    };
+    let why = match most.bytes_after < most.limit_bytes && most.change == Role::Stays {
+        true => " during the migration, because a moved item stays on its former server until the end",
+        false => "",
+    };
+    Some(format!(" To avoid that, {who}{why}."))
+}
+
+/// The items that the servers which took keys have evicted between `before` and `after`. `None` if none says so.
+pub(crate) fn evicted(before: &Preview, after: &Overview) -> Option<u64> {
+    let servers = before.pools.iter().flat_map(|pool| &pool.servers);
+    let takers = servers.filter(|server| server.needed_bytes.is_some());
+    // A server can be in several pools.
+    let counts = BTreeMap::from_iter(takers.filter_map(|taker| {
+        let mut servers = after.pools.iter().flat_map(|pool| &pool.servers);
+        let now = servers
+            .find(|server| server.address == taker.address)?
+            .evictions?;
+        Some((&taker.address, now.saturating_sub(taker.evictions?)))
+    }));
+    counts.into_values().reduce(u64::saturating_add)
 }
 
 /// The warnings about servers that cannot give or take all items.

@@ -16,6 +16,11 @@ use crate::shared::Shared;
 
 /// How many made-up keys are placed. The shares are then exact to about half a point.
 const SAMPLES: u32 = 20_000;
+/// The share of its limit that `bytes` of a full server reaches with large items: of a cache-node, and of memcached,
+/// which rounds each item up to a chunk size.
+const USABLE: (f64, f64) = (0.95, 0.85);
+/// The bytes of each item in a cache-node's index, which `bytes` leaves out.
+const INDEX_BYTES: f64 = 12.0;
 
 /// Previews the change of a pool from `before` to `after`. `met` has the addresses that the router has used.
 pub(super) async fn of(
@@ -70,6 +75,21 @@ pub(super) async fn of(
         })
     });
     let lacks = join_all(lacks).await;
+    let held = Vec::from_iter(reports.iter().filter_map(|report| report.as_ref().ok()));
+    let demand = |place: usize| {
+        let (outcome, report) = (outcome.as_ref()?, reports[place].as_ref().ok()?);
+        let kept = if has(before, servers[place]) {
+            report.room?.0
+        } else {
+            0
+        };
+        Some(Demand::of(
+            kept,
+            outcome.taken[place],
+            report.room?.1,
+            usable(report, &held),
+        ))
+    };
     // The answer may also have come since the configuration was checked.
     let is_asked_for = |query: &Query| shared.names.is_looking_up(query) || shared.names.table().knows(query);
     let described = servers.iter().enumerate().map(|(place, server)| {
@@ -95,11 +115,13 @@ pub(super) async fn of(
             bytes: memory(place).map(|(used, _)| used),
             limit_bytes: memory(place).map(|(_, limit)| limit),
             bytes_after: outcome.as_ref().map(|outcome| outcome.bytes[place]),
+            needed_bytes: demand(place).and_then(|demand| demand.needed_bytes),
+            evictions: reports[place].as_ref().ok().and_then(|report| report.evictions),
             share_after: outcome.as_ref().map(|outcome| outcome.shares[place]),
         })
     });
     let staying = (0..servers.len()).filter(|place| has(after, servers[*place]));
-    let excess = staying.map(|place| Some(outcome.as_ref()?.bytes[place].saturating_sub(memory(place)?.1)));
+    let excess = staying.map(|place| Some(demand(place)?.excess_bytes));
     let excess: Option<u64> = excess.sum();
     build!(api::Pool {
         name: after.pool.name.clone(),
@@ -132,6 +154,57 @@ fn part_of((items, bytes): (u64, u64), share: f64) -> (u64, u64) {
     ((items as f64 * share) as u64, (bytes as f64 * share) as u64)
 }
 
+/// The share of its limit that a server can fill with items like those of `pool`.
+#[expect(clippy::cast_precision_loss, reason = "an estimate")]
+fn usable(server: &Contents, pool: &[&Contents]) -> f64 {
+    let is_node = |one: &Contents| {
+        one.release
+            .as_ref()
+            .is_some_and(|(program, _)| program == "cache-node")
+    };
+    let bytes: u64 = pool.iter().filter_map(|one| Some(one.room?.0)).sum();
+    let items: u64 = pool.iter().map(|one| one.items).sum();
+    let usual = match is_node(server) {
+        true => USABLE.0 / (1.0 + INDEX_BYTES * items as f64 / bytes.max(1) as f64),
+        false => USABLE.1,
+    };
+    // Another server of the same program may show that more fits.
+    let alike = pool.iter().filter(|one| is_node(one) == is_node(server));
+    let shares = alike
+        .filter_map(|one| one.room)
+        .map(|(used, limit)| used as f64 / limit as f64);
+    shares.fold(usual, f64::max).min(1.0)
+}
+
+/// What a migration asks of one server. Moved items stay on their former server until the end, so that the change can
+/// be aborted. A server therefore needs room for all that it has and all that it takes.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Demand {
+    /// `None` if the server takes nothing.
+    needed_bytes: Option<u64>,
+    excess_bytes: u64,
+}
+
+impl Demand {
+    #[expect(
+        clippy::cast_precision_loss,
+        clippy::cast_possible_truncation,
+        reason = "an estimate"
+    )]
+    fn of(kept_bytes: u64, taken_bytes: u64, limit_bytes: u64, usable: f64) -> Self {
+        if taken_bytes == 0 {
+            return Self::default();
+        }
+        let peak = kept_bytes.saturating_add(taken_bytes);
+        Self {
+            needed_bytes: Some((peak as f64 / usable).round() as u64),
+            excess_bytes: peak
+                .saturating_sub((limit_bytes as f64 * usable).ceil() as u64)
+                .min(taken_bytes),
+        }
+    }
+}
+
 /// The state after a change. The lists have one entry for each server.
 #[derive(Debug)]
 struct Outcome {
@@ -140,6 +213,8 @@ struct Outcome {
     /// The share of the keys that each server holds.
     shares: Vec<f64>,
     bytes: Vec<u64>,
+    /// The bytes that each server gets from others.
+    taken: Vec<u64>,
     /// The copies that are made of each server's items, as a share of them.
     given: Vec<f64>,
     /// Whether each server gets keys that it does not hold yet.
@@ -179,6 +254,7 @@ impl Outcome {
         let usual = mean((0..servers.len()).filter_map(size).collect()).unwrap_or(0.0);
         let (mut moved, mut holds, mut bytes) = (0_u32, vec![0_u32; servers.len()], vec![0.0; servers.len()]);
         let (mut given, mut takes) = (vec![0.0; servers.len()], vec![false; servers.len()]);
+        let mut taken = vec![0.0; servers.len()];
         for (old, new) in old.iter().zip(&new) {
             let copies = new.iter().filter(|place| !old.contains(place)).count() as f64;
             old.iter()
@@ -188,12 +264,14 @@ impl Outcome {
             for place in new.iter().copied() {
                 holds[place] += 1;
                 takes[place] |= !old.contains(&place);
+                taken[place] += if old.contains(&place) { 0.0 } else { copied };
                 bytes[place] += size(place).filter(|_| old.contains(&place)).unwrap_or(copied);
             }
         }
         let share = |count: u32| f64::from(count) / f64::from(SAMPLES);
         Self {
             moved: share(moved),
+            taken: taken.into_iter().map(|bytes| bytes as u64).collect(),
             given,
             takes,
             shares: holds.into_iter().map(share).collect(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use admin_api::change::Change;
-use admin_api::checks::Report;
+use admin_api::checks::{Overview, Report};
 use admin_api::preview::Preview;
 use admin_api::topology::{Server, Topology};
 use host::clock;
@@ -13,7 +13,7 @@ use service::internal::looks_like_server;
 
 use crate::progress::{Bar, Goal, Losses, Verdict, Watch, steps};
 use crate::session::{Failure, Session, pause, read};
-use crate::text::{paragraph, sentence};
+use crate::text::{count, paragraph, sentence};
 use crate::{args, cures, preview};
 
 const POLL: Duration = Duration::from_millis(200);
@@ -151,8 +151,11 @@ fn edit(
     }
     let (previewed, preview) = await_new_servers(session, path, &body)?;
     session.inform(&shown(&preview));
+    let mut at_start = preview.clone();
     if !args.yes && (args.cold || preview::needs_consent(&preview)) {
         session.ask("Make this change?")?;
+        // The servers have gone on evicting while the question was open.
+        at_start = read(&session.post(path, &body)?)?;
     }
     (body["dry_run"], body["force"]) = (json!(false), json!(preview::empties_a_server(&preview)));
     let accepted: Topology = read(&session.post(path, &body)?)?;
@@ -184,6 +187,14 @@ fn edit(
     let free = BTreeSet::from_iter(preview::leaving(&preview).map(|server| (&server.name, &server.address)));
     let free = Vec::from_iter(free.into_iter().filter(|(_, address)| !is_used(&result, address)));
     let mut text = "The change is complete.\n".to_owned();
+    let evicted = (!args.cold).then(|| evicted_since(session, &at_start)).flatten();
+    if let Some(items) = evicted.filter(|items| *items > 0) {
+        let warning = format!(
+            "The servers that took keys evicted {} of their items during the change. That includes evictions for clients' writes.",
+            count(items)
+        );
+        text += &paragraph("Warning: ", &warning);
+    }
     for (name, address) in &free {
         let server = if name == address {
             (*name).clone()
@@ -197,11 +208,20 @@ fn edit(
     result["preview"] = previewed["pools"].clone();
     result["may_switch_off"] = json!(Vec::from_iter(free.iter().map(|(_, address)| address)));
     result["notes"] = json!(notes);
+    result["evicted_items"] = json!(evicted);
     if !args.cold {
         expect_no_losses(&losses, &result)?;
     }
     session.result(&result, &text);
     Ok(())
+}
+
+/// The items that a migration has evicted, if the servers say so. The change is complete in any case.
+fn evicted_since(session: &Session, before: &Preview) -> Option<u64> {
+    let mut servers = before.pools.iter().flat_map(|pool| &pool.servers);
+    servers.find(|server| server.needed_bytes.is_some())?;
+    let after: Overview = read(&session.get("/cluster/checks").ok()?).ok()?;
+    preview::evicted(before, &after)
 }
 
 /// Fails if a change has ended before all its items were copied.
