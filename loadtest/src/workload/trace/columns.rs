@@ -74,6 +74,25 @@ const NAMES: [(&str, Option<Column>); 42] = [
     ("id", None),
 ];
 
+/// What log tools and databases call their time column, the likeliest first. An export can have several of them, so
+/// one counts only if the heading has no time of [`NAMES`].
+const LOG_TIMES: [&str; 14] = [
+    "@timestamp",
+    "_time",
+    "__time",
+    "_timestamp",
+    "ts",
+    "datetime",
+    "date_time",
+    "event_time",
+    "log_time",
+    "timegenerated",
+    "time_iso8601",
+    "logged_at",
+    "created_at",
+    "date",
+];
+
 /// Only names of up to this length, in the first columns, are taken for misspellings. The search is slow.
 const NAME_LEN_MAX: usize = 32;
 const EXAMINED_MAX: usize = 64;
@@ -156,12 +175,17 @@ impl Columns {
         let names = &names[..count];
         // In Meta's traces, `size` covers only the value, because `key_size` is a separate column.
         let value_only = names.iter().any(|name| name == "key_size");
-        let known = |name: &str| {
+        let listed = |name: &str| {
             NAMES
                 .iter()
                 .find(|(known, _)| *known == name)
                 .map(|(_, column)| *column)
         };
+        let has_time = names.iter().any(|name| listed(name) == Some(Some(Column::Time)));
+        let log_time = LOG_TIMES
+            .into_iter()
+            .find(|time| !has_time && names.iter().any(|name| name == time));
+        let known = |name: &str| listed(name).or((log_time == Some(name)).then_some(Some(Column::Time)));
         let mut columns = Self {
             count,
             time_name: "time_s".to_owned(),

@@ -8,6 +8,7 @@
 mod archive;
 mod binary;
 mod columns;
+mod date;
 mod pipe;
 mod requests;
 mod rounds;

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use csv::{ByteRecord, Reader, ReaderBuilder};
 
 use super::columns::{Column, Columns};
+use super::date;
 use super::requests::{Request, Requests};
 use super::{Line, Op, Problem, VALUE_LEN_MAX, operation};
 use crate::text::{peek, utf8};
@@ -288,7 +289,8 @@ impl Form {
         let line = line_of(&row, ends);
         let fields = all(&row);
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-        let what = if fields[0].trim().parse::<f64>().is_ok() {
+        let time = fields[0].trim();
+        let what = if time.parse::<f64>().is_ok() || date::unix_seconds(time).is_some() {
             "the columns have no heading; write one above them, like time_s,key,size".to_owned()
         } else {
             Columns::from_heading(&fields).err().unwrap_or_default()
@@ -380,7 +382,10 @@ impl Form {
         let key = field(Column::Key);
         let seconds = match field(Column::Time) {
             b"" if !columns.has(Column::Time) => 0.0,
-            time => self.seconds(time)? * columns.time_unit,
+            time => match str::from_utf8(time).ok().and_then(date::unix_seconds) {
+                Some(seconds) => seconds,
+                None => self.seconds(time)? * columns.time_unit,
+            },
         };
         let op = match field(Column::Op) {
             b"" => Op::Get,
@@ -462,8 +467,8 @@ impl Form {
             .filter(|seconds| seconds.is_finite() && *seconds >= 0.0);
         seconds.map(since_1970).ok_or_else(|| {
             format!(
-                "{name} {:?} is no time; expected seconds such as 12.5",
-                super::clip(&number)
+                "{name} {:?} is no time; expected seconds such as 12.5, or a date such as 2026-11-30T09:00:00Z",
+                super::clip(&String::from_utf8_lossy(field))
             )
         })
     }

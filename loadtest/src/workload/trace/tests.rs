@@ -35,6 +35,19 @@ fn zstd(text: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+fn a_log_export_with_dates_has_the_times_between_them() {
+    for heading in [
+        "@timestamp,key,size,date",
+        "created_at,key,size,id",
+        "time_ms,key,size,ts",
+    ] {
+        let text = format!("{heading}\n2026-11-30T23:59:59.750Z,a,9,x\n2026-12-01 01:00:01+01,b,9,x\n");
+        let times = Vec::from_iter(parse(&text).unwrap().rows.iter().map(|row| row.at_ms));
+        assert_eq!(times, [0, 1_250], "{heading}");
+    }
+}
+
+#[test]
 fn rows_and_keys_are_read_plain_and_compressed() {
     let text = "time_s,key,size,op,ttl\n0,a,10,get,\n0.5,bb,2,set,60\r\n1,a,10,delete,0\n\n";
     for packed in [
