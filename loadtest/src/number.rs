@@ -63,12 +63,18 @@ pub fn three_digits(value: f64) -> String {
     }
 }
 
-/// Formats a fraction as a percentage, such as `86.6 %`. `None` becomes a dash.
+/// Formats a fraction as a percentage, such as `86.6 %`. `None` becomes a dash. Only all is `100.0 %` and only nothing
+/// is `0.0 %`, so a fraction within a tenth of a point of either gets up to six decimals.
 #[must_use]
 pub fn percent(value: Option<f64>) -> String {
-    value
-        .filter(|value| value.is_finite())
-        .map_or_else(|| UNKNOWN.to_owned(), |value| format!("{:.1} %", value * 100.0))
+    let Some(value) = value.filter(|value| value.is_finite()) else {
+        return UNKNOWN.to_owned();
+    };
+    let distance = 100.0 * value.abs().min((1.0 - value).abs());
+    let decimals = [0.095, 0.009_5, 0.000_95, 0.000_095, 0.000_009_5, 0.000_000_95]
+        .iter()
+        .position(|least| distance >= *least);
+    format!("{:.*} %", decimals.unwrap_or(0) + 1, value * 100.0)
 }
 
 /// Formats a difference of fractions in percentage points, such as `+1.2 pp` or `−3.4 pp`.
@@ -176,6 +182,10 @@ mod tests {
         assert_eq!(
             [Some(0.866), Some(1.0), None, Some(f64::NAN)].map(percent),
             ["86.6 %", "100.0 %", "–", "–"]
+        );
+        assert_eq!(
+            [0.999, 0.9995, 0.999_97, 0.0002, 0.0].map(|share| percent(Some(share))),
+            ["99.9 %", "99.95 %", "99.997 %", "0.02 %", "0.0 %"]
         );
         assert_eq!(
             [0.012, -0.034, -0.0001].map(points),

@@ -215,17 +215,20 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
             seen.too_wide
         );
 
-        // Check that the terminal output contains the same answers as the page.
-        let (_, answers) = seen
-            .at_first
-            .split_once("What happened to the hit rate?")
-            .unwrap();
-        let (answers, _) = answers.split_once("What should I do?").unwrap();
-        assert!(answers.contains("The database got"), "{answers}");
+        // The page has the advice of the terminal, and the answers that its table stands for.
+        let told = match is_comparison {
+            true => printed.clone(),
+            false => std::fs::read_to_string(page.with_file_name("summary.txt")).unwrap(),
+        };
+        let (_, advice) = told.rsplit_once("What should I do?").unwrap();
+        let advice = flowing(advice);
+        let (advice, _) = advice.split_once(". ").unwrap();
         assert!(
-            flowing(&printed).contains(&flowing(answers)),
-            "{answers}\n{printed}"
+            flowing(&seen.at_first).contains(advice),
+            "{advice}\n{}",
+            seen.at_first
         );
+        assert!(seen.at_first.contains("The database got"), "{}", seen.at_first);
 
         let text = &seen.text;
         assert!(text.contains("Hits divided by reads"), "no explanations: {text}");

@@ -266,10 +266,11 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
     for (name, scenarios) in &groups {
         let mut runs = Vec::new();
         for scenario in scenarios {
-            if !single {
-                eprintln!("{} {name} seed {}", scenario.name, scenario.seed);
+            let mut label = if name.is_empty() { &scenario.name } else { name }.clone();
+            if args.repeat > 1 {
+                label += &format!(", seed {}", scenario.seed);
             }
-            let outcome = carry_out(args, scenario)?;
+            let outcome = carry_out(args, scenario, (!single).then_some(&label))?;
             let exit = Verdict::of(&outcome).exit();
             worst = worst.max(exit);
             if exit == Exit::Interrupted {
@@ -305,12 +306,15 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         if let Some(advice) = nothing_varies(&paths, &without_effect, &finished) {
             comparison.advice = Some(advice);
         }
+        if args.dry_run {
+            comparison.sentence.insert_str(0, "Simulated: ");
+        }
         match super::compare::conclude(
             &finished,
             &comparison,
             &args.former.fail_on,
             page.as_deref(),
-            |text| args.print(text),
+            |text| args.print(&format!("\n{text}")),
         ) {
             Exit::Pass => {}
             failed => return Ok(failed),
@@ -437,18 +441,28 @@ fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
     })
 }
 
-/// Runs a scenario, writes its report and prints a summary. Errors are already printed when it returns.
-fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<RunResult, Exit> {
-    if args.dry_run {
-        let outcome = simulate(scenario)?;
-        return match args.print(&card::text(&outcome)) {
-            Exit::Pass => Ok(outcome),
-            failed => Err(failed),
-        };
-    }
-    let live = Live::new(args.view, &scenario.name);
-    let (outcome, report) = one(scenario, None, &args.out, live, args)?;
-    match args.print(&format!("{}report: {}\n", card::text(&outcome), report.display())) {
+/// Runs a scenario, writes its report and prints a summary. One of several runs has a `label`, and prints only its
+/// verdict. Errors are already printed when it returns.
+fn carry_out(args: &RunArgs, scenario: &Scenario, label: Option<&str>) -> Result<RunResult, Exit> {
+    let (outcome, report) = match args.dry_run {
+        true => (simulate(scenario)?, None),
+        false => {
+            let live = Live::new(args.view, label.unwrap_or(&scenario.name));
+            let (outcome, report) = one(scenario, None, &args.out, live, args)?;
+            (outcome, Some(report))
+        }
+    };
+    // The comparison does not say why a run has stopped or which values were wrong.
+    let is_told = matches!(
+        Verdict::of(&outcome),
+        Verdict::Passed | Verdict::Void | Verdict::Failed | Verdict::Unanswered
+    );
+    let mut text = match label.filter(|_| is_told) {
+        Some(label) => card::verdict(label, &outcome),
+        None => card::text(&outcome),
+    };
+    text.extend(report.map(|report| format!("report: {}\n", report.display())));
+    match args.print(&text) {
         Exit::Pass => Ok(outcome),
         failed => Err(failed),
     }

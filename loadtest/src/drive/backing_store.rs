@@ -42,6 +42,13 @@ pub struct BackingStore<T> {
     asked: u64,
     /// `None` unless the reads are those of a sample.
     pub(super) site: Option<SiteQueue>,
+    /// Each capacity, after the second from which it holds. 0 is no limit.
+    pub(super) capacities: Vec<(f64, f64)>,
+    /// Whether a read has found the queue full, or has timed out because of its wait.
+    pub(super) was_overloaded: bool,
+    /// Whether reads could fail at random, and whether one did.
+    may_fail: bool,
+    has_failed: bool,
 }
 
 #[derive(Debug)]
@@ -86,6 +93,10 @@ impl<T> BackingStore<T> {
             answers: BinaryHeap::new(),
             asked: 0,
             site: None,
+            capacities: vec![(0.0, spec.capacity)],
+            was_overloaded: false,
+            may_fail: spec.fail > 0.0,
+            has_failed: false,
         }
     }
 
@@ -109,7 +120,9 @@ impl<T> BackingStore<T> {
         fail: Option<f64>,
     ) {
         if let Some(capacity) = capacity {
-            let waiting = self.queue(now);
+            let (waiting, limits) = (self.queue(now), self.limits());
+            self.site.iter_mut().for_each(|site| site.end_period(now, limits));
+            self.capacities.push((now as f64 / 1e9, capacity));
             self.gap = gap(capacity);
             self.free_at = now as f64 + waiting as f64 * self.gap;
         }
@@ -117,6 +130,25 @@ impl<T> BackingStore<T> {
             self.latency.clone_from(latency);
         }
         self.fail = fail.unwrap_or(self.fail);
+        self.may_fail |= self.fail > 0.0;
+    }
+
+    /// `None` if the capacity is unlimited.
+    pub(super) fn limits(&self) -> Option<Limits> {
+        let queue = match self.queue_max {
+            0 => f64::INFINITY,
+            most => most as f64,
+        };
+        (self.gap > 0.0).then(|| Limits {
+            gap: self.gap,
+            queue,
+            harm: queue.min(self.timeout as f64 / self.gap),
+        })
+    }
+
+    /// Whether reads fail at random, and none of those so far happened to.
+    pub(super) fn hides_failures(&self) -> bool {
+        self.may_fail && !self.has_failed
     }
 
     /// Queues a read that arrives at `now`, and schedules its result.
@@ -127,29 +159,26 @@ impl<T> BackingStore<T> {
     )]
     pub fn ask(&mut self, now: Nanos, asker: T) {
         self.asked += 1;
-        if let Some(site) = self.site.as_mut().filter(|_| self.gap > 0.0) {
-            let queue = if self.queue_max > 0 {
-                self.queue_max as f64
-            } else {
-                f64::INFINITY
-            };
-            let limits = Limits {
-                gap: self.gap,
-                queue,
-                harm: queue.min(self.timeout as f64 / self.gap),
-            };
+        if let (Some(limits), Some(site)) = (self.limits(), &mut self.site) {
             self.free_at = now as f64 + site.arrive(now, limits) * self.gap;
         }
         let deadline = now.saturating_add(self.timeout);
         let (at, answer) = if self.queue_max > 0 && self.queue(now) >= self.queue_max {
+            self.was_overloaded = true;
             (now, Answer::Failed)
         } else {
             let start = self.free_at.max(now as f64);
             self.free_at = start + self.gap;
             let service = sizes::draw(&self.latency, &mut self.random).max(0.0) * 1e9;
             match (start + service).ceil() as Nanos {
-                done if done > deadline => (deadline, Answer::GaveUp),
-                done if self.fail > 0.0 && self.random.random_bool(self.fail) => (done, Answer::Failed),
+                done if done > deadline => {
+                    self.was_overloaded |= start - now as f64 > service;
+                    (deadline, Answer::GaveUp)
+                }
+                done if self.fail > 0.0 && self.random.random_bool(self.fail) => {
+                    self.has_failed = true;
+                    (done, Answer::Failed)
+                }
                 done => (done, Answer::Found),
             }
         };

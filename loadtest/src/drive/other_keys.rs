@@ -18,6 +18,8 @@ const BACKLOG_MIN: f64 = 5.0;
 const QUEUE_SLACK: (f64, f64) = (8.0, 40.0);
 /// So many reads measure a rate to 3 %.
 const MANY: f64 = 1_000.0;
+/// A sample that has seen no read may well have a mean of this many (the rule of three).
+const UNSEEN: f64 = 3.0;
 
 /// The limits of the whole database.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,6 +74,8 @@ pub(super) struct SiteQueue {
     calm: Work,
     /// The earlier reads at the time of the last one, and their recent mean. The misses of a multiget come together.
     together: (f64, f64),
+    /// When the capacity got its value, and the sample's reads since then.
+    period: (Nanos, f64),
     was_unsure: bool,
     pub(super) was_overloaded: bool,
 }
@@ -92,6 +96,22 @@ impl SiteQueue {
         }
     }
 
+    /// Ends the time in which the database had these limits.
+    pub(super) fn end_period(&mut self, now: Nanos, limits: Option<Limits>) {
+        self.was_unsure |= limits.is_some_and(|limits| self.has_too_few(now, limits));
+        self.period = (now, 0.0);
+    }
+
+    /// Whether the sample has too few reads to rule out that the site's queue has reached its limit: in the whole time
+    /// with these limits, or in the burst after an event.
+    fn has_too_few(&self, now: Nanos, limits: Limits) -> bool {
+        let (began, reads) = self.period;
+        let bearable = |time: Nanos| (time as f64 / limits.gap + limits.harm) / self.one_in;
+        let most = reads + self.chance(Work { reads, room: 0.0 }) + UNSEEN;
+        let is_blind = self.event.is_some_and(|event| event >= began) && bearable(AFTER_EVENT) < BACKLOG_MIN;
+        !self.was_overloaded && now > began && (is_blind || most > bearable(now - began))
+    }
+
     /// The variance of a number of reads, divided by that of independent ones.
     fn dispersion(&self) -> f64 {
         1.0 + 2.0 * self.together.1
@@ -101,6 +121,7 @@ impl SiteQueue {
     pub(super) fn arrive(&mut self, now: Nanos, limits: Limits) -> f64 {
         let pause = self.last.replace(now).map_or(0, |last| now.saturating_sub(last));
         let room = pause as f64 / (limits.gap * self.one_in);
+        self.period.1 += 1.0;
         self.together.0 = if pause == 0 { self.together.0 + 1.0 } else { 0.0 };
         if !self.rush.is_overload() {
             self.calm = Work {
@@ -177,8 +198,11 @@ impl SiteQueue {
     }
 
     /// Whether the database came so close to its limits that the sample cannot show if reads fail.
-    pub(super) fn is_unsure(&self) -> bool {
-        self.was_unsure || self.is_rush_unsure() || self.is_calm_unsure()
+    pub(super) fn is_unsure(&self, now: Nanos, limits: Option<Limits>) -> bool {
+        self.was_unsure
+            || self.is_rush_unsure()
+            || self.is_calm_unsure()
+            || limits.is_some_and(|limits| self.has_too_few(now, limits))
     }
 }
 
@@ -238,7 +262,7 @@ mod tests {
             now += pause(reads / 49.0, &mut random);
             fails |= site.arrive((now * 1e9) as u64, limits) >= limits.harm;
         }
-        (fails, site.is_unsure())
+        (fails, site.is_unsure((now * 1e9) as u64, Some(limits)))
     }
 
     #[test]
@@ -251,5 +275,30 @@ mod tests {
             }
         }
         assert!(verdict(850.0, 10.0, 0).1, "chance fills so short a queue");
+    }
+
+    #[test]
+    fn a_few_reads_or_none_do_not_show_that_the_database_keeps_up() {
+        let limits = Limits {
+            gap: 1e9 / 70.0,
+            queue: f64::INFINITY,
+            harm: 70.0,
+        };
+        for (one_in, reads, is_unsure) in [
+            (100.0, 30, true),
+            (100.0, 15, true),
+            (1e4, 0, true),
+            (100.0, 3, false),
+        ] {
+            let mut site = SiteQueue::new(one_in);
+            for read in 0..reads {
+                site.arrive(read * 30 * super::SECOND / reads, limits);
+            }
+            assert_eq!(
+                site.is_unsure(30 * super::SECOND, Some(limits)),
+                is_unsure,
+                "{reads} reads"
+            );
+        }
     }
 }

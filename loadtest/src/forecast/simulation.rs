@@ -84,10 +84,7 @@ impl<'a> Simulation<'a> {
         let placement = Placement::new(&topology)?;
         let owner = |place| placement.owner(format!("{:016x}", mix(place)).as_bytes());
         let owners: Vec<usize> = (0..PLACES).map(owner).collect();
-        let copies = match moved {
-            Moved::Left => Vec::new(),
-            Moved::Copied => self.take_moving(members, &owners),
-        };
+        let former_names = Vec::from_iter(self.members.iter().map(|member| member.name.clone()));
         let mut before: Vec<(Member, Cache)> = self.members.drain(..).zip(self.caches.drain(..)).collect();
         for member in members {
             let capacity = member.capacity.times(self.stream.kept);
@@ -102,8 +99,36 @@ impl<'a> Simulation<'a> {
                     None => Cache::empty(capacity),
                 });
         }
-        (self.members, self.owners) = (members.to_vec(), owners);
-        for identity in copies {
+        self.members = members.to_vec();
+        let former_owners = std::mem::replace(&mut self.owners, owners);
+        if moved == Moved::Copied {
+            // The servers that leave stand behind the others until their items have moved.
+            let (leaving, caches): (Vec<Member>, Vec<Cache>) = before.into_iter().unzip();
+            self.caches.extend(caches);
+            let number = |name: &String| {
+                members
+                    .iter()
+                    .chain(&leaving)
+                    .position(|member| member.name == *name)
+            };
+            let numbers = Vec::from_iter(former_names.iter().filter_map(number));
+            self.migrate(&Vec::from_iter(former_owners.iter().map(|owner| numbers[*owner])));
+            self.caches.truncate(members.len());
+        }
+        Ok(())
+    }
+
+    /// Copies the items that move, in shuffled order. As behind a router, each stays on its former server until the
+    /// end. `former` has that server for each of the [`PLACES`].
+    fn migrate(&mut self, former: &[usize]) {
+        let moves = |identity: &u32| former[place_of(*identity)] != self.owners[place_of(*identity)];
+        let mut moving = Vec::from_iter((0..self.stream.identities).filter(moves));
+        moving.sort_unstable_by_key(|identity| mix(u64::from(!*identity)));
+        for &identity in &moving {
+            let (place, name) = (place_of(identity), identity.to_le_bytes());
+            if self.caches[former[place]].was_read(&name, self.now).is_none() {
+                continue;
+            }
             let Stored { size, expires } = self.stored[identity as usize];
             #[expect(
                 clippy::cast_possible_truncation,
@@ -111,25 +136,11 @@ impl<'a> Simulation<'a> {
                 reason = "seconds, saturating"
             )]
             let ttl = expires.map(|expires| (expires as u32).saturating_sub(self.now as u32).max(1));
-            self.caches[self.owners[place_of(identity)]].set(&identity.to_le_bytes(), size, ttl, self.now);
+            self.caches[self.owners[place]].set(&name, size, ttl, self.now);
         }
-        Ok(())
-    }
-
-    /// Removes the items whose keys move to another server, and returns those keys in shuffled order.
-    fn take_moving(&mut self, members: &[Member], owners: &[usize]) -> Vec<u32> {
-        let mut moving = Vec::new();
-        for identity in 0..self.stream.identities {
-            let (place, name) = (place_of(identity), identity.to_le_bytes());
-            let old = self.owners[place];
-            if self.members[old].name != members[owners[place]].name && self.caches[old].get(&name, self.now)
-            {
-                self.caches[old].delete(&name, self.now);
-                moving.push(identity);
-            }
+        for identity in moving {
+            self.caches[former[place_of(identity)]].delete(&identity.to_le_bytes(), self.now);
         }
-        moving.sort_unstable_by_key(|identity| mix(u64::from(!*identity)));
-        moving
     }
 
     /// Removes all items from one simulated server.

@@ -25,6 +25,7 @@ pub(crate) fn read(outcome: &Outcome) -> RunResult {
             .iter()
             .map(|one| measured(&one.detail))
             .collect(),
+        ..Facts::default()
     };
     RunResult {
         outcome: outcome.clone(),
@@ -56,6 +57,7 @@ fn caveat(text: &str) -> Caveat {
         Caveat::StillFilling,
         Caveat::Sample,
         Caveat::Unsure,
+        Caveat::MigrationEvicts,
     ];
     all.into_iter()
         .find(|kind| text.starts_with(kind.first_words()))

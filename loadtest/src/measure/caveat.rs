@@ -19,6 +19,8 @@ pub(crate) enum Caveat {
     Sample,
     /// Something has happened in a sample that may go otherwise at the whole site.
     Unsure,
+    /// A warm migration has evicted items in the simulation.
+    MigrationEvicts,
     /// A remark that is only shown.
     #[serde(other)]
     Other,
@@ -35,6 +37,7 @@ impl Caveat {
             Self::StillFilling => "The cache was still filling",
             Self::Sample => "The run is a sample of 1 in ",
             Self::Unsure => "A sample cannot know these figures",
+            Self::MigrationEvicts => "In the simulation, the migration evicts ",
             Self::Other => "",
         }
     }

@@ -31,6 +31,32 @@ pub(crate) struct Facts {
     pub(crate) remedies: Vec<RemedyKind>,
     /// What was measured and what was expected, in words.
     pub(crate) thresholds: Vec<String>,
+    /// The measured value of each threshold. Results of earlier releases have none.
+    #[serde(default)]
+    pub(crate) threshold_values: Vec<String>,
+    /// `None` if the database never had a limit.
+    pub(crate) database: Option<Database>,
+}
+
+/// The load of a database that has a capacity. Rates are reads per second of the whole site.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Database {
+    /// Each capacity, after the second from which it holds. 0 is no limit.
+    pub(crate) capacities: Vec<(f64, f64)>,
+    /// The reads and the capacity in the second with the highest load.
+    pub(crate) peak_reads: f64,
+    pub(crate) peak_capacity: f64,
+    pub(crate) load: Load,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Load {
+    Within,
+    /// A second after the warm-up had more reads than the capacity, and the queue took them.
+    Queued,
+    /// Reads timed out in the queue, or found it full.
+    Overloaded,
 }
 
 /// How a run differs in size from its site.
@@ -95,8 +121,13 @@ impl RunResult {
         }
     }
 
-    pub(crate) fn set_thresholds(&mut self, judged: Vec<(ThresholdResult, String)>) {
-        (self.outcome.thresholds, self.facts.thresholds) = judged.into_iter().unzip();
+    /// Takes each threshold with its result in words and its measured value.
+    pub(crate) fn set_thresholds(&mut self, judged: Vec<(ThresholdResult, String, String)>) {
+        (
+            self.outcome.thresholds,
+            self.facts.thresholds,
+            self.facts.threshold_values,
+        ) = judged.into_iter().collect();
     }
 
     pub(crate) fn caveats(&self) -> impl Iterator<Item = (Caveat, &str)> {

@@ -6,8 +6,6 @@
 
 use std::f64::consts::E;
 
-use cluster::{HashKind, Placement, Server, Topology};
-
 use crate::workload::long_run::BACK;
 
 /// A site with fewer misses would have no end to its recovery.
@@ -24,6 +22,8 @@ pub(crate) struct Dashboard {
     pub(crate) ttl_seconds: Option<f64>,
     pub(crate) sets: Option<f64>,
     pub(crate) evictions: Option<f64>,
+    /// The share of the reads that the busiest server gets.
+    pub(crate) busiest: Option<f64>,
 }
 
 /// A way to make a cold change within the database's capacity.
@@ -33,39 +33,6 @@ pub(crate) struct Steps {
     pub(crate) pause_seconds: f64,
 }
 
-/// The share of the items that have all their copies on `lost` of these servers.
-pub(crate) fn lost_share(lost: u64, servers: u64, copies: u64) -> f64 {
-    (0..copies)
-        .map(|copy| lost.saturating_sub(copy) as f64 / (servers - copy) as f64)
-        .product()
-}
-
-/// The share of the keys that move if `hash % from` becomes `hash % to`.
-pub(crate) fn moved_by_modulo(from: u64, to: u64) -> f64 {
-    let (mut divisor, mut rest) = (from, to);
-    while rest > 0 {
-        (divisor, rest) = (rest, divisor % rest);
-    }
-    1.0 - divisor as f64 / from.max(to) as f64
-}
-
-/// Tries a ninth server, which gets a ninth of the keys from a consistent hash.
-pub(crate) fn is_modulo(hash: HashKind) -> bool {
-    let placement = |servers: u32| {
-        Placement::new(&Topology::new(
-            hash,
-            (1..=servers).map(|number| Server::new(format!("node{number}:11211"))),
-        ))
-    };
-    let (Ok(before), Ok(after)) = (placement(8), placement(9)) else {
-        return false;
-    };
-    let keys = (0..200).map(|number| format!("user:{number}"));
-    keys.filter(|key| before.owner(key.as_bytes()) != after.owner(key.as_bytes()))
-        .count()
-        > 100
-}
-
 impl Dashboard {
     fn hits(&self) -> f64 {
         self.reads * self.hit_rate
@@ -73,6 +40,21 @@ impl Dashboard {
 
     fn misses(&self) -> f64 {
         self.reads - self.hits()
+    }
+
+    /// The share of the hits that goes with this share of the keys, which `some` of `all` servers cause. Each of them
+    /// is taken to be as far above the mean as the busiest server, all of whose reads may be hits.
+    pub(crate) fn lost_hits(&self, keys: f64, some: u64, all: u64) -> f64 {
+        let Some(busiest) = self.busiest.filter(|_| keys > 0.0) else {
+            return keys;
+        };
+        let above_mean = (busiest / self.hit_rate - 1.0 / all as f64).max(0.0);
+        (keys + some as f64 * above_mean).min(1.0)
+    }
+
+    /// Whether lost items come back so fast that they expire in a wave.
+    pub(crate) fn has_waves(&self) -> bool {
+        self.ttl_seconds.is_some_and(|ttl| self.hits() * ttl > self.items)
     }
 
     /// The items that are known to be evicted or to expire. Misses alone prove none, because they may store nothing.
@@ -145,7 +127,7 @@ impl Dashboard {
             .map(|n| 1.0 / (E * n as f64))
             .sum();
         // The reads of a database at its very limit vary by more than what is left.
-        let left = (spare - extra(step)).max(0.01 * spare);
+        let left = (spare - extra(step)).max(0.01 * spare).max(f64::MIN_POSITIVE);
         (extra(step) <= spare).then(|| Steps {
             servers: step,
             pause_seconds: self.within_ttl(lost(step) * self.items * earlier.min(1.0) / left),
@@ -159,7 +141,7 @@ mod tests {
 
     use rand::RngExt as _;
 
-    use super::{BACK, Dashboard, lost_share, moved_by_modulo};
+    use super::{BACK, Dashboard};
     use crate::workload::long_run::pause;
     use crate::workload::seed::{Random, stream};
 
@@ -199,6 +181,7 @@ mod tests {
                 ttl_seconds: None,
                 sets: Some(sets),
                 evictions: Some(sets),
+                busiest: None,
             },
             extra,
         )
@@ -245,11 +228,5 @@ mod tests {
                 }
             }
         }
-    }
-
-    #[test]
-    fn copies_and_hashes_decide_what_is_lost() {
-        assert_eq!([1, 2, 3].map(|copies| lost_share(2, 5, copies)), [0.4, 0.1, 0.0]);
-        assert_eq!([10, 16, 4].map(|to| moved_by_modulo(8, to)), [0.8, 0.5, 0.5]);
     }
 }

@@ -3,5 +3,6 @@
 pub(crate) mod item;
 pub(crate) mod jitter;
 pub(crate) mod limits;
+pub(crate) mod movement;
 pub(crate) mod scale;
 pub(crate) mod site;

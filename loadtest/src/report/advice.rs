@@ -1,6 +1,7 @@
 //! Answers a report's question "What should I do?" from what the run measured.
 
 use super::change::{self, TIMES_MAX, changes, long, times_words};
+use super::overload;
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
 use crate::measure::description::Routing;
@@ -18,6 +19,7 @@ const NEGLIGIBLE: f64 = 0.02;
 const FEW: f64 = 20.0;
 /// A second copy takes twice the memory. It must save this many times the reads that the router's copying saves.
 const SECOND_COPY_SAVES: f64 = 1.25;
+const RELIEVE: &str = "Give the database more capacity, or send it fewer misses";
 
 pub(super) fn advice(outcome: &RunResult) -> String {
     let totals = &outcome.measured.run.totals;
@@ -31,6 +33,7 @@ pub(super) fn advice(outcome: &RunResult) -> String {
         Verdict::WrongValues => return "Do not use this cluster. It mixes up or damages values. The first cases are listed below.".to_owned(),
         Verdict::Unanswered if outcome.measured.metastable => return protection(outcome),
         Verdict::Unanswered if totals.backend_failed > totals.backend_reads / 2 => return "Give the database more capacity, or reduce the load. Most of its reads failed.".to_owned(),
+        Verdict::Unanswered if overload::has_failed_reads(outcome) => return format!("{RELIEVE}."),
         Verdict::Unanswered => return "Check that the servers run and that clients can reach them.".to_owned(),
         _ if change::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);
@@ -41,7 +44,7 @@ pub(super) fn advice(outcome: &RunResult) -> String {
             return format!("Find out why {reads} reads returned an outdated value.{hint} The first cases are listed below.");
         }
         _ if outcome.caveat(Caveat::Unsure).is_some() => Some("Shorten the phases: --dry-run simulates up to 10 million requests and keys without a sample."),
-        Verdict::Failed => Some("Look at the failed expectations below."),
+        Verdict::Failed => Some("Look at the failed expectations."),
         Verdict::Void if change::is_only_a_sample(outcome) => Some("Judge the rest with real servers and a smaller site."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
         Verdict::Void => Some("Repeat the run on a machine that is less busy, or with less load."),
@@ -74,7 +77,9 @@ pub(super) fn advice(outcome: &RunResult) -> String {
     }));
     advice.extend(improvement(outcome));
     advice.extend(failures(outcome));
-    if advice.is_empty() && outcome.caveat(Caveat::CutShort).is_some() {
+    if advice.is_empty() && overload::sentence(outcome).is_some() {
+        format!("{RELIEVE}.")
+    } else if advice.is_empty() && outcome.caveat(Caveat::CutShort).is_some() {
         "Make the run longer, so that all items expire in it.".to_owned()
     } else if advice.is_empty() {
         all_clear(outcome).to_owned()
@@ -142,14 +147,18 @@ fn failures(outcome: &RunResult) -> Vec<String> {
         } else {
             "change"
         };
-        advice.push(format!(
-            "Check that your clients cope with errors: {} after the {which}.",
-            failed(after)
-        ));
+        let remedy = match overload::has_failed_reads(outcome) {
+            true => RELIEVE,
+            false => "Check that your clients cope with errors",
+        };
+        advice.push(format!("{remedy}: {} after the {which}.", failed(after)));
     }
     if all > after && change::down_from_start(outcome).is_none() {
         let when = if first.is_some() { " before any change" } else { "" };
-        advice.push(format!("Find out why {}{when}.", failed(all - after)));
+        advice.push(match overload::has_failed_reads(outcome) && after == 0 {
+            true => format!("{RELIEVE}: {}{when}.", failed(all)),
+            false => format!("Find out why {}{when}.", failed(all - after)),
+        });
     }
     if all > 0 && outcome.generator.was_starved {
         advice.push("This machine was busy, which can cause such failures.".to_owned());

@@ -7,7 +7,7 @@ use super::change::{
     self, Dip, FAILED, Hits, RUN_ENDED, TIMES_MAX, changes, costliest, failed_share, lasting, long,
     times_words, what,
 };
-use super::table::wrapped;
+use super::overload;
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Recovery, ThresholdEnd};
@@ -29,26 +29,6 @@ impl Answer {
             parts: vec![(String::new(), text)],
         }
     }
-}
-
-/// Formats the questions and answers as text, wrapped at `width` characters.
-#[must_use]
-pub(super) fn text(answers: &[Answer], width: usize) -> String {
-    let mut out = String::new();
-    for answer in answers {
-        out += &format!("\n{}\n", answer.question);
-        for (run, text) in &answer.parts {
-            let run = if run.is_empty() {
-                String::new()
-            } else {
-                format!("{run}: ")
-            };
-            for line in wrapped(&format!("{run}{text}"), width - 2) {
-                out += &format!("  {line}\n");
-            }
-        }
-    }
-    out
 }
 
 pub(super) const QUESTIONS: [&str; 3] = [
@@ -90,9 +70,16 @@ fn paired(texts: [String; 3]) -> Vec<Answer> {
         .collect()
 }
 
-/// The report's first sentence: the cost of the change, unless there is a failure to report first.
+/// The report's first sentences: the cost of the change, unless there is an overload or a failure to report first.
 #[must_use]
 pub(super) fn headline(outcome: &RunResult) -> String {
+    match overload::sentence(outcome) {
+        Some(overload) => format!("{overload} {}", news(outcome)),
+        None => news(outcome),
+    }
+}
+
+fn news(outcome: &RunResult) -> String {
     let totals = &outcome.measured.run.totals;
     let failed = failed_share(outcome);
     let mut news = match Verdict::of(outcome) {

@@ -1,21 +1,23 @@
-//! The end card, which is a run's report for an 80-column terminal. It uses the same wording and order as the
-//! HTML page.
+//! The end card, which is a run's report for an 80-column terminal: the headline, the thresholds, one table of
+//! figures, the advice and the verdict.
 
-use super::answers::{self, answers, headline};
-use super::change;
-use super::expectations::Expectations;
+use super::advice::advice;
+use super::answers::{QUESTIONS, headline};
+use super::change::{self, Dip};
+use super::expectations::{Expectation, Expectations};
 use super::notes::notes;
-use super::spans::of_changes;
-use super::table::wrapped;
+use super::spans::{of_changes, read};
+use super::table::{Cell, Row, Table, wrapped};
 use super::verdict::Verdict;
-use crate::measure::metrics::Unit;
+use crate::measure::metrics::{Unit, find};
 use crate::measure::outcome::ThresholdEnd;
 use crate::measure::result::RunResult;
 use crate::number::{count, percent, seconds};
 
 const WIDTH: usize = 80;
-/// The metrics of a change that the terminal report shows. The HTML page shows all of them.
-const FIGURES: [&str; 5] = ["baseline", "minimum", "extra_reads", "recovery.seconds", "level"];
+/// The metrics of the whole run that the table always shows, and those that it shows unless they are 0.
+const OF_RUN: [&str; 3] = ["hit_rate", "backend.reads", "backend.peak"];
+const UNLESS_ZERO: [&str; 5] = ["backend.failed", "requests.failed", "capacity", "p50", "p99"];
 /// Maximum number of changes shown side by side.
 const CHANGES_MAX: usize = 4;
 
@@ -23,65 +25,117 @@ const CHANGES_MAX: usize = 4;
 #[must_use]
 pub(crate) fn text(outcome: &RunResult) -> String {
     let simulated = if outcome.simulated { "Simulated: " } else { "" };
-    let mut out = lines(&format!("{simulated}{}", headline(outcome)), "");
-    out += &answers::text(&answers(outcome), WIDTH);
-    out += "\n";
-    let notes: String = notes(outcome).iter().map(|note| lines(note, "")).collect();
-    let examples = outcome.examples.first().map_or_else(String::new, |example| {
-        format!("Wrong and outdated values\n{}", lines(example, "  "))
+    let mut sentences = lines(&format!("{} {}", QUESTIONS[2], advice(outcome)), "");
+    sentences.extend(notes(outcome).iter().map(|note| lines(note, "")));
+    if let Some(example) = outcome.examples.first() {
+        sentences += &format!("Wrong and outdated values\n{}", lines(example, "  "));
+    }
+    let parts = [
+        lines(&format!("{simulated}{}", headline(outcome)), ""),
+        Expectations::of(outcome).rows.iter().map(threshold).collect(),
+        figures(outcome),
+        sentences,
+        facts(outcome),
+    ];
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("\n")
+}
+
+/// The verdict of one run among several, and the first threshold that it has not met.
+pub(crate) fn verdict(name: &str, outcome: &RunResult) -> String {
+    let totals = &outcome.measured.run.totals;
+    let mut facts = vec![Verdict::of(outcome).word().to_owned(), name.to_owned()];
+    let troubles = [(totals.mismatches, "wrong"), (totals.stale_reads, "outdated")].into_iter();
+    facts.extend(
+        troubles
+            .filter(|(reads, _)| *reads > 0)
+            .map(|(reads, what)| format!("{} {what}", count(reads))),
+    );
+    facts.push(format!("{} failed", count(totals.failed())));
+    let rows = Expectations::of(outcome).rows;
+    let unmet = Vec::from_iter(rows.iter().filter(|row| row.end != ThresholdEnd::Held));
+    facts.extend(
+        (!rows.is_empty()).then(|| format!("{} of {} thresholds held", rows.len() - unmet.len(), rows.len())),
+    );
+    let failed = unmet.iter().find(|row| row.end == ThresholdEnd::Failed);
+    let first = failed.or(unmet.first()).map(|row| match row.end {
+        ThresholdEnd::Failed if row.value.is_empty() => format!("✗ {}: not measured", row.expr),
+        ThresholdEnd::Failed => format!("✗ {}: {}", row.expr, row.value),
+        ThresholdEnd::Void | ThresholdEnd::Held => format!("? {}: not judged", row.expr),
     });
-    for part in [notes, changes(outcome), expectations(outcome), examples] {
-        if !part.is_empty() {
-            out += &format!("{part}\n");
-        }
-    }
-    out + &facts(outcome)
+    in_lines(facts) + &first.map_or_else(String::new, |first| lines(&first, "  "))
 }
 
-/// Lists the thresholds that failed or were not judged. Passed ones are omitted, just as the HTML page
-/// collapses them.
-fn expectations(outcome: &RunResult) -> String {
-    let Expectations { title, rows } = Expectations::of(outcome);
-    let mut out = String::new();
-    for row in rows {
-        let end = match row.end {
-            ThresholdEnd::Held => continue,
-            ThresholdEnd::Failed => "FAILED",
-            ThresholdEnd::Void => "Not judged",
-        };
-        out += &lines(&format!("{end} {}", row.words), "");
-        out += &lines(&row.result, "  ");
-    }
-    if out.is_empty() {
-        out
-    } else {
-        format!("{title}\n{out}")
-    }
-}
-
-/// Formats a table with the main metrics of the first few cluster changes.
-fn changes(outcome: &RunResult) -> String {
-    let mut table = of_changes(outcome);
-    let all = table.columns.len();
-    // A single cluster change needs no table, because the summary text already contains its figures.
-    if all < 2 {
-        return String::new();
-    }
-    table.rows.retain(|row| FIGURES.contains(&row.name.as_str()));
-    table.columns.truncate(CHANGES_MAX);
-    for row in &mut table.rows {
-        row.cells.truncate(CHANGES_MAX);
-        row.cells.iter_mut().for_each(|cell| cell.note.clear());
-    }
-    let more = match all.saturating_sub(CHANGES_MAX) {
-        0 => String::new(),
-        more => {
-            let others = change::changes(outcome).into_iter().skip(CHANGES_MAX);
-            let reads = Unit::Count.text(others.map(change::extra_reads).sum());
-            format!("The report has {more} more of these changes, with {reads} extra database reads.\n")
-        }
+/// A threshold with its mark. One that has held has its value at the right margin, and any other its result below.
+fn threshold(row: &Expectation<'_>) -> String {
+    let (mark, below) = match row.end {
+        ThresholdEnd::Held => ('✓', String::new()),
+        ThresholdEnd::Failed => ('✗', lines(&row.result, "    ")),
+        ThresholdEnd::Void => ('?', lines(&format!("not judged: {}", row.result), "    ")),
     };
-    format!("What each change did\n{}{more}", table.text(WIDTH))
+    let mut text = format!("{mark} {}", lines(row.words, "  ").trim());
+    if row.end == ThresholdEnd::Held {
+        let used = text.lines().last().map_or(0, |line| line.chars().count());
+        text += &match WIDTH.saturating_sub(used) {
+            room if room >= row.value.chars().count() + 2 => format!("{:>room$}", row.value),
+            _ => format!("\n{:>WIDTH$}", row.value),
+        };
+    }
+    text + "\n" + &below
+}
+
+/// The metrics of a change that say something about this run. The lowest hit rate of a run without a dip is chance.
+fn of_change(outcome: &RunResult) -> Vec<&'static str> {
+    let mut names = vec!["baseline", "extra_reads"];
+    if matches!(Dip::of(outcome), Dip::Fell { .. }) {
+        names.extend(["minimum", "peak", "recovery.seconds"]);
+        names.extend(outcome.counts_reads().then_some("recovery.gets"));
+    }
+    if change::lasting(outcome).is_some() {
+        names.extend(["level", "level.unchanged"]);
+    }
+    names
+}
+
+/// Formats the main figures of the run and of its first changes as one table. Several changes get a column each.
+fn figures(outcome: &RunResult) -> String {
+    let (changes, names) = (of_changes(outcome), of_change(outcome));
+    let (all, shown) = (changes.columns.len(), changes.columns.len().min(CHANGES_MAX));
+    let mut table = Table::default();
+    let mut legend = String::new();
+    table.columns.push(if all > 1 { "run" } else { "" }.to_owned());
+    for (number, what) in (1..).zip(&changes.columns[..shown]).filter(|_| all > 1) {
+        table.columns.push(format!("change {number}"));
+        legend += &lines(&format!("Change {number}: {what}."), "");
+    }
+    let width = table.columns.len();
+    let of_run = OF_RUN.iter().chain(&UNLESS_ZERO).filter_map(|name| {
+        let metric = find(name).filter(|metric| !(outcome.simulated && metric.needs_real_servers()))?;
+        let value = read(outcome, "", metric).filter(|value| *value != 0.0 || OF_RUN.contains(name))?;
+        let mut cells = vec![Cell::default(); width];
+        cells[0].text = metric.unit.text(value);
+        Some(Row::of(metric, cells, false))
+    });
+    table.rows.extend(of_run);
+    for mut row in changes
+        .rows
+        .into_iter()
+        .filter(|row| names.contains(&row.name.as_str()))
+    {
+        let cells = row.cells[..shown].iter().map(|cell| Cell::new(&cell.text));
+        let blank = std::iter::repeat_n(Cell::default(), width - shown);
+        row.cells = blank.chain(cells).collect();
+        row.is_quiet = false;
+        table.rows.push(row);
+    }
+    if all > shown {
+        let others = change::changes(outcome).into_iter().skip(shown);
+        let reads = Unit::Count.text(others.map(change::extra_reads).sum());
+        legend += &format!(
+            "The report has {} more of these changes, with {reads} extra database reads.\n",
+            all - shown
+        );
+    }
+    table.text(WIDTH).trim_start_matches('\n').to_owned() + &legend
 }
 
 /// Formats the summary's last line: the verdict word that scripts match on, followed by the run's totals.
@@ -110,6 +164,10 @@ fn facts(outcome: &RunResult) -> String {
         let time = |micros: u64| seconds(micros as f64 / 1e6);
         facts.push(format!("99 % took at most {}", time(latency.p99_us)));
     }
+    in_lines(facts)
+}
+
+fn in_lines(facts: Vec<String>) -> String {
     let mut lines: Vec<String> = Vec::new();
     for fact in facts {
         match lines.last_mut() {
@@ -171,7 +229,7 @@ mod tests {
             let card = end_card(&outcome);
             assert!(card.starts_with("1 of 1 expectations failed. "), "{card}");
             assert!(
-                card.contains("What happened to the hit rate?\n  It fell"),
+                card.contains("\n✗ Hit rate in") && card.contains("\nLowest hit rate after"),
                 "{card}"
             );
             assert!(card.contains("123,456") && !card.contains("first_5k"), "{card}");

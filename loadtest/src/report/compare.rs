@@ -6,10 +6,11 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::advice::copying_for;
-use super::answers::{self, Answer, QUESTIONS, answers};
+use super::answers::{Answer, QUESTIONS, answers};
 use super::change::{self, changes};
 use super::notes::notes;
-use super::spans::{shown, twin, value};
+use super::overload;
+use super::spans::{read, shown, twin};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
 use crate::former;
@@ -17,7 +18,7 @@ use crate::former::sentences;
 use crate::measure::caveat::Caveat;
 use crate::measure::result::RunResult;
 
-use crate::measure::metrics::{Better, Metric, Unit, View, find};
+use crate::measure::metrics::{Better, Metric, Unit, find};
 use crate::measure::outcome::{Outcome, ThresholdEnd};
 use crate::number::{count, three_digits, whole};
 use crate::quantity;
@@ -25,6 +26,10 @@ use crate::text::lower_first as lower;
 
 /// The terminal width, in columns, that the comparison is formatted for.
 const WIDTH: usize = 80;
+/// The most figures that a terminal shows: as rows beside two runs, and as columns above more.
+const FIGURES_MAX: (usize, usize) = (8, 4);
+/// Of more than two runs, the terminal shows the sentence about each only if they all fit into so many lines.
+const SENTENCE_LINES_MAX: usize = 4;
 /// The difference between two single runs that is assumed to be noise. `SHARE_NOISE` is absolute and applies to
 /// fractions. `NOISE` is relative and applies to other metrics.
 const SHARE_NOISE: f64 = 0.01;
@@ -278,6 +283,22 @@ fn warnings(groups: &[Runs]) -> String {
         .collect()
 }
 
+/// Names the runs whose database fell behind, with a space after each sentence.
+fn overloads(groups: &[Runs]) -> String {
+    let sentences = gathered(groups, |run| Vec::from_iter(overload::sentence(run)));
+    match &sentences[..] {
+        [] | [_] | [_, _] => sentences.iter().flat_map(|text| [text, " "]).collect(),
+        _ => {
+            let has_one = |group: &&Runs| group.runs.iter().any(|run| overload::sentence(run).is_some());
+            let names = Vec::from_iter(groups.iter().filter(has_one).map(|group| group.name.as_str()));
+            format!(
+                "The database got more reads than its capacity with {}. ",
+                listed(&names, "and")
+            )
+        }
+    }
+}
+
 /// Says which runs were late, with a space before each sentence.
 pub(crate) fn lateness(groups: &[Runs]) -> String {
     let late = gathered(groups, |run| Vec::from_iter(change::lateness(run)));
@@ -309,39 +330,6 @@ fn failure_notes(groups: &[Runs]) -> String {
         }
     };
     groups.iter().filter_map(doubt).collect()
-}
-
-/// Returns a run's figure for a phase, or for all phases if `phase` is empty.
-fn read(outcome: &RunResult, phase: &str, metric: &Metric) -> Option<f64> {
-    let mut events = changes(outcome);
-    events.retain(|event| phase.is_empty() || event.phase == phase);
-    if metric.of_change && events.len() > 1 {
-        // Several changes have the sum of their extra reads, and the worst of other figures.
-        let mut values = events
-            .iter()
-            .map(|event| value(outcome, metric, &View::of_event(outcome, event)));
-        return match metric.better {
-            _ if metric.name == "extra_reads" => values.sum(),
-            _ if phase.is_empty() => None,
-            _ if metric.name == "passing_reads" => values.sum(),
-            _ if metric.name.starts_with("level") => values.next_back()?,
-            Better::Higher => values.flatten().reduce(f64::min),
-            Better::Lower => values.flatten().reduce(f64::max),
-            Better::Neither => values.next()?,
-        };
-    }
-    let phases = outcome.measured.measured_phases();
-    match (phase, metric.name) {
-        ("", "hit_rate") => outcome.measured.measured_totals().hit_rate(),
-        ("", "hit_rate.min") if outcome.measured.measured_phases().next().is_some() => {
-            phases.filter_map(|phase| phase.hit_rate_min).reduce(f64::min)
-        }
-        // The database's busiest second of a whole run is its first one, when the cache is empty.
-        ("", "backend.peak") => phases
-            .filter_map(|phase| value(outcome, metric, &View::of(outcome, &phase.name, false)?))
-            .reduce(f64::max),
-        _ => value(outcome, metric, &View::of(outcome, phase, false)?),
-    }
 }
 
 fn figure(group: &Runs, phase: &str, metric: &Metric) -> Option<Figure> {
@@ -655,7 +643,7 @@ impl Comparison {
             [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
             _ => sentences.collect::<Vec<_>>().join(" "),
         };
-        let first_words = failure_notes(groups) + &warnings(groups);
+        let first_words = overloads(groups) + &failure_notes(groups) + &warnings(groups);
         comparison.sentence = format!("{first_words}{sentence}{}", lateness(groups));
         let mut runs = groups.iter().flat_map(|group| &group.runs);
         if groups.len() > 1
@@ -681,7 +669,8 @@ impl Comparison {
         if self.is_about_hits() && (self.advice.is_some() || differs) {
             let why = "The items expire in waves, so these figures depend on where the runs end.";
             self.sentence = format!(
-                "{}In a longer simulation, {}",
+                "{}{}In a longer simulation, {}",
+                overloads(groups),
                 failure_notes(groups),
                 other.sentence
             );
@@ -819,22 +808,68 @@ impl Comparison {
     }
 
     pub(crate) fn text_of_runs(&self, groups: &[Runs]) -> String {
-        let table = self.table();
-        let quiet = table.rows.iter().filter(|row| row.is_quiet).count();
-        let sentence = wrapped(&self.sentence, WIDTH).join("\n");
-        let mut answers = self.answers(groups);
-        let verdict = answers::text(&answers.split_off(answers.len() - 1), WIDTH);
-        let answers = answers::text(&answers, WIDTH);
-        let mut text = format!("{sentence}\n{answers}\n{}\n{}", self.heading(), table.text(WIDTH));
-        match quiet {
-            0 => {}
-            1 => text += &format!("1 other figure is {}.\n", self.quiet()),
-            _ => text += &format!("{quiet} other figures are {}.\n", self.quiet()),
+        let paragraph = |text: &str| wrapped(text, WIDTH).join("\n") + "\n";
+        let mut first = paragraph(&self.sentence);
+        if groups.len() > 2 && first.lines().count() > SENTENCE_LINES_MAX {
+            first = paragraph(&format!(
+                "{}{} {} are compared.{}",
+                overloads(groups),
+                groups.len(),
+                if groups[0].runs[0].simulated {
+                    "simulations"
+                } else {
+                    "runs"
+                },
+                lateness(groups)
+            ));
         }
-        for note in [noise(groups)].into_iter().chain(caveats(groups)) {
-            text += &format!("\n{}\n", wrapped(&note, WIDTH).join("\n"));
+        let (table, left_out) = self.short_table();
+        let mut text = format!("{first}\n{}\n", table.text(WIDTH));
+        if left_out > 0 {
+            text += &paragraph(&format!(
+                "The page of a comparison has {left_out} more of these figures."
+            ));
         }
-        text + &verdict
+        text.extend(caveats(groups).iter().map(|note| paragraph(note)));
+        let advice = self
+            .answers(groups)
+            .into_iter()
+            .skip(2)
+            .flat_map(|answer| answer.parts);
+        text.extend(advice.map(|(_, advice)| paragraph(&format!("{} {advice}", QUESTIONS[2]))));
+        text
+    }
+
+    /// The most important rows of the table, and the number of the others that are not quiet. More than two groups
+    /// get a row each.
+    fn short_table(&self) -> (Table, usize) {
+        let Table { columns, mut rows } = self.table();
+        rows.retain(|row| !row.is_quiet);
+        let deciding = Vec::from_iter(self.deciding_rows().map(|row| row.name.as_str()));
+        let order = || MAIN.iter().chain(&deciding);
+        rows.sort_by_key(|row| order().position(|name| *name == row.name).unwrap_or(usize::MAX));
+        let most = if columns.len() > 2 {
+            FIGURES_MAX.1
+        } else {
+            FIGURES_MAX.0
+        };
+        let left_out = rows.len().saturating_sub(most);
+        rows.truncate(most);
+        if columns.len() <= 2 {
+            return (Table { columns, rows }, left_out);
+        }
+        let of_group = |(group, title): (usize, String)| Line {
+            name: String::new(),
+            title,
+            help: "",
+            cells: rows.iter().map(|row| Cell::new(&row.cells[group].text)).collect(),
+            is_quiet: false,
+        };
+        let table = Table {
+            rows: columns.into_iter().enumerate().map(of_group).collect(),
+            columns: rows.iter().map(|row| row.title.clone()).collect(),
+        };
+        (table, left_out)
     }
 
     /// The table's heading.
@@ -1198,10 +1233,7 @@ mod tests {
             let groups: Vec<Group> = groups.collect();
             let text = Comparison::of(&groups).text(&groups);
             assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-            assert!(
-                text.starts_with("cluster.") && text.contains("What happened to the hit rate?"),
-                "{text}"
-            );
+            assert!(text.lines().count() <= 30 && text.contains("90.1 % ±"), "{text}");
         }
     }
 

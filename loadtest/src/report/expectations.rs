@@ -21,11 +21,14 @@ pub(super) struct Expectation<'a> {
     pub expr: &'a str,
     pub end: ThresholdEnd,
     pub result: String,
+    /// The measured value. A result of an earlier release has the whole comparison instead.
+    #[serde(skip)]
+    pub value: &'a str,
 }
 
 impl<'a> Expectations<'a> {
     pub(super) fn of(outcome: &'a RunResult) -> Self {
-        let row = |(threshold, result): (&'a ThresholdResult, &String)| Expectation {
+        let row = |(number, (threshold, result)): (usize, (&'a ThresholdResult, &String))| Expectation {
             words: if threshold.words.is_empty() {
                 &threshold.expr
             } else {
@@ -35,11 +38,17 @@ impl<'a> Expectations<'a> {
             expr: &threshold.expr,
             end: threshold.end,
             result: result.clone(),
+            value: outcome
+                .facts
+                .threshold_values
+                .get(number)
+                .unwrap_or(&threshold.detail),
         };
         let rows: Vec<_> = outcome
             .thresholds
             .iter()
             .zip(&outcome.facts.thresholds)
+            .enumerate()
             .map(row)
             .collect();
         let held = rows.iter().filter(|row| row.end == ThresholdEnd::Held).count();

@@ -11,6 +11,7 @@ pub mod compare;
 mod expectations;
 mod former;
 mod notes;
+mod overload;
 pub mod page;
 mod spans;
 pub(crate) mod survival;

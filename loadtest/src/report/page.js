@@ -26,8 +26,8 @@ const words = (tag, text) => put(make(tag), ...tied(text).split("`").map((part, 
 const opened = new Set();
 const toneOf = (run) => [1, 0][run] ?? run;
 function card(title, folded) {
-  /* The hit rate stands above the answers. */
-  const box = byId(title === "Hit rate" ? "first" : "body").appendChild(make("section", null, "card"));
+  /* The hit rate stands above the answers, and so does a database that fell behind. */
+  const box = byId(title === "Hit rate" || (title.startsWith("Database reads") && !folded) ? "first" : "body").appendChild(make("section", null, "card"));
   if (!folded) return put(box, put(make("div", null, "head"), make("h2", title)));
   const details = box.appendChild(make("details"));
   details.open = opened.has(title) || folded === "open";
@@ -88,7 +88,9 @@ function timeline({ outcome, marks }, isReplay, ofHits = true) {
   const warm = outcome.measured.phases.find((phase) => phase.kind !== "warmup")?.name, first = Math.max(0, rows.findIndex((row) => row.phase === warm));
   /* The warm-up is left out, but some time before the first event is always shown. */
   const from = Math.max(times[0], Math.min(times[first], (events[0]?.at ?? Infinity) - (times[times.length - 1] - times[first]) / 10));
-  return { rows, outcome, axis: { times, from, marks: events, counts: isReplay ? "reads" : undefined } };
+  /* A short replay may have no whole window after its warm-up, or after its first event. */
+  const hasLine = rows.length > 1 && (!isReplay || times[times.length - 1] > Math.max(from, events[0]?.at ?? 0));
+  return { rows, hasLine, outcome, axis: { times, from, marks: events, counts: isReplay ? "reads" : undefined } };
 }
 
 function whyMissed(title, { rows, axis, outcome }) {
@@ -98,9 +100,20 @@ function whyMissed(title, { rows, axis, outcome }) {
   if (rows.length > 1 && series.length) lines(series.length > 1 ? title : `${title}: ${series[0].name.toLowerCase()}`, { ...axis, unit: "percent", series }, "open");
 }
 
+/* The reads of the database beside its capacity. The chart of a database that fell behind stands first. */
+const hasFallenBehind = ({ outcome }) => (outcome.facts.database?.load ?? "within") !== "within";
+function database(title, run, group) {
+  const { rows, axis } = timeline(run, false, false), capacities = run.outcome.facts.database?.capacities;
+  const series = [{ name: "Reads", values: rows.map((row) => row.backend_reads / row.seconds) }];
+  if (capacities) series.push({ name: "Capacity", values: rows.map((row) => capacities.findLast(([from]) => from <= row.t + row.seconds / 2)?.[1] || null), tone: "bad", dashed: true });
+  if (rows.length > 1) lines(title, { ...axis, group, unit: "per second", series }, hasFallenBehind(run) ? undefined : "closed");
+}
+const noChart = () => card("Hit rate").append(make("p", "There is no chart, because the run is too short. A chart needs at least 2,000 reads.", "dim"));
+
 /* Several runs on the axis of the first one. The others are moved so that their first events are at the same place. */
 function compare(data) {
-  const runs = data.runs.map((run) => ({ name: run.name, ...timeline(run, data.is_replay) })).filter((run) => run.rows.length > 1);
+  data.runs.filter(hasFallenBehind).slice(0, 4).forEach((run) => database(`Database reads (${run.name})`, run));
+  const runs = data.runs.map((run) => ({ name: run.name, ...timeline(run, data.is_replay) })).filter((run) => run.hasLine);
   if (runs.length) {
     const [{ axis }] = runs, shiftOf = (run) => (axis.marks.length && run.axis.marks.length ? axis.marks[0].at - run.axis.marks[0].at : 0);
     const rateAt = ({ rows, axis: { times } }, time) => {
@@ -119,7 +132,7 @@ function compare(data) {
       series: runs.map((run, i) => ({ name: run.name, tone: toneOf(i), values: times.map((time) => rateAt(run, time - shiftOf(run))) })),
     });
     if (runs.length <= 4) runs.forEach((run) => whyMissed(`Why reads missed (${run.name})`, run));
-  }
+  } else noChart();
   if (!data.compared) return;
   const { heading, quiet, noise } = data.compared, note = words("p", noise);
   note.className = "dim";
@@ -128,12 +141,14 @@ function compare(data) {
 
 function report(data) {
   const { outcome } = data.runs[0], line = timeline(data.runs[0], data.is_replay), { rows } = line, axis = { ...line.axis, group: "run" };
-  if (rows.length > 1) {
+  const isBehind = hasFallenBehind(data.runs[0]);
+  if (isBehind) database("Database reads", data.runs[0], data.is_replay ? undefined : "run");
+  if (line.hasLine) {
     const series = [{ name: "Measured", values: rows.map(rateOf), tone: "good" }];
     if (rows.some((row) => row.predicted !== null)) series.push({ name: "Forecast", values: rows.map((row) => row.predicted), tone: "dim", dashed: true });
     lines("Hit rate", { ...axis, unit: "percent", series });
-  }
-  whyMissed("Why reads missed", { rows, axis, outcome });
+  } else if (data.state !== "Running") noChart();
+  if (line.hasLine) whyMissed("Why reads missed", { rows, axis, outcome });
   if (data.changes.columns.length > 1) figures(card("What each change did"), data.changes);
   const expected = data.expectations;
   if (expected.rows.length && data.state !== "Running") {
@@ -147,7 +162,7 @@ function report(data) {
   if (outcome.examples.length) texts(card("Wrong and outdated values"), outcome.examples.map((one) => [one]));
   const seconds = timeline(data.runs[0], data.is_replay, false), inTime = { ...seconds.axis, group: "run" };
   if (!data.is_replay && seconds.rows.length > 1) {
-    lines("Database reads", { ...inTime, unit: "per second", series: [{ name: "Reads", values: seconds.rows.map((row) => row.backend_reads / row.seconds) }] }, "closed");
+    if (!isBehind) database("Database reads", data.runs[0], "run");
     const of = (name, part) => ({ name, values: seconds.rows.map((row) => row[part] / 1e6 || null) });
     if (!outcome.generator.late) lines("Latency", { ...inTime, unit: "seconds", series: [of("Median", "p50_us"), of("99th percentile", "p99_us")] }, "closed");
   }

@@ -7,6 +7,7 @@ use super::change;
 use super::compare::{Comparison, Group, Runs, caveats, lateness, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
+use super::overload;
 use super::spans::{of_changes, of_phases};
 use super::survival::Survival;
 use super::table;
@@ -99,6 +100,7 @@ fn state(outcome: &RunResult) -> (&'static str, &'static str) {
         Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
         Verdict::Passed if change::down_from_start(outcome).is_some() => ("A server was down", "bad"),
         Verdict::Passed if change::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
+        Verdict::Passed if overload::sentence(outcome).is_some() => ("Database over its capacity", "warn"),
         verdict @ Verdict::Passed => (verdict.state(), "good"),
         verdict @ (Verdict::Void | Verdict::Interrupted) => (verdict.state(), "warn"),
         verdict => (verdict.state(), "bad"),

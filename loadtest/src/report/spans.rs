@@ -2,7 +2,7 @@
 
 use super::change::{self, changes};
 use super::table::{Cell, Row, Table};
-use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
+use crate::measure::metrics::{Better, METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::{EventSummary, Recovery};
 use crate::measure::result::RunResult;
 
@@ -36,6 +36,39 @@ pub(super) fn value(outcome: &RunResult, metric: &Metric, view: &View<'_>) -> Op
         Some(event) if is_recovery && !event.after.fell && event.after.extra_reads.is_some() => 0.0,
         Some(_) | None => value,
     })
+}
+
+/// Returns a run's figure for a phase, or for all phases if `phase` is empty.
+pub(super) fn read(outcome: &RunResult, phase: &str, metric: &Metric) -> Option<f64> {
+    let mut events = changes(outcome);
+    events.retain(|event| phase.is_empty() || event.phase == phase);
+    if metric.of_change && events.len() > 1 {
+        // Several changes have the sum of their extra reads, and the worst of other figures.
+        let mut values = events
+            .iter()
+            .map(|event| value(outcome, metric, &View::of_event(outcome, event)));
+        return match metric.better {
+            _ if metric.name == "extra_reads" => values.sum(),
+            _ if phase.is_empty() => None,
+            _ if metric.name == "passing_reads" => values.sum(),
+            _ if metric.name.starts_with("level") => values.next_back()?,
+            Better::Higher => values.flatten().reduce(f64::min),
+            Better::Lower => values.flatten().reduce(f64::max),
+            Better::Neither => values.next()?,
+        };
+    }
+    let phases = outcome.measured.measured_phases();
+    match (phase, metric.name) {
+        ("", "hit_rate") => outcome.measured.measured_totals().hit_rate(),
+        ("", "hit_rate.min") if outcome.measured.measured_phases().next().is_some() => {
+            phases.filter_map(|phase| phase.hit_rate_min).reduce(f64::min)
+        }
+        // The database's busiest second of a whole run is its first one, when the cache is empty.
+        ("", "backend.peak") => phases
+            .filter_map(|phase| value(outcome, metric, &View::of(outcome, &phase.name, false)?))
+            .reduce(f64::max),
+        _ => value(outcome, metric, &View::of(outcome, phase, false)?),
+    }
 }
 
 /// Returns the other metric that often has the same value as `metric`. Report tables omit `metric` when the two

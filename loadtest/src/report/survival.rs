@@ -171,7 +171,8 @@ pub(crate) fn share(share: f64) -> String {
     let decimals = match share.min(1.0 - share) {
         0.01.. => 1,
         0.001.. => 2,
-        _ => 3,
+        0.000_01.. => 3,
+        _ => 6,
     };
     let text = format!("{:.decimals$}", share * 100.0);
     format!("{} %", text.trim_end_matches('0').trim_end_matches('.'))

@@ -9,8 +9,9 @@ use crate::measure::metrics::Metric;
 
 /// Minimum width of a table's title column in a terminal, in characters.
 const TITLE_WIDTH_MIN: usize = 20;
-/// Column headings are wrapped at this many characters.
+/// Column headings are wrapped at this many characters, and at the second number if the table is too wide.
 const NAME_WIDTH_MAX: usize = 20;
+const NAME_WIDTH_NARROW: usize = 12;
 const GAP: &str = "  ";
 const UNITS: [&str; 4] = ["%", "s", "ms", "points"];
 
@@ -82,6 +83,11 @@ impl Table {
                 columns = below();
             }
         }
+        if TITLE_WIDTH_MIN + taken(&columns) > width {
+            columns
+                .iter_mut()
+                .for_each(|column| column.name_width = NAME_WIDTH_NARROW);
+        }
         let mut blocks: Vec<Vec<Column>> = Vec::new();
         for column in columns {
             match blocks.last_mut() {
@@ -99,6 +105,7 @@ impl Table {
 /// A table column laid out for a terminal. Each cell has separate lines for its value, note and verdict.
 struct Column {
     name: String,
+    name_width: usize,
     cells: Vec<Vec<String>>,
 }
 
@@ -111,6 +118,7 @@ impl Column {
         };
         Self {
             name: name.to_owned(),
+            name_width: NAME_WIDTH_MAX,
             cells: rows.iter().map(lines).collect(),
         }
     }
@@ -120,12 +128,13 @@ impl Column {
         let notes = |lines: &mut Vec<String>| vec![lines.split_off(lines.len().min(1)).join(", ")];
         Self {
             name: name.to_owned(),
+            name_width: NAME_WIDTH_MAX,
             cells: self.cells.iter_mut().map(notes).collect(),
         }
     }
 
     fn width(&self) -> usize {
-        let name = wrapped(&self.name, NAME_WIDTH_MAX);
+        let name = wrapped(&self.name, self.name_width);
         let name = name.iter().map(|line| line.chars().count().min(NAME_WIDTH_MAX));
         let figures = self.cells.iter().flatten().map(|line| line.chars().count());
         figures.chain(name).max().unwrap_or(0)

@@ -293,7 +293,7 @@ impl Prepared {
         if let Some(sample) = &self.sample {
             let sized = sample.of(site);
             let window =
-                (sized.load.mode == Loop::Open).then(|| window_gets(&sized) as f64 / read_rate(&sized));
+                (sized.load.mode == Loop::Open).then(|| window_gets(&sized, self) as f64 / read_rate(&sized));
             sample.scale_back(site, window, outcome);
         }
     }
@@ -385,7 +385,7 @@ pub(super) fn pace(scenario: &Scenario, prepared: &Prepared, now: Nanos) -> Pace
 
 /// Returns the number of gets per window for measuring hit rate dips and recovery: about one second's worth
 /// in an open loop, and 5,000 in a replay or a closed loop.
-pub(super) fn window_gets(scenario: &Scenario) -> u64 {
+pub(super) fn window_gets(scenario: &Scenario, prepared: &Prepared) -> u64 {
     const REPLAY_WINDOW: u64 = 5_000;
     /// A replay with fewer requests has windows of 1,000 gets, so that it has enough of them.
     const SHORT_REPLAY: u64 = 200_000;
@@ -397,7 +397,25 @@ pub(super) fn window_gets(scenario: &Scenario) -> u64 {
             Length::Requests(count) => Some(sum.saturating_add(count)),
             Length::Time(_) | Length::Steady(_) | Length::TraceEnd => None,
         });
-    if replayed && requests.is_some_and(|requests| requests < SHORT_REPLAY) {
+    let ends = matches!(
+        scenario.workload.popularity,
+        Wanted::Trace {
+            repeat: false,
+            amplify: 1,
+            ..
+        }
+    );
+    let rows = prepared
+        .rows
+        .as_ref()
+        .filter(|_| ends)
+        .map(|rows| rows.len() as u64);
+    if replayed
+        && requests
+            .into_iter()
+            .chain(rows)
+            .any(|requests| requests < SHORT_REPLAY)
+    {
         return 1_000;
     }
     if replayed || scenario.load.mode == Loop::Closed {

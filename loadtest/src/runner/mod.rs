@@ -163,10 +163,14 @@ pub(crate) async fn run_prepared(
     run.started_unix_seconds = clock::unix_now()
         .saturating_sub(Duration::from_nanos(run.world.now()))
         .as_secs();
-    let mut predicted = Course::default();
+    let (mut predicted, mut evicts) = (Course::default(), None);
     let unpredictable = match simulated {
         Ok((outcome, curves, course)) => {
             predicted = course;
+            evicts = outcome.caveat(Caveat::MigrationEvicts).map(|text| Remark {
+                kind: Caveat::MigrationEvicts,
+                text: text.to_owned(),
+            });
             run.predict(Arc::new(curves), outcome.outcome.measured);
             None
         }
@@ -197,6 +201,7 @@ pub(crate) async fn run_prepared(
     outcome.started_unix_seconds = started_unix;
     outcome.unpredictable = unpredictable;
     outcome.add_caveats(remarks);
+    outcome.add_caveats(evicts);
     outcome.add_caveats(run.world.left_changed().await);
     let (course, has_moved_cold) = (Course::of(&run), run.has_moved_cold);
     run.world.end(outcome.interrupted).await;

@@ -23,7 +23,6 @@ use crate::drive::io_driver::{IoDriver, nanos};
 use crate::drive::lookaside::Lookaside;
 use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
-use crate::measure::outcome::Outcome;
 use crate::measure::result::RunResult;
 use crate::scenario::{Action, Mode, Scenario};
 use crate::workload::arrival::Nanos;
@@ -364,7 +363,7 @@ impl World for Real<'_> {
         watch::sample_all(&self.watch, self.epoch, &mut HashMap::<SocketAddr, _>::new()).await;
     }
 
-    fn complete(&self, outcome: &mut Outcome) {
+    fn complete(&self, outcome: &mut RunResult) {
         outcome.nodes = self.watch.borrow().rows().to_vec();
         let now = procfs::cpu_nanos(std::process::id());
         let cpu = now

@@ -457,6 +457,7 @@ impl<'a, W: World> Run<'a, W> {
                 run.lag.p99_us > LAG_P99_MAX_US || 2 * u128::from(run.lag.max_us) > timeout_us;
         }
         outcome.unpaced = !core.is_open_loop();
+        outcome.facts.database = core.database(&phases, self.prepared.one_in());
         outcome.measured = Figures {
             events: Vec::new(),
             metastable: is_metastable(
@@ -498,7 +499,10 @@ impl<'a, W: World> Run<'a, W> {
                 || outcome.measured.miss_limit.is_some()
                 || !self.herds.is_empty();
             let limited = (protects && is_needed).then_some("`--protect-database` acts on the whole load");
-            outcome.add_caveats(scale::doubt(self.scenario, limited.or(core.doubt_of_sample())));
+            outcome.add_caveats(scale::doubt(
+                self.scenario,
+                limited.or(core.doubt_of_sample(self.world.now())),
+            ));
         }
         outcome
     }

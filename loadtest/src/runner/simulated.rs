@@ -24,9 +24,11 @@ use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::fleet::{Fleet, Holders};
 use crate::forecast::{Cache, Capacity};
 use crate::measure::causes::Observations;
-use crate::measure::outcome::Outcome;
+use crate::measure::caveat::Caveat;
 use crate::measure::recorder::Curves;
 use crate::measure::result::RunResult;
+use crate::model::item::item_bytes;
+use crate::number::{percent, whole};
 use crate::scenario::{RouterSpec, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
@@ -37,6 +39,9 @@ const CLOSED_LOOP_REQUEST: Nanos = 20_000;
 /// How long a router takes to notice that a server is back: half of the longest pause between its probes.
 const PROBE_WAIT: Nanos = 200_000_000;
 const NEVER: u32 = u32::MAX;
+/// The evictions of a migration are counted on about this many keys, and reported from this share of the items on.
+const COUNTED_KEYS: usize = 50_000;
+const EVICTED_MIN: f64 = 0.01;
 
 pub(super) struct Simulated {
     core: RefCell<Lookaside>,
@@ -85,6 +90,17 @@ struct Servers {
     /// its limit.
     limits: Vec<u64>,
     answers: Vec<(Ticket, Answer)>,
+    /// The migration that has evicted most.
+    shortage: Shortage,
+}
+
+/// What a migration has cost for lack of memory.
+#[derive(Clone, Copy, Default)]
+struct Shortage {
+    /// The share of the items that it has evicted.
+    evicted: f64,
+    /// The memory that the fullest server would have needed, as a multiple of its own.
+    needed: f64,
 }
 
 enum Answer {
@@ -140,6 +156,7 @@ impl Simulated {
             gates: gates(spec.router.as_ref(), router),
             limits: Vec::new(),
             answers: Vec::new(),
+            shortage: Shortage::default(),
         };
         servers.caches = fleet.nodes.iter().map(|_| servers.empty()).collect();
         Ok(Self {
@@ -403,14 +420,59 @@ impl Servers {
         }
         let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
         let moved = (0..keys.len()).filter(|key| old[*key as usize] != self.owners[*key as usize]);
-        for key in shuffled(moved) {
+        let moved = shuffled(moved);
+        let held = (self.warm && !moved.is_empty()).then(|| self.held(&old, at));
+        for &key in &moved {
             let name = keys.text(key, &mut scratch);
             let [from, to] = [&old, &self.owners].map(|owners| usize::from(owners[key as usize]));
             self.caches[to].delete(name, at);
             if self.warm {
                 self.copy(key, name, from, to, at);
             }
-            self.caches[from].delete(name, at);
+        }
+        // A moved item stays on its former server until the end, so that the migration can be aborted.
+        for key in moved {
+            self.caches[usize::from(old[key as usize])].delete(keys.text(key, &mut scratch), at);
+        }
+        if let Some(held) = held {
+            self.note_shortage(&old, &held, at);
+        }
+    }
+
+    fn counted_one_in(&self) -> usize {
+        (self.keys.len() as usize).div_ceil(COUNTED_KEYS).max(1)
+    }
+
+    /// Those of the counted keys whose item is on the node that `owners` names.
+    fn held(&self, owners: &[u16], at: f64) -> Vec<u32> {
+        let mut scratch = Vec::new();
+        let is_held = |key: &u32| {
+            let node = usize::from(owners[*key as usize]);
+            self.up[node]
+                && self.caches[node]
+                    .was_read(self.keys.text(*key, &mut scratch), at)
+                    .is_some()
+        };
+        (0..self.keys.len())
+            .step_by(self.counted_one_in())
+            .filter(is_held)
+            .collect()
+    }
+
+    /// `held` has the items from before the migration, when keys had the owners `old`.
+    fn note_shortage(&mut self, old: &[u16], held: &[u32], at: f64) {
+        let evicted = 1.0 - self.held(&self.owners, at).len() as f64 / held.len() as f64;
+        let (mut peaks, mut scratch) = (vec![0.0; self.caches.len()], Vec::new());
+        for &key in held {
+            let size = self.size(key, self.keys.text(key, &mut scratch));
+            let bytes = item_bytes(size.into(), !self.is_memcached) * self.counted_one_in() as f64;
+            let [from, to] = [old, &self.owners].map(|owners| usize::from(owners[key as usize]));
+            peaks[from] += bytes;
+            peaks[to] += if from == to { 0.0 } else { bytes };
+        }
+        let needed = peaks.into_iter().fold(0.0, f64::max) / self.store.memory_limit_bytes as f64;
+        if evicted > self.shortage.evicted && needed > 1.0 {
+            self.shortage = Shortage { evicted, needed };
         }
     }
 
@@ -713,10 +775,18 @@ impl World for Simulated {
         None
     }
 
-    fn complete(&self, outcome: &mut Outcome) {
+    fn complete(&self, outcome: &mut RunResult) {
         let mut limits = self.servers.limits.clone();
         limits.sort_unstable();
         outcome.measured.miss_limit = limits.get(limits.len() / 2).copied();
+        let Shortage { evicted, needed } = self.servers.shortage;
+        outcome.add_caveats((evicted >= EVICTED_MIN).then(|| {
+            Caveat::MigrationEvicts.with(&format!(
+                "{} of the items. To keep them, each server needs {} % more memory until it ends.",
+                percent(Some(evicted)),
+                whole((100.0 * needed - 100.0).ceil())
+            ))
+        }));
     }
 }
 
@@ -897,6 +967,32 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_gives_and_takes_keys_needs_room_for_both() {
+        for (hash, memory, evicts) in [
+            ("modulo", 2, true),
+            ("modulo", 4, false),
+            ("rendezvous", 2, false),
+        ] {
+            let text = format!(
+                r#"name = "peak"
+                cluster = {{ nodes = 4, hash = "{hash}", router = {{}}, node = {{ memory = "{memory}MiB" }} }}
+                workload = {{ keys = 6_500, value_size = 1000, popularity = "uniform" }}
+                load = {{ rate = 2000 }}
+                phase = [
+                    {{ name = "fill", kind = "warmup", until = "steady", max = "3s" }},
+                    {{ name = "after", kind = "measure", duration = "2s" }},
+                ]
+                event = [{{ at = "after", do = "add_node" }}]"#
+            );
+            let scenario = from_text("peak.toml", &text, &Overrides::default()).unwrap();
+            let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+            let misses = outcome.measured.measured_totals().misses;
+            assert_eq!(misses > 200, evicts, "{hash}, {memory} MiB: {misses} misses");
+            assert_eq!(outcome.caveat(super::Caveat::MigrationEvicts).is_some(), evicts);
+        }
+    }
+
+    #[test]
     fn a_simulation_does_not_call_a_cut_or_slow_network_harmless() {
         for (delay, event, end) in [
             (
@@ -919,7 +1015,7 @@ mod tests {
             let mut outcome = crate::runner::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
             outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
             let card = Vec::from_iter(crate::report::end_card(&outcome).split_whitespace()).join(" ");
-            let (headline, answers) = card.split_once("What happened").unwrap();
+            let (headline, answers) = card.split_once("What should I do?").unwrap();
             assert!(
                 headline.contains("leaves out") && headline.contains(event),
                 "{card}"

@@ -504,7 +504,7 @@ mod tests {
             .collect();
         let total = crate::number::whole((cells[0] + cells[1]).abs());
         assert!(
-            cells[0] < 0.0 && card.contains(&format!("The database got {total} ")),
+            cells[0] < 0.0 && card.lines().next().unwrap().contains(&format!("{total} ")),
             "{card}"
         );
     }
@@ -531,10 +531,7 @@ mod tests {
             (told.unwrap().parse::<f64>().unwrap() - times).abs() < 0.1,
             "{times}: {card}"
         );
-        assert!(
-            card.contains("not yet back when the run ended") && !card.contains("never"),
-            "{card}"
-        );
+        assert!(card.contains("not in ") && !card.contains("never"), "{card}");
     }
 
     #[test]
@@ -560,7 +557,7 @@ mod tests {
             &[r#"at = "after+0s", do = "flush""#],
         ));
         assert!(
-            card.contains("The database got no extra requests.") && !card.contains("No hits"),
+            card.contains("Extra database reads 0 ") && !card.contains("No hits"),
             "{card}"
         );
     }

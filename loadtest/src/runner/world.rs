@@ -15,7 +15,6 @@ use crate::drive::io_driver::nanos;
 use crate::drive::lookaside::{Lookaside, Map, Setup};
 use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
-use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Recorder;
 use crate::measure::result::RunResult;
 use crate::model::jitter::client_jitter;
@@ -69,7 +68,7 @@ pub(super) trait World {
     /// What has happened so far on a cluster that the run did not start. `None` for other clusters.
     fn observations(&self) -> Option<Ref<'_, Observations>>;
     /// Adds results specific to the real or simulated cluster.
-    fn complete(&self, outcome: &mut Outcome);
+    fn complete(&self, outcome: &mut RunResult);
 }
 
 /// Builds the look-aside client that generates a scenario's load.
@@ -101,7 +100,7 @@ pub(super) fn lookaside(
         retries: scenario.load.retries,
         patience: nanos(scenario.backend.timeout.0),
         lone_from: prepared.lone_from,
-        recorder: Recorder::of_site(window_gets(scenario), prepared.one_in()),
+        recorder: Recorder::of_site(window_gets(scenario, prepared), prepared.one_in()),
         random: stream(scenario.seed, "ttl", 0),
     });
     client.set_jitter(client_jitter(scenario).unwrap_or(Jitter::NONE));

@@ -26,16 +26,18 @@ fn expect(settings: &str, vary: &str, lengths: &[f64], [advice, choice]: [&str; 
             {settings}"#
         );
         fs::write(&file, scenario).expect("the scenario is written");
-        let (code, stdout, stderr) =
-            run_to_end(Program::Loadtest, &["run", &file, "--dry-run", "--vary", vary]);
-        assert_eq!(code, Some(0), "{stdout}{stderr}");
-        let text = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-        let answers: Vec<&str> = text.split("What should I do? ").skip(1).collect();
-        assert!(answers[0].starts_with(advice), "{length} s: {stdout}");
-        assert!(
-            answers[2].starts_with(&format!("Choose “{choice}”")),
-            "{length} s: {stdout}"
-        );
+        let first = vary.split(',').next().expect("a value");
+        for (flags, expected) in [
+            (["--set", first], advice),
+            (["--vary", vary], &format!("Choose “{choice}”")),
+        ] {
+            let args = [&["run", &file, "--dry-run"][..], &flags].concat();
+            let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
+            assert_eq!(code, Some(0), "{stdout}{stderr}");
+            let text = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            let (_, answer) = text.split_once("What should I do? ").expect("advice");
+            assert!(answer.starts_with(expected), "{length} s: {stdout}");
+        }
     }
 }
 

@@ -2,8 +2,10 @@
 //! cluster.
 
 mod advice;
+mod ending;
 mod events;
 mod figures;
+mod migration;
 mod numbers;
 mod outputs;
 mod own_cluster;

@@ -44,8 +44,43 @@ fn each_option_changes_its_rows_and_its_advice() {
         ("--from 8 --to 10 --ttl 5m", &["cold 76 % 4,800 4.8× 5 min"][..]),
         (
             "--from 8 --to 10 --database 4800",
-            &["4,800 43 min", "2 servers at once"],
+            &["4,800 43 min", "add one server at a time", "leave 10 %"],
         ),
+        ("--from 8 --to 10 --database 5400", &["2 servers at once"]),
+        (
+            "--from 8 --to 10 --database 4k",
+            &[
+                "with modulo hashing, no step is safe",
+                "over 15 % of the reads",
+                "only by writes",
+            ],
+        ),
+        (
+            "--from 8 --to 8 --database 4k --busiest 21%",
+            &["74 % 5,200 too many", "Not even one server"],
+        ),
+        (
+            "--from 8 --to 4 --database 4k -m 4GiB",
+            &["no restart is safe (4 servers"],
+        ),
+        (
+            "--from 8 --to 7 --hash jump -m 4GiB",
+            &["remove the last servers", "12.5 % of the keys"],
+        ),
+        (
+            "--from 4 --to 5 --hash modulo --evictions 5",
+            &["not fit during the migration", "Hearth 38 %", "60 % more memory"],
+        ),
+        (
+            "--from 4 --to 5 --hash modulo -m 2GiB",
+            &["items fit", "keys of 16 bytes", "no dip"],
+        ),
+        (
+            "--from 8 --to 4 --value-size 20 -m 100",
+            &["items fit", "keys of 16 bytes"],
+        ),
+        ("--from 8 --to 4 --bytes 450MiB -m 100", &["do not fit"]),
+        ("--from 8 --to 10 --ttl 1h", &["second wave", "jitter"]),
         (
             "--from 8 --to 10 --database 2k",
             &["no step is safe", "--copies", "--protect-database"],
@@ -55,7 +90,10 @@ fn each_option_changes_its_rows_and_its_advice() {
             "--from 8 --to 10 --database 4k --hash gomemcache",
             &["19 % 16,200", "no step is safe"],
         ),
-        ("--from 8 --to 10 --hash ketama", &["ketama 76 %"]),
+        (
+            "--from 8 --to 10 --hash ketama",
+            &["rendezvous 76 %", "Warm with ketama"],
+        ),
         (
             "--from 8 --to 10 --copies 2",
             &["cold 92.9 %", "restarts empty 95 %"],
@@ -70,7 +108,7 @@ fn each_option_changes_its_rows_and_its_advice() {
         ),
         (
             "--from 1000 --to 2000 --database 4k",
-            &["add 165 servers at a time"],
+            &["add 140 servers at a time"],
         ),
         ("--from 8 --to 9 --evictions 98M", &["Check --evictions"]),
         ("--from 8 --to 9 --sets 1 --ttl 60", &["Check --ttl"]),

@@ -62,6 +62,23 @@ fn the_answer_is_a_chart_and_sentences_that_fit_a_terminal() {
 }
 
 #[test]
+fn a_trace_that_is_too_short_for_a_chart_says_so() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let rows = (0..2_000).map(|row| format!("2026-11-30 09:{:02}:00,key{},300\n", row / 100, row % 50));
+    fs::write(
+        folder.path().join("log.csv"),
+        format!("@timestamp,key,size\n{}", String::from_iter(rows)),
+    )
+    .expect("written");
+    let (code, text) =
+        super::outputs::run_in(folder.path(), "resize --from 2 --to 3 --trace @log.csv --dry-run");
+    assert!(
+        code == Some(0) && text.contains("no chart") && text.contains("500 reads"),
+        "{text}"
+    );
+}
+
+#[test]
 fn a_change_that_cannot_be_made_is_refused_with_its_option() {
     let folder = TempDir::new().expect("a scratch folder");
     for (flags, named) in [
@@ -186,6 +203,8 @@ fn figures_that_no_cache_has_are_refused_with_their_option() {
     for (flags, named) in [
         ("--items 1M --rate 100", "--hit-rate"),
         ("--ttl 1h", "--items"),
+        ("--items 1M --rate 100 --hit-rate 90% --busiest 10%", "--busiest"),
+        ("--items 1M --rate 100 --hit-rate 90% --bytes 20", "--bytes"),
         ("--items 1M --rate 100 --hit-rate 120%", "--hit-rate"),
         (
             "--items 1M --rate 100 --hit-rate 90% --value-size 2KB --memory 64",

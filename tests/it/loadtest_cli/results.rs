@@ -52,7 +52,17 @@ fn results_of_earlier_builds_open_with_the_figures_of_their_own_summary() {
         fs::copy(stored.join("run.json"), folder.path().join("run.json")).expect("copied");
         let summary = fs::read_to_string(stored.join("summary.txt")).expect("stored");
         let report = said(&folder, "report @");
-        assert_eq!(figures(&report), figures(&summary), "{name}: {report}");
+        // The terminal's table has no row for the time within which most extra reads came.
+        let (summary, shown) = (
+            summary.replace("90 % of them came within ", "_"),
+            figures(&report),
+        );
+        let lacking = Vec::from_iter(
+            figures(&summary)
+                .into_iter()
+                .filter(|figure| !shown.contains(figure)),
+        );
+        assert!(lacking.is_empty(), "{name} lacks {lacking:?}: {report}");
         assert!(report.contains("when node5 joined"), "{name}: {report}");
     }
 }
@@ -76,7 +86,7 @@ fn a_late_run_has_the_simulated_price_beside_its_own() {
         run["predicted"]["events"][0]["after"]["effect"]["lost"] = json!(7);
         (run["simulated"], run["generator"]["was_starved"]) = (json!(false), json!(true));
     });
-    let (headline, _) = text.split_once("What happened").expect("the questions");
+    let (headline, _) = text.split_once(" Hit rate ").expect("the table");
     assert!(
         headline.contains("busy") && headline.contains("loses 7 hits"),
         "{text}"
@@ -88,7 +98,7 @@ fn a_late_run_has_the_simulated_price_beside_its_own() {
 fn a_change_without_a_dip_has_no_tile_with_a_lowest_hit_rate() {
     let (text, page) = report_after(r#"--set event=[{at="after",do="add_node"}]"#, |_| {});
     assert!(
-        text.contains("It stayed at") && page.contains("no dip") && !page.contains("\"lowest hit rate\""),
+        !text.contains("Lowest hit rate") && page.contains("no dip") && !page.contains("\"lowest hit rate\""),
         "{text}"
     );
 }

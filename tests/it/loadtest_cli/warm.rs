@@ -329,7 +329,7 @@ fn a_cache_that_is_still_filling_says_so_first_and_sizes_no_database() {
         ),
     ] {
         let Run(_, report) = site.simulated();
-        let (first, _) = report.split_once("What happened").expect("the questions");
+        let (first, _) = report.split_once(" Hit rate ").expect("the table");
         assert!(
             first.starts_with("Simulated: The cache was still filling"),
             "{report}"

@@ -10,4 +10,4 @@ prints '^END STORED VALUE' ask 11312 'get report:1' 'set report:1 0 0 1' x 'get 
 prints 'router_database_response_seconds' curl -fsS http://127.0.0.1:9312/metrics
 
 run builtin:metastable
-says 'Simulated: [0-9.]+ % of the requests failed.*It was back after.*Simulated:.*At the end it was 0.0 %.*--protect-database error'
+says 'Simulated: .*[0-9.]+ % of the requests failed.*hit rate was back [0-9].*Simulated: The database was overloaded.*--protect-database error'

@@ -1,16 +1,17 @@
 //! Formats the forecast for one planned server change: the hit rate right after it and in the long run.
 
-use cluster::{HashKind, PlacementError};
+use cluster::{HashKind, Placement, PlacementError, Server, Topology};
 
 use super::ForecastArgs;
 use super::evidence::Evidence;
 use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model};
-use crate::model::limits::{is_modulo, moved_by_modulo};
+use crate::model::movement::{is_modulo, moved_by_modulo};
 use crate::number::{bytes, percent, seconds, whole};
 use crate::report::survival::Back;
 use crate::table;
+use crate::workload::seed::mix;
 
 /// Memory factors and row labels for the final table.
 const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double")];
@@ -18,6 +19,11 @@ const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double"
 const BAR: u32 = 16;
 /// Size of a memcached slab page, the unit in which it assigns memory to a slab class.
 const PAGE_BYTES: f64 = (1 << 20) as f64;
+
+/// The keys whose placement is counted.
+const PLACED_KEYS: u32 = 20_000;
+/// The answer names evictions of a migration from this share of the items on.
+const EVICTED_MIN: f64 = 0.01;
 
 /// The change requested on the command line.
 pub(super) enum Planned {
@@ -161,11 +167,13 @@ pub(super) fn answer(
     let mut first_moment =
         |name: &str, lost: f64| table.add(name.to_owned(), fleet.hit_rate * (1.0 - lost), Back::Calculated);
     let [from, to] = [&fleet.members, &members].map(|servers| servers.len() as u64);
+    let flows = Flows::count(fleet, &members)?;
     let has_modulo = evidence.about.hash.map(is_modulo);
     if matches!(planned, Planned::Restart(_)) || (planned.moves_keys() && has_modulo != Some(true)) {
         let hits = Vec::from_iter(evidence.about.servers.iter().map(|server| server.hits));
         let lost = planned.share_of_its_server(&hits);
-        first_moment("its first moment", lost.unwrap_or(1.0 / from.max(to) as f64));
+        let lost = lost.unwrap_or(1.0 / from.max(to) as f64);
+        first_moment("its first moment", (lost + flows.exchanged).min(1.0));
     }
     if planned.moves_keys() && has_modulo != Some(false) {
         first_moment("its first moment, by modulo", moved_by_modulo(from, to));
@@ -184,6 +192,11 @@ pub(super) fn answer(
             ),
             "",
         );
+        out.extend(
+            flows
+                .shortage(fleet.filled.unwrap_or(1.0))
+                .map(|text| paragraph(&text, "")),
+        );
     }
     out += &curve(fleet, &forecast, copied.as_ref());
     out += &other_fleets(fleet, &model, planned)?;
@@ -197,6 +210,73 @@ pub(super) fn answer(
     }
     progress.finish_and_clear();
     Ok(out + &words::warnings(warnings))
+}
+
+/// The keys that a change moves between the user's servers, as shares of all keys.
+struct Flows {
+    /// The keys that move from one server that stays to another.
+    exchanged: f64,
+    /// For each server that stays: its share of the fleet's memory, the keys that it has, and those that it takes.
+    servers: Vec<[f64; 3]>,
+}
+
+impl Flows {
+    fn count(fleet: &Fleet, after: &[Member]) -> Result<Self, PlacementError> {
+        let placement = |members: &[Member]| {
+            Placement::new(&Topology::new(
+                fleet.hash,
+                members.iter().map(|member| Server::new(&member.name)),
+            ))
+        };
+        let (old, new) = (placement(&fleet.members)?, placement(after)?);
+        let place_in =
+            |members: &[Member], one: &Member| members.iter().position(|other| other.name == one.name);
+        let stays = Vec::from_iter(
+            fleet
+                .members
+                .iter()
+                .map(|member| place_in(after, member).is_some()),
+        );
+        let former = Vec::from_iter(after.iter().map(|member| place_in(&fleet.members, member)));
+        let (all, each) = (memory(&fleet.members), 1.0 / f64::from(PLACED_KEYS));
+        let mut servers = Vec::from_iter(
+            fleet
+                .members
+                .iter()
+                .map(|member| [member.capacity.amount() / all, 0.0, 0.0]),
+        );
+        let mut exchanged = 0.0;
+        for number in 0..PLACED_KEYS {
+            let key = format!("{:016x}", mix(number.into()));
+            let from = old.owner(key.as_bytes());
+            servers[from][1] += each;
+            if let Some(to) = former[new.owner(key.as_bytes())].filter(|to| *to != from) {
+                servers[to][2] += each;
+                exchanged += if stays[from] { each } else { 0.0 };
+            }
+        }
+        servers.retain(|[_, _, taken]| *taken > 0.0);
+        Ok(Self { exchanged, servers })
+    }
+
+    /// Says what the migration evicts, if the items take the share `filled` of the memory.
+    fn shortage(&self, filled: f64) -> Option<String> {
+        let (mut evicted, mut needed) = (0.0, 1.0_f64);
+        for [memory, held, taken] in &self.servers {
+            let room = memory / filled;
+            let peak = held.min(room) + taken;
+            evicted += (peak - room).max(0.0);
+            needed = needed.max(peak / room);
+        }
+        (evicted >= EVICTED_MIN).then(|| {
+            format!(
+                "The migration evicts up to {} of the items. To keep them, each server needs {} % more memory{}.",
+                percent(Some(evicted)),
+                whole((100.0 * needed - 100.0).ceil()),
+                if self.exchanged > 0.0 { " until it ends" } else { "" }
+            )
+        })
+    }
 }
 
 /// The forecast with Hearth's router, which copies the items. `plain` is the forecast without it.
@@ -367,7 +447,17 @@ fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<S
 
 #[cfg(test)]
 mod tests {
-    use super::Planned;
+    use super::{Flows, Planned};
+
+    #[test]
+    fn full_servers_that_take_keys_evict_as_many() {
+        let flows = Flows {
+            exchanged: 0.6,
+            servers: vec![[0.25, 0.25, 0.15]; 4],
+        };
+        assert!(flows.shortage(1.0).unwrap().contains("60.0 % of the items"));
+        assert_eq!(flows.shortage(0.6), None);
+    }
 
     #[test]
     fn the_first_moment_without_a_busy_server_costs_all_its_hits() {

@@ -1,29 +1,40 @@
 //! The answer of `resize` for a user's own numbers: a table of limits, and the steps that keep the database within its
 //! capacity.
 
-use cluster::HashKind;
+use cluster::{HashKind, KeyHash};
 use serde_json::{Value, json};
 
 use super::ResizeArgs;
-use super::dashboard::{KEY_LEN, VALUE_LEN};
-use super::memory::{Memory, bytes};
+use super::memory::{Memory, bytes, percent_more};
 use super::way::Way;
-use crate::model::limits::{Dashboard, Steps, is_modulo, lost_share, moved_by_modulo};
+use crate::model::limits::{Dashboard, Steps};
+use crate::model::movement::{Spread, lost_share};
 use crate::number::count;
 use crate::program;
 use crate::report::change::Usual;
-use crate::report::survival::{Back, Survival, time};
+use crate::report::survival::{Back, Survival, share, time};
 
 /// The speeds for which the time of a copy is given: items and bytes in a second. The slower one counts.
 const COPY_SPEEDS: [(f64, &str); 2] = [(1e5, "100,000 items a second"), (1.25e8, "1 Gbit/s")];
+/// A safe step leaves this share of the database's capacity free, for chance and for servers that are a little busier.
+const MARGIN: f64 = 0.1;
+/// Dashboards round, so the busiest server may seem to have only this multiple of an equal share.
+const ROUNDED: f64 = 0.9;
+
+/// A row of the table for a cold change.
+struct Cold {
+    /// The name of its hash.
+    name: String,
+    spread: Spread,
+}
 
 pub(super) struct Calculation<'a> {
     args: &'a ResizeArgs,
     pub(super) site: Dashboard,
     pub(super) copies: u64,
     memory: Memory,
-    /// Whether the user's hash moves keys between the servers that stay.
-    is_modulo: bool,
+    /// The first has the user's hash, for which all other rows hold too.
+    cold: Vec<Cold>,
     pub(super) table: Survival,
 }
 
@@ -49,14 +60,43 @@ fn servers(number: u64) -> String {
 
 impl<'a> Calculation<'a> {
     pub(super) fn new(args: &'a ResizeArgs, site: Dashboard) -> Result<Self, String> {
-        let copies = args.copies.unwrap_or(1);
+        let (from, to, copies) = (args.from, args.to, args.copies.unwrap_or(1));
         let copies = args.checked_copies(copies, &format!("--copies {copies}"))?;
+        if site
+            .busiest
+            .is_some_and(|busiest| busiest * (from as f64) < ROUNDED)
+        {
+            return Err(format!(
+                "--busiest is too low: the busiest of {} has at least {} of the reads",
+                servers(from),
+                share(1.0 / from as f64)
+            ));
+        }
+        let mut ways = Way::all(args, HashKind::Rendezvous);
+        ways.retain(|way| !way.is_warm);
+        let mut cold = Vec::from_iter(ways.iter().map(|way| Cold {
+            name: way.hash.to_string(),
+            spread: Spread::of(way.hash),
+        }));
+        let mut names = Vec::from_iter(ways.into_iter().map(|way| way.name));
+        if args.hash.is_empty() && copies == 1 {
+            names.push("cold, modulo hashing".to_owned());
+            cold.push(Cold {
+                name: "modulo hashing".to_owned(),
+                spread: Spread::of(HashKind::Modulo(KeyHash::Md5)),
+            });
+        }
         let mut calculation = Self {
             args,
             site,
             copies,
-            memory: Memory::new(args, &site, copies)?,
-            is_modulo: args.hash.first().is_some_and(|hash| is_modulo(*hash)),
+            memory: Memory::new(
+                args,
+                &site,
+                copies,
+                (&cold[0].name, &cold[0].spread.movement(from, to)),
+            )?,
+            cold,
             table: Survival::new(
                 Usual {
                     hit_rate: site.hit_rate,
@@ -65,8 +105,8 @@ impl<'a> Calculation<'a> {
                 args.dashboard.database,
             ),
         };
-        if args.from != args.to {
-            calculation.add_change();
+        if from != to {
+            calculation.add_change(&names);
         }
         calculation.add_restarts();
         calculation
@@ -77,17 +117,36 @@ impl<'a> Calculation<'a> {
         Ok(calculation)
     }
 
-    fn lost_consistently(&self) -> f64 {
-        let (from, to) = (self.args.from, self.args.to);
-        lost_share(from.abs_diff(to), from.max(to), self.copies)
+    /// The share of the items that a cold change loses.
+    fn lost_items(&self, spread: &Spread, from: u64, to: u64) -> f64 {
+        match self.copies {
+            1 => spread.movement(from, to).moved,
+            copies => lost_share(from.abs_diff(to), from.max(to), copies),
+        }
     }
 
-    /// The share of the items that the cold change loses.
+    /// The share of the hits that a cold change loses.
+    fn lost_hits(&self, spread: &Spread, from: u64, to: u64) -> f64 {
+        self.site.lost_hits(
+            self.lost_items(spread, from, to),
+            from.abs_diff(to),
+            self.args.from,
+        )
+    }
+
+    /// The share of the hits that the user's cold change loses.
     pub(super) fn lost(&self) -> f64 {
-        match self.is_modulo {
-            true => moved_by_modulo(self.args.from, self.args.to),
-            false => self.lost_consistently(),
-        }
+        self.lost_hits(&self.cold[0].spread, self.args.from, self.args.to)
+    }
+
+    /// The share of the hits that is lost if `some` of `all` servers restart empty.
+    fn lost_in_restart(&self, some: u64, all: u64) -> f64 {
+        // The busiest server's share includes that of a ring's largest server.
+        let keys = match self.copies == 1 && (self.site.busiest.is_none() || all != self.args.from) {
+            true => self.cold[0].spread.largest_share(some, all),
+            false => lost_share(some, all, self.copies),
+        };
+        self.site.lost_hits(keys, some, self.args.from)
     }
 
     /// `kept` is the share of the items for which there is room.
@@ -101,28 +160,18 @@ impl<'a> Calculation<'a> {
             .add(name, self.site.hit_rate * kept.min(1.0 - lost), back);
     }
 
-    fn add_change(&mut self) {
+    /// `names` has the name of each cold row.
+    fn add_change(&mut self, names: &[String]) {
         let (from, to, kept) = (self.args.from, self.args.to, self.memory.kept);
-        self.table
-            .above
-            .splice(0..0, self.memory.sentence.clone().filter(|_| to < from));
-        self.add_row(format!("{from} to {to}, warm with Hearth"), 0.0, kept);
-        for way in Way::all(self.args, HashKind::Rendezvous)
-            .iter()
-            .filter(|way| !way.is_warm)
-        {
-            let lost = match is_modulo(way.hash) {
-                true => moved_by_modulo(from, to),
-                false => self.lost_consistently(),
-            };
-            self.add_row(format!("{from} to {to}, {}", way.name), lost, kept);
-        }
-        if self.args.hash.is_empty() && self.copies == 1 {
-            self.add_row(
-                format!("{from} to {to}, cold, modulo hashing"),
-                moved_by_modulo(from, to),
-                kept,
-            );
+        self.table.above.splice(0..0, self.memory.room.clone());
+        self.add_row(
+            format!("{from} to {to}, warm with Hearth"),
+            self.memory.evicted,
+            kept,
+        );
+        for (number, name) in names.iter().enumerate() {
+            let lost = self.lost_hits(&self.cold[number].spread, from, to);
+            self.add_row(format!("{from} to {to}, {name}"), lost, kept);
         }
     }
 
@@ -130,13 +179,13 @@ impl<'a> Calculation<'a> {
         let (all, copies) = (self.args.from, self.copies);
         self.add_row(
             "one server restarts empty".to_owned(),
-            lost_share(1, all, copies),
+            self.lost_in_restart(1, all),
             1.0,
         );
         if (2..all).contains(&copies) {
             self.add_row(
                 format!("{copies} restart empty at once"),
-                lost_share(copies, all, copies),
+                self.lost_in_restart(copies, all),
                 1.0,
             );
         }
@@ -145,49 +194,56 @@ impl<'a> Calculation<'a> {
         }
     }
 
-    /// The step that loses most is that beside the fewest servers. With modulo hashing, a small step loses no less.
-    fn cold_steps(&self) -> Option<Steps> {
-        let (all, fewest) = (
-            self.args.from.abs_diff(self.args.to),
-            self.args.from.min(self.args.to),
-        );
-        let at_once = self
-            .table
-            .spare(self.site.hit_rate * self.memory.kept.min(1.0 - self.lost()))
-            .filter(|_| all > 0)?;
-        if at_once >= 0.0 {
+    /// The further reads that a safe step may cause, if the servers have room for this share of the items.
+    fn safe_reads(&self, kept: f64) -> Option<f64> {
+        let spare = self.table.spare(self.site.hit_rate * kept)?;
+        Some((spare - MARGIN * self.args.dashboard.database?).max(0.0))
+    }
+
+    /// A step is priced beside the fewest servers, where a consistent hash loses most. If the hash moves keys between
+    /// the servers that stay, a small step loses no less than the whole change.
+    fn cold_steps(&self, spread: &Spread) -> Option<Steps> {
+        let (from, to, kept) = (self.args.from, self.args.to, self.memory.kept);
+        let (all, fewest) = (from.abs_diff(to), from.min(to));
+        let is_bearable = self.table.spare(self.site.hit_rate * kept)? >= 0.0;
+        if all == 0 || !is_bearable {
+            return None;
+        }
+        let at_once = self.lost_hits(spread, from, to).max(1.0 - kept);
+        if at_once * self.site.hit_rate * self.site.reads <= self.safe_reads(1.0)? {
             return Some(Steps {
                 servers: all,
                 pause_seconds: 0.0,
             });
         }
-        let spare = self
-            .table
-            .spare(self.site.hit_rate * self.memory.kept)
-            .filter(|_| !self.is_modulo)?;
-        self.site
-            .steps(all, spare, |step| lost_share(step, fewest + step, self.copies))
+        if !spread.hash.is_by_name() && spread.movement(from, to).is_exchange {
+            return None;
+        }
+        self.site.steps(all, self.safe_reads(kept)?, |step| {
+            let between = |few: u64| match to > from {
+                true => self.lost_hits(spread, few, few + step),
+                false => self.lost_hits(spread, few + step, few),
+            };
+            between(fewest).max(between(fewest + all - step))
+        })
     }
 
-    fn restart_steps(&self) -> Option<Steps> {
-        let all = self.args.from;
-        self.site
-            .steps(all, self.table.spare(self.site.hit_rate)?, |step| {
-                lost_share(step, all, self.copies)
-            })
+    /// The steps of a rolling restart of `all` servers, which have room for the share `kept` of the items.
+    fn restart_steps(&self, all: u64, kept: f64) -> Option<Steps> {
+        self.table
+            .spare(self.site.hit_rate * kept)
+            .filter(|spare| *spare >= 0.0)?;
+        self.site.steps(all, self.safe_reads(kept)?, |step| {
+            self.lost_in_restart(step, all)
+        })
     }
 
     /// The items that a warm change copies, and their bytes.
     fn copied(&self) -> [f64; 2] {
-        let (from, to) = (self.args.from, self.args.to);
-        let moved = if self.is_modulo {
-            self.lost()
-        } else {
-            lost_share(from.abs_diff(to), from.max(to), 1)
-        };
-        let items = moved * self.site.items * self.copies as f64;
-        let size = items * (KEY_LEN + self.args.dashboard.value_size.unwrap_or(VALUE_LEN) as f64);
-        [items, size.min(moved * self.memory.needed_bytes * to as f64)]
+        let moved = self.cold[0].spread.movement(self.args.from, self.args.to).moved;
+        let stored = self.site.items * self.copies as f64;
+        let size = stored * self.args.dashboard.item_len(stored, self.args.program.is_none());
+        [moved * stored, moved * size.min(self.memory.used_bytes)]
     }
 
     fn in_steps(&self, steps: Steps) -> String {
@@ -196,34 +252,13 @@ impl<'a> Calculation<'a> {
             (_, 0.0) => "until all is well".to_owned(),
             (_, pause) => format!("at least {}", time(pause)),
         };
-        format!(
-            "{} at a time, and wait {wait} in between.",
-            servers(steps.servers)
-        )
+        format!("{} at a time, and wait {wait} in between", servers(steps.servers))
     }
 
     fn advice(&self) -> Vec<String> {
         let (from, to, mut advice) = (self.args.from, self.args.to, Vec::new());
-        if from != to {
-            let [items, size] = self.copied();
-            let [by_items, by_bytes] = [(items, COPY_SPEEDS[0]), (size, COPY_SPEEDS[1])]
-                .map(|(amount, (speed, name))| (amount / speed, name));
-            let (seconds, speed) = if by_items.0 > by_bytes.0 {
-                by_items
-            } else {
-                by_bytes
-            };
-            let values = if self.args.dashboard.value_size.is_none() && size >= items * VALUE_LEN as f64 {
-                " of 1 KiB values"
-            } else {
-                ""
-            };
-            advice.push(format!(
-                "Warm, the router copies {}{values}: {} at {speed}.",
-                bytes(size),
-                time(seconds)
-            ));
-        }
+        advice.extend((from != to).then(|| self.warm_advice()));
+        advice.extend(self.order_advice());
         match self.table.spare(self.site.hit_rate) {
             None => advice
                 .push("For safe steps, add --database with the reads a second that it can take.".to_owned()),
@@ -232,51 +267,147 @@ impl<'a> Calculation<'a> {
             ),
             Some(_) => {
                 advice.extend((from != to).then(|| self.cold_advice()));
-                advice.push(self.restart_advice());
+                advice.push(self.restart_advice(from, 1.0));
+                // Each of fewer servers has more keys.
+                advice.extend((to < from).then(|| self.restart_advice(to, self.memory.kept)));
             }
         }
         advice.push(match self.copies {
             1 => "A server that stays down keeps the database at its worst figure.".to_owned(),
             copies => format!("{copies} servers that stay down keep the database at their worst figure."),
         });
-        advice.extend(self.memory.sentence.clone().filter(|_| to > from));
+        advice.push("A cache that is filled only by writes does not recover by itself.".to_owned());
+        advice.extend(self.site.ttl_seconds.filter(|_| self.site.has_waves()).map(|ttl| {
+            format!(
+                "Items that are refilled together expire together, so a second wave of misses follows after {}. \
+                 TTL jitter spreads it.",
+                time(ttl)
+            )
+        }));
+        advice.extend(self.memory.gain.clone());
+        advice.push(self.assumptions());
         advice.push(format!(
-            "These are limits. For your own traffic: {} forecast --servers …",
+            "For your own traffic: {} forecast --servers …",
             program::name()
         ));
         advice
     }
 
-    fn cold_advice(&self) -> String {
-        let (from, to) = (self.args.from, self.args.to);
-        let verb = if to > from { "add" } else { "remove" };
-        match self.cold_steps() {
-            Some(steps) if steps.servers == from.abs_diff(to) => {
-                format!("Cold, you can {verb} {} at once.", servers(steps.servers))
+    fn assumptions(&self) -> String {
+        let mut text = match self.site.busiest {
+            Some(busiest) => format!(
+                "These are limits if no server has over {} of the reads.",
+                share(busiest)
+            ),
+            None => "These are limits for equally busy servers: give --busiest.".to_owned(),
+        };
+        if let Some(spare) = self.table.spare(self.site.hit_rate).filter(|spare| *spare >= 0.0) {
+            let fatal = spare / self.site.reads;
+            if self.site.busiest.is_none() && self.copies == 1 && fatal < self.site.hit_rate {
+                text += &format!(
+                    " The loss of one with over {} of the reads overloads the database.",
+                    share(fatal)
+                );
             }
-            Some(steps) => format!("Cold, {verb} {}", self.in_steps(steps)),
-            None if self.table.spare(self.site.hit_rate * self.memory.kept) < Some(0.0) => {
-                "Neither copying nor small steps make up for too little memory.".to_owned()
+            text += &format!(
+                " Safe steps leave {} of the database's capacity free.",
+                share(MARGIN)
+            );
+        }
+        text
+    }
+
+    fn warm_advice(&self) -> String {
+        let [items, size] = self.copied();
+        let [by_items, by_bytes] = [(items, COPY_SPEEDS[0]), (size, COPY_SPEEDS[1])]
+            .map(|(amount, (speed, name))| (amount / speed, name));
+        let (seconds, speed) = if by_items.0 > by_bytes.0 {
+            by_items
+        } else {
+            by_bytes
+        };
+        let given = &self.args.dashboard;
+        let is_assumed = given.bytes.or(given.value_size).is_none() && size >= items * 1024.0;
+        let mut text = format!(
+            "Warm with {}, the router copies {}{}: {} at {speed}.",
+            self.cold[0].name,
+            bytes(size),
+            if is_assumed { " of 1 KiB values" } else { "" },
+            time(seconds)
+        );
+        for Cold { name, spread } in &self.cold[1..] {
+            let movement = spread.movement(self.args.from, self.args.to);
+            if let Some(peak) = movement.peak.filter(|_| movement.is_exchange) {
+                text += &format!(
+                    " With {name}, servers need room for {} more items meanwhile.",
+                    percent_more(peak)
+                );
             }
-            None => "Cold, no step is safe. Make this change warm.".to_owned(),
+        }
+        text
+    }
+
+    /// Advice for a hash that places keys by the position in the server list.
+    fn order_advice(&self) -> Option<String> {
+        let (from, to, Cold { name, spread }) = (self.args.from, self.args.to, &self.cold[0]);
+        let movement = spread.movement(from, to);
+        match to > from {
+            true => (!spread.hash.is_by_name()).then(|| format!("With {name}, that holds if the new servers come last in the list.")),
+            false => (share(movement.moved_at_end) != share(movement.moved)).then(|| {
+                format!(
+                    "With {name}, remove the last servers of the list: {} of the keys move then, and up to {} otherwise.",
+                    share(movement.moved_at_end),
+                    share(movement.moved)
+                )
+            }),
         }
     }
 
-    fn restart_advice(&self) -> String {
-        match self.restart_steps() {
-            Some(steps) if steps.servers == self.args.from => {
-                "The database can take a restart of all servers at once.".to_owned()
+    /// Has a sentence for each cold row.
+    fn cold_advice(&self) -> String {
+        let (from, to, hit_rate) = (self.args.from, self.args.to, self.site.hit_rate);
+        if self.table.spare(hit_rate * self.memory.kept) < Some(0.0) {
+            return "Neither copying nor small steps make up for too little memory.".to_owned();
+        }
+        let verb = if to > from { "add" } else { "remove" };
+        let of_row = |Cold { name, spread }: &Cold| match self.cold_steps(spread) {
+            Some(steps) if steps.servers == from.abs_diff(to) => {
+                format!(
+                    "Cold with {name}, you can {verb} {} at once.",
+                    servers(steps.servers)
+                )
+            }
+            Some(steps) => format!("Cold with {name}, {verb} {}.", self.in_steps(steps)),
+            None => format!("Cold with {name}, no step is safe."),
+        };
+        let mut sentences = Vec::from_iter(self.cold.iter().map(of_row));
+        if self.cold_steps(&self.cold[0].spread).is_none() {
+            let is_safe = Some(self.memory.evicted * hit_rate * self.site.reads) <= self.safe_reads(1.0);
+            sentences[0] += match is_safe {
+                true => " Make this change warm.",
+                false => " Warm, it is safe only with more memory.",
+            };
+        }
+        sentences.join(" ")
+    }
+
+    fn restart_advice(&self, all: u64, kept: f64) -> String {
+        let fleet = format!("({}, {})", servers(all), self.cold[0].name);
+        match self.restart_steps(all, kept) {
+            Some(steps) if steps.servers == all => {
+                format!("The database can take a restart of all servers at once {fleet}.")
             }
             Some(steps) if self.copies > 1 && steps.servers >= self.copies => format!(
-                "Restart one server at a time, which costs no hit. At the most, restart {}",
+                "Restart one server at a time, which costs no hit. At the most, restart {} {fleet}.",
                 self.in_steps(steps)
             ),
-            Some(steps) => format!("Restart {}", self.in_steps(steps)),
-            None => {
-                "Not even one server may be lost. Keep copies (`hearth router --copies 2`), or limit the \
-                     misses with `hearth router --protect-database error`."
-                    .to_owned()
-            }
+            Some(steps) => format!("Restart {} {fleet}.", self.in_steps(steps)),
+            None if all != self.args.from => format!("After the change, no restart is safe {fleet}."),
+            None => format!(
+                "Not even one server may be lost {fleet}. Keep replicas (`hearth router --copies {}`), or limit the \
+                 misses with `hearth router --protect-database error`.",
+                self.copies + 1
+            ),
         }
     }
 
@@ -288,7 +419,8 @@ impl<'a> Calculation<'a> {
             && self.table.spare(first_hit_rate).is_none_or(|spare| spare >= 0.0);
         let range = |most: f64| recovers.then_some([0.0, most.ceil()]);
         json!({
-            "items_lost": lost,
+            "items_lost": self.lost_items(&self.cold[0].spread, self.args.from, self.args.to),
+            "items_evicted": self.memory.evicted,
             "first_hit_rate": first_hit_rate,
             "recovery_seconds": range(site.back_seconds(lost)),
             "extra_reads": range(site.extra_reads(lost)),
@@ -296,8 +428,8 @@ impl<'a> Calculation<'a> {
             "items_fit": self.memory.fits,
             "memory_needed_bytes": self.memory.needed_bytes.ceil(),
             "copied_bytes": self.copied()[1].round(),
-            "cold_steps": self.cold_steps(),
-            "restart_steps": self.restart_steps(),
+            "cold_steps": self.cold_steps(&self.cold[0].spread),
+            "restart_steps": self.restart_steps(self.args.from, 1.0),
             "table": self.table.rows,
             "sentences": Vec::from_iter(self.table.above.iter().chain(&self.table.below)),
         })

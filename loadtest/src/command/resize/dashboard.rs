@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::model::item::item_len;
 use crate::model::limits::Dashboard;
 use crate::number::count;
 use crate::quantity;
@@ -10,7 +11,7 @@ use crate::scenario::TIME_MAX;
 const HEADING: &str = "Your own numbers, in place of a trace";
 const NUMBER_MAX: u64 = 1_000_000_000_000_000;
 pub(super) const KEY_LEN: f64 = 16.0;
-pub(super) const VALUE_LEN: u64 = 1 << 10;
+const VALUE_LEN: u64 = 1 << 10;
 const VALUE_LEN_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -28,6 +29,12 @@ pub(super) struct DashboardArgs {
     /// Mean size of a value. A number alone means bytes. Example: --value-size 2KB [default: 1KB]
     #[arg(long, value_name = "SIZE", value_parser = value_size, help_heading = HEADING)]
     pub(super) value_size: Option<u64>,
+    /// Size of all items: `bytes` of `stats`, added up over all servers. Example: --bytes 3.4GiB [default: keys of 16 bytes, and --value-size]
+    #[arg(long, value_name = "SIZE", value_parser = quantity::length::<u64, { u64::MAX }>, help_heading = HEADING)]
+    pub(super) bytes: Option<u64>,
+    /// Share of the reads that the busiest server gets. Example: --busiest 21% [default: servers are equally busy]
+    #[arg(long, value_name = "SHARE", value_parser = share, help_heading = HEADING)]
+    busiest: Option<f64>,
     /// Longest usual time to live. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
     #[arg(long, value_name = "TIME", value_parser = ttl, help_heading = HEADING)]
     pub(super) ttl: Option<Duration>,
@@ -55,7 +62,16 @@ impl DashboardArgs {
             ttl_seconds: self.ttl.filter(|ttl| !ttl.is_zero()).map(|ttl| ttl.as_secs_f64()),
             sets: self.sets,
             evictions: self.evictions,
+            busiest: self.busiest,
         })
+    }
+
+    /// The mean length of a key with its value, if the servers hold `stored` items with their copies.
+    pub(super) fn item_len(&self, stored: f64, is_cache_node: bool) -> f64 {
+        match self.bytes {
+            Some(bytes) => item_len(bytes as f64 / stored, is_cache_node),
+            None => KEY_LEN + self.value_size.unwrap_or(VALUE_LEN) as f64,
+        }
     }
 }
 

@@ -1,9 +1,10 @@
-//! Whether a site's items fit into its servers after a change, and what that does to its hit rate for good.
+//! Whether a site's items fit into its servers during and after a change, and what that does to its hit rate for good.
 
 use super::ResizeArgs;
-use super::dashboard::{KEY_LEN, VALUE_LEN};
+use super::dashboard::KEY_LEN;
 use crate::model::item::item_bytes;
 use crate::model::limits::Dashboard;
+use crate::model::movement::Movement;
 use crate::number::{self, whole};
 use crate::report::survival::share;
 
@@ -12,14 +13,20 @@ const EVICTING: (f64, f64) = (0.5, 0.9);
 
 #[derive(Debug)]
 pub(super) struct Memory {
-    /// The share of the items for which the table has room.
+    /// The share of the items for which the table has room in the end.
     pub(super) kept: f64,
+    /// The share of the items that the table lets a warm change evict.
+    pub(super) evicted: f64,
     /// `None` if the numbers do not determine it.
     pub(super) fits: Option<bool>,
-    /// What each server needs after the change.
+    /// What each server needs at the peak of a warm change.
     pub(super) needed_bytes: f64,
+    pub(super) used_bytes: f64,
     pub(super) lasting_hit_rate: [f64; 2],
-    pub(super) sentence: Option<String>,
+    /// Says whether the items fit. `None` if no server takes items beside its own.
+    pub(super) room: Option<String>,
+    /// Says what new memory can gain.
+    pub(super) gain: Option<String>,
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "saturating")]
@@ -27,104 +34,161 @@ pub(super) fn bytes(amount: f64) -> String {
     number::bytes(amount as u64)
 }
 
-impl Memory {
-    pub(super) fn new(args: &ResizeArgs, site: &Dashboard, copies: u64) -> Result<Self, String> {
-        let (from, to, value_size) = (args.from as f64, args.to as f64, args.dashboard.value_size);
-        let (stored, all) = (
-            site.items * copies as f64,
-            args.memory.map(|memory| memory.0 as f64 * from),
-        );
-        if let Some(all) = all.filter(|all| *all < stored * KEY_LEN.max(value_size.unwrap_or(0) as f64)) {
-            return Err(format!(
-                "{} items of {}{} do not fit into {from} servers of {}. --memory is that of one server",
-                whole(site.items),
-                value_size.map_or_else(|| "any size".to_owned(), number::bytes),
-                if copies > 1 {
-                    format!(" in {copies} copies")
-                } else {
-                    String::new()
-                },
-                bytes(all / from)
-            ));
-        }
-        let counted = stored
-            * item_bytes(
-                KEY_LEN + value_size.unwrap_or(VALUE_LEN) as f64,
-                args.program.is_none(),
-            );
-        let evicts = site.evictions.map(|evictions| evictions > 0.0);
-        let used = all.map_or(counted, |all| {
-            if evicts == Some(true) {
-                all
+/// The percentage by which `factor` exceeds 1, rounded up.
+pub(super) fn percent_more(factor: f64) -> String {
+    format!("{} %", whole((100.0 * factor - 100.0 - 1e-6).ceil()))
+}
+
+/// Refuses items that cannot be in `all` bytes of memory.
+fn check(args: &ResizeArgs, site: &Dashboard, copies: u64, all: f64) -> Result<(), String> {
+    let (given, stored) = (&args.dashboard, site.items * copies as f64);
+    let items = match given.bytes {
+        Some(size) if size as f64 > all => format!("items of {} in all", number::bytes(size)),
+        None if all < stored * KEY_LEN.max(given.value_size.unwrap_or(0) as f64) => format!(
+            "{} items of {}{}",
+            whole(site.items),
+            given
+                .value_size
+                .map_or_else(|| "any size".to_owned(), number::bytes),
+            if copies > 1 {
+                format!(" in {copies} copies")
             } else {
-                counted.min(all)
-            }
-        });
+                String::new()
+            },
+        ),
+        Some(_) | None => return Ok(()),
+    };
+    Err(format!(
+        "{items} do not fit into {} servers of {}. --memory is that of one server",
+        args.from,
+        bytes(all / args.from as f64)
+    ))
+}
+
+/// Names what the size of `stored` items rests on, with a space before each sentence. `is_capped` means that the
+/// assumed size exceeds the memory.
+fn assumptions(args: &ResizeArgs, stored: f64, is_capped: bool) -> String {
+    let given = &args.dashboard;
+    let mut text = match (given.bytes, given.value_size) {
+        (Some(_), _) => String::new(),
+        (None, None) if is_capped => " That assumes full servers: give --bytes.".to_owned(),
+        (None, None) => format!(" That is for keys of {KEY_LEN} bytes and values of 1 KiB: give --bytes."),
+        (None, Some(_)) => format!(" That is for keys of {KEY_LEN} bytes: give --bytes."),
+    };
+    if args.program.is_none() && !is_capped {
+        let of_memcached = bytes(stored * item_bytes(given.item_len(stored, false), false));
+        text += &format!(" In memcached the items take about {of_memcached}: give --program memcached.");
+    }
+    text
+}
+
+impl Memory {
+    /// `hash` names the hash that causes the movement.
+    pub(super) fn new(
+        args: &ResizeArgs,
+        site: &Dashboard,
+        copies: u64,
+        (hash, movement): (&str, &Movement),
+    ) -> Result<Self, String> {
+        let (from, to, stored) = (args.from as f64, args.to as f64, site.items * copies as f64);
+        let (all, is_cache_node) = (
+            args.memory.map(|memory| memory.0 as f64 * from),
+            args.program.is_none(),
+        );
+        all.map_or(Ok(()), |all| check(args, site, copies, all))?;
+        if args.dashboard.bytes.is_some_and(|size| (size as f64) < stored) {
+            return Err("--bytes is less than a byte for each item. Give the sum of all servers".to_owned());
+        }
+        let counted = stored * item_bytes(args.dashboard.item_len(stored, is_cache_node), is_cache_node);
+        let evicts = site.evictions.map(|evictions| evictions > 0.0);
+        let used = match (all, evicts) {
+            (Some(all), Some(true)) => all,
+            (Some(all), _) => counted.min(all),
+            (None, _) => counted,
+        };
         let filled = all
             .map(|all| used / all)
             .or((evicts == Some(true)).then_some(1.0));
         let mut memory = Self {
             kept: 1.0,
+            evicted: 0.0,
             fits: Some(true),
             needed_bytes: used / to,
+            used_bytes: used,
             lasting_hit_rate: [site.hit_rate; 2],
-            sentence: None,
+            room: None,
+            gain: None,
         };
-        if to >= from {
+        if to > from {
             let evicting = ((filled.unwrap_or(1.0) - EVICTING.0) / (EVICTING.1 - EVICTING.0)).clamp(0.0, 1.0);
             let gain = evicting * (site.best_hit_rate(to / from) - site.hit_rate).max(0.0);
             memory.lasting_hit_rate[1] += gain;
             let best = share(site.hit_rate + gain);
-            memory.sentence = (best != share(site.hit_rate)).then(|| match evicts {
+            memory.gain = (best != share(site.hit_rate)).then(|| match evicts {
                 Some(_) => format!("The new memory gains from nothing up to a hit rate of {best}."),
                 None => {
                     format!("If servers evict, the new memory gains from nothing up to a hit rate of {best}.")
                 }
             });
+        }
+        let Some(peak) = movement.peak else {
             return Ok(memory);
-        }
+        };
         // Servers evict the items with the fewest hits, so the others keep at least their share of the hits.
-        let room = to / from / filled.unwrap_or(1.0);
-        memory.lasting_hit_rate[0] *= room.min(1.0);
-        memory.fits = filled.map(|_| room >= 1.0);
+        let assumed = filled.unwrap_or(1.0);
+        let (kept, evicted) = ((to / from / assumed).min(1.0), movement.evicted(assumed));
+        memory.lasting_hit_rate[0] *= kept;
+        memory.needed_bytes = peak * used / from;
+        memory.fits = filled.map(|filled| peak * filled <= 1.0);
         if filled.is_some() || evicts.is_none() {
-            memory.kept = room.min(1.0);
+            (memory.kept, memory.evicted) = (kept, evicted);
         }
-        let more = format!("{} % more memory", whole((100.0 / room - 100.0 - 1e-6).ceil()));
+
         // Three digits must not round the advice down.
-        let (take, each) = (bytes(used), bytes(1.005 * used / to));
-        let mut size = match value_size {
-            Some(_) => "",
-            None if used < counted => " That assumes full servers: give --value-size.",
-            None => " That is for values of 1 KiB: give --value-size.",
-        }
-        .to_owned();
-        if args.program.is_none() && used >= counted {
-            let of_memcached = stored * item_bytes(KEY_LEN + value_size.unwrap_or(VALUE_LEN) as f64, false);
-            size += &format!(
-                " That is for Hearth's servers. In memcached they take about {}: give --program memcached.",
-                bytes(of_memcached)
-            );
-        }
-        memory.sentence = Some(match (all.map(|all| bytes(all * to / from)), evicts) {
-            (Some(_), Some(true)) => {
-                format!("The items do not fit: your servers evict already. Each needs {more}, {each}.")
-            }
+        let (take, each) = (bytes(used), bytes(1.005 * memory.needed_bytes));
+        let (more, size) = (
+            percent_more(peak * assumed),
+            assumptions(args, stored, used < counted),
+        );
+        let (when, why) = match movement.is_exchange {
+            true => (
+                " during the migration",
+                format!(" With {hash}, a server takes items before it can drop its own."),
+            ),
+            false if peak > from / to => ("", format!(" With {hash}, some servers get more than others.")),
+            false => ("", String::new()),
+        };
+        let loss = format!("{why} Up to {} of the items are evicted.", share(evicted));
+        memory.room = Some(match (all.map(|all| bytes(all * to / from)), evicts) {
+            (Some(_), Some(true)) => format!(
+                "The items do not fit{when}: your servers evict already.{loss} Each server needs {more} more memory, {each}."
+            ),
             (None, Some(true)) => {
-                format!("The items do not fit: your servers evict already. Each needs {more}.")
+                format!(
+                    "The items do not fit{when}: your servers evict already.{loss} Each server needs {more} more memory."
+                )
             }
-            (Some(left), _) if room >= 1.0 => {
+            (Some(_), _) if memory.fits == Some(true) && movement.is_exchange => {
+                format!("The items fit: each server needs {each} during the migration.{size}")
+            }
+            (Some(left), _) if memory.fits == Some(true) => {
                 format!("The items fit: they take {take} of the remaining {left}.{size}")
             }
-            (Some(left), _) => format!(
-                "The items do not fit: they take {take}, and {left} remain. Each server needs {more}, {each}.{size}"
+            (Some(left), _) if kept < 1.0 => format!(
+                "The items do not fit: they take {take}, and {left} remain.{loss} Each server needs {more} more memory, {each}.{size}"
             ),
+            (Some(_), _) => {
+                format!(
+                    "The items do not fit{when}.{loss} Each server needs {more} more memory, {each}.{size}"
+                )
+            }
             (None, Some(false)) => format!(
-                "The items fit if each server has {each}. The table assumes that: give --memory to check it.{size}"
+                "The items fit if each server has {each}{when}. The table assumes that: give --memory to check it.{size}"
             ),
             (None, None) => format!(
-                "The items may not fit. The table assumes full servers, which need {more} each. To know, give \
-                 --memory and --value-size."
+                "The items may not fit{when}.{why} The table assumes full servers, which evict up to {} of the items \
+                 and need {more} more memory each. To know, give --memory and --bytes.",
+                share(evicted)
             ),
         });
         Ok(memory)

@@ -24,6 +24,7 @@ use super::refuse;
 use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::ratio;
+use crate::number::count;
 use crate::program;
 use crate::quantity;
 use crate::report::cold_warm::{details, example, headline};
@@ -190,10 +191,14 @@ fn of_trace(args: &ResizeArgs, plan: &Plan<'_>) -> Result<Exit, Exit> {
     ]
     .concat();
     let text: String = paragraphs.iter().map(|text| lines(text)).collect();
-    Ok(super::print(&format!(
-        "\n{first}{}{text}{end}",
-        answer.chart("Hit rate")
-    )))
+    let chart = Some(answer.chart("Hit rate")).filter(|chart| !chart.is_empty());
+    let chart = chart.unwrap_or_else(|| {
+        lines(&format!(
+            "There is no chart, because the trace is too short: it has {} reads after the change, and a chart needs 2,000.",
+            count(answer.warm.reads_after)
+        )) + "\n"
+    });
+    Ok(super::print(&format!("\n{first}{chart}{text}{end}")))
 }
 
 /// Prints the table at once, and then runs an example.

@@ -7,7 +7,7 @@ use service::amount::time_text;
 
 use super::ResizeArgs;
 use super::calculation::Calculation;
-use super::dashboard::{KEY_LEN, VALUE_LEN};
+use super::dashboard::KEY_LEN;
 use super::way::Way;
 use crate::model::item::item_bytes;
 use crate::model::limits::Dashboard;
@@ -80,7 +80,7 @@ impl<'a> Site<'a> {
         }
         let per_server = |servers: u64| items * copies as f64 / servers as f64;
         let (is_cache_node, memory) = (args.program.is_none(), args.memory.map(|memory| memory.0 as f64));
-        let value_len = given.value_size.unwrap_or(VALUE_LEN) as f64;
+        let value_len = (given.item_len(items * copies as f64, is_cache_node) - KEY_LEN).max(0.0);
         let each = item_bytes(KEY_LEN + value_len, is_cache_node);
         let jitter = if is_cache_node {
             Config::default().ttl_jitter

@@ -8,6 +8,8 @@ use super::ttl::earliest_expiry;
 use super::{Lookaside, Map, Pace, Return, TraceTime};
 use crate::drive::other_keys::{SiteInFlight, SiteQueue};
 use crate::drive::source::Source;
+use crate::measure::outcome::{Row, Span};
+use crate::measure::result::{Database, Load};
 use crate::scenario::Backend;
 use crate::workload::arrival::Nanos;
 use crate::workload::popularity::Shift;
@@ -55,9 +57,14 @@ impl Lookaside {
     }
 
     /// Why a sample cannot show whether requests of its site fail.
-    pub(crate) fn doubt_of_sample(&self) -> Option<&'static str> {
+    pub(crate) fn doubt_of_sample(&self, now: Nanos) -> Option<&'static str> {
         match (&self.backing.site, &self.site_in_flight) {
-            (Some(queue), _) if queue.is_unsure() => Some("the database came too close to its limits"),
+            (Some(queue), _) if queue.is_unsure(now, self.backing.limits()) => {
+                Some("it has too few reads to show whether the database stays within its capacity")
+            }
+            (Some(_), _) if self.backing.hides_failures() => {
+                Some("it has too few reads to see the database fail")
+            }
             (_, Some(in_flight)) if in_flight.is_unsure() => {
                 Some("the clients came too close to `max_in_flight`")
             }
@@ -67,6 +74,41 @@ impl Lookaside {
 
     pub(crate) fn has_sample_overloaded_backend(&self) -> bool {
         self.backing.site.as_ref().is_some_and(|site| site.was_overloaded)
+    }
+
+    /// The load of the database, if it ever had a limit. Each read of the run stands for `one_in` of the site.
+    pub(crate) fn database(&self, phases: &[Span], one_in: f64) -> Option<Database> {
+        // A site that is repeated has a database for each repetition.
+        let of_site = |&(from, capacity): &(f64, f64)| (from, capacity * one_in.min(1.0));
+        let capacities = Vec::from_iter(self.backing.capacities.iter().map(of_site));
+        let (_, first) = *capacities.iter().find(|(_, capacity)| *capacity > 0.0)?;
+        let counts = |row: &&Row| {
+            let is_warm_up = phases
+                .iter()
+                .any(|phase| phase.name == row.phase && phase.kind == "warmup");
+            row.seconds > 0.9 && (self.backing.was_overloaded || !is_warm_up)
+        };
+        let loads = self.recorder.series().iter().filter(counts).filter_map(|row| {
+            let (_, capacity) = capacities
+                .iter()
+                .rfind(|(from, _)| *from <= row.t + row.seconds / 2.0)?;
+            (*capacity > 0.0).then(|| (row.backend_reads as f64 * one_in / row.seconds, *capacity))
+        });
+        let peak = loads.max_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)));
+        let (peak_reads, peak_capacity) = peak.unwrap_or((0.0, first));
+        // One second of a sample exceeds the capacity by chance alone.
+        let is_certain = self.backing.site.is_none() || self.has_sample_overloaded_backend();
+        let load = match () {
+            () if self.backing.was_overloaded => Load::Overloaded,
+            () if is_certain && peak_reads > peak_capacity => Load::Queued,
+            () => Load::Within,
+        };
+        Some(Database {
+            capacities,
+            peak_reads,
+            peak_capacity,
+            load,
+        })
     }
 
     pub(crate) fn backend(&self) -> Backend {

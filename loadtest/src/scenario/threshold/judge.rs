@@ -11,6 +11,7 @@ use crate::scenario::Threshold;
 
 /// A sample judges a count only if it lies this many standard deviations from its limit.
 const DEVIATIONS: f64 = 2.0;
+const CANNOT_KNOW: &str = "a sample cannot know this";
 
 type Comparison = (Term, &'static str, Term);
 
@@ -19,6 +20,8 @@ struct Judged {
     /// The values, as in `81.8 % > 90.0 %`, and the same in words.
     detail: String,
     words: String,
+    /// The measured value alone. Empty if there is none.
+    value: String,
 }
 
 impl Judged {
@@ -27,6 +30,7 @@ impl Judged {
             end,
             detail: why.to_owned(),
             words: why.to_owned(),
+            value: String::new(),
         }
     }
 
@@ -35,6 +39,7 @@ impl Judged {
             end: ThresholdEnd::Void,
             detail: format!("{why}: {}", self.detail),
             words: format!("{why}: {}", self.words),
+            value: self.value,
         }
     }
 }
@@ -55,8 +60,10 @@ pub(crate) fn judge_run(thresholds: &[Threshold], run: &mut RunResult) {
             .find(|end| parts.iter().any(|part| part.end == *end))
             .unwrap_or(ThresholdEnd::Held);
         parts.dedup_by(|a, b| a.end == ThresholdEnd::Void && a.detail == b.detail);
-        let (details, words): (Vec<_>, Vec<_>) =
-            parts.into_iter().map(|part| (part.detail, part.words)).unzip();
+        let (details, words, values): (Vec<_>, Vec<_>, Vec<_>) = parts
+            .into_iter()
+            .map(|part| (part.detail, part.words, part.value))
+            .collect();
         let result = ThresholdResult {
             expr: threshold.expr.clone(),
             words: threshold.condition.words(),
@@ -64,9 +71,21 @@ pub(crate) fn judge_run(thresholds: &[Threshold], run: &mut RunResult) {
             end,
             detail: details.join(" and "),
         };
-        (result, words.join(" and "))
+        (result, words.join(" and "), values.join(", "))
     };
-    let judged = thresholds.iter().map(judge).collect();
+    let mut judged = Vec::from_iter(thresholds.iter().map(judge));
+    // A run must not pass only because no threshold asks what its sample cannot know.
+    let is_open = run.facts.database.is_some() && run.caveat(Caveat::Unsure).is_some();
+    if is_open && judged.iter().all(|(result, ..)| result.end == ThresholdEnd::Held) {
+        let result = ThresholdResult {
+            expr: "backend.failed == 0".to_owned(),
+            words: "The database keeps up".to_owned(),
+            why: String::new(),
+            end: ThresholdEnd::Void,
+            detail: CANNOT_KNOW.to_owned(),
+        };
+        judged.push((result, CANNOT_KNOW.to_owned(), String::new()));
+    }
     run.set_thresholds(judged);
 }
 
@@ -136,7 +155,7 @@ fn doubt_of_sample(comparison: &Comparison, run: &RunResult) -> Option<&'static 
         return (is_open && limit <= seen * one_in).then_some("a sample sees only a part of these reads");
     }
     if run.caveat(Caveat::Unsure).is_some() {
-        return Some("a sample cannot know this");
+        return Some(CANNOT_KNOW);
     }
     if has(comparison, Scaling::OfWindow) && run.facts.scale?.has_long_windows && holds(a, operator, b) {
         return Some("a sample has too few reads to see the worst second");
@@ -203,6 +222,7 @@ fn by_values((left, operator, right): &Comparison, run: &RunResult) -> Judged {
             end,
             detail: words.clone(),
             words,
+            value: measured,
         };
     }
     let relation = match *operator {
@@ -218,5 +238,6 @@ fn by_values((left, operator, right): &Comparison, run: &RunResult) -> Judged {
         end,
         detail: format!("{a} {operator} {b}"),
         words: format!("measured {a}, expected {relation}{b}"),
+        value: a,
     }
 }
