@@ -237,8 +237,8 @@ fn each_part_of_a_dashboard_shows_the_chosen_cluster_or_says_why_it_is_empty() {
     main.shows("nodes", "Memory", 0, || sum_at(&servers[2..4], "bytes"));
     for (view, count, dead) in [(&main, 4.0, 0.0), (&stock, 2.0, 1.0), (&all, 6.0, 1.0)] {
         view.shows("router", "Servers", 0, || count);
-        view.shows("cluster", "Servers that do not answer", 0, || dead);
-        view.shows("cluster", "Server does not answer", 0, || dead);
+        view.shows("cluster", "Servers that are down", 0, || dead);
+        view.shows("cluster", "Server is down", 0, || dead);
     }
 
     for dashboard in ["cluster", "router", "nodes"] {

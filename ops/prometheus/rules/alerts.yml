@@ -8,7 +8,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Cache node {{ $labels.instance }} does not answer."
+          summary: "Server {{ $labels.instance }} is down."
           description: "Its keys are misses until the server is back and warm. In a replicated pool, the other servers answer."
           runbook_url: ops/runbook/CacheNodeDown.md
       - alert: HitRateDrop
@@ -48,7 +48,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The busiest node of {{ $labels.cluster }} has {{ $value | humanize }} times the average load."
-          description: "Typical causes are a very popular key, unequal weights, or a hash that is uneven."
+          description: "Typical causes are a hot key, unequal weights, or a hash that is uneven."
           runbook_url: ops/runbook/ShardSkew.md
       - alert: BackendNearLimit
         expr: cluster:misses:rate1m > 0.8 * cluster:backend_capacity:reads_per_second
@@ -65,7 +65,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The database behind {{ $labels.cluster }} cannot answer all cache misses. {{ $labels.instance }} delays them."
-          description: "Reads of missing keys wait, and are refused with --protect-database error. After a loss of the cache, this ends when the popular keys are back."
+          description: "Reads of missing keys wait, and are refused with --protect-database error. After a loss of the cache, this ends when the hot keys are back."
           runbook_url: ops/runbook/DatabaseOverloaded.md
       - alert: StoresRefused
         expr: sum by (cluster, instance) (rate(cache_node_stores_rejected_total{reason="no_memory"}[5m])) > 0
@@ -110,7 +110,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Router {{ $labels.instance }} does not answer."
+          summary: "Router {{ $labels.instance }} is unreachable."
           description: "Clients that use only this router have no cache. All their reads go to the database."
           runbook_url: ops/runbook/RouterDown.md
       - alert: ServerGivenUp
@@ -118,8 +118,8 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "A router has stopped using server {{ $labels.server }}."
-          description: "The server refused connections or did not answer in time. The router uses it again when it answers a check."
+          summary: "Server {{ $labels.server }} is down for a router."
+          description: "The server refused connections or timed out. The router uses it again when it answers a probe."
           runbook_url: ops/runbook/ServerGivenUp.md
       - alert: RequestsFail
         expr: cluster:router_failures:rate1m > 0.01 * cluster:router_requests:rate1m
@@ -170,8 +170,8 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Router {{ $labels.instance }} waits with a change of servers that looks like a mistake."
-          description: "The change would remove many servers at once. The former servers stay in use until you confirm the change."
+          summary: "Router {{ $labels.instance }} delays a resize that looks like a mistake."
+          description: "The resize would remove many servers at once. The former servers stay in use until you confirm it."
           runbook_url: ops/runbook/ChangeWaits.md
       - alert: RouterCertificatesRefused
         expr: max by (cluster, instance) (router_tls_certificates_bad) == 1
@@ -207,8 +207,8 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Pool {{ $labels.pool }} has only {{ $value }} full copies."
-          description: "A server does not answer, or is still being refilled. Do not restart or remove another one."
+          summary: "Pool {{ $labels.pool }} has only {{ $value }} replicas in sync."
+          description: "A server is down, or is still being refilled. Do not restart or remove another one."
           runbook_url: ops/runbook/CopiesMissing.md
       - alert: InvalidationsSpooled
         expr: sum by (cluster, pool, server) (router_invalidations_pending) > 0
@@ -222,7 +222,7 @@ groups:
         expr: max by (cluster, instance) (router_spool_failed) == 1
         labels: { severity: critical }
         annotations:
-          summary: "Router {{ $labels.instance }} cannot write to its --state folder."
+          summary: "Router {{ $labels.instance }} cannot write to its --state directory."
           description: "Until it can, deletes that do not reach every server are answered with an error."
           runbook_url: ops/runbook/SpoolFailed.md
       - alert: RegionBehind
@@ -231,14 +231,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The region of pool {{ $labels.pool }} is {{ $value | humanizeDuration }} behind."
-          description: "It has not confirmed the deletes of this region. Its clients can read old values."
+          description: "It has not confirmed the deletes of this region. Its clients can read stale values."
           runbook_url: ops/runbook/RegionBehind.md
       - alert: RegionDeletesLost
         expr: sum by (cluster, pool) (increase(router_region_deletes_lost_total[15m])) > 0
         labels: { severity: critical }
         annotations:
           summary: "Deletes for the region of pool {{ $labels.pool }} were lost."
-          description: "Its clients can read old values until these expire or the region is flushed."
+          description: "Its clients can read stale values until these expire or the region is flushed."
           runbook_url: ops/runbook/RegionDeletesLost.md
   - name: gossip
     rules:
@@ -248,7 +248,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Routers of {{ $labels.cluster }} use different lists of servers."
-          description: "Clients may read old values. Give all routers the same list, or start them with --coordinator."
+          description: "Clients may read stale values. Give all routers the same list, or start them with --coordinator."
           runbook_url: ops/runbook/RoutersUseDifferentServers.md
       - alert: GossipAlone
         expr: |
@@ -276,7 +276,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Changes of the database have waited at {{ $labels.instance }} for {{ $value | humanizeDuration }}."
-          description: "The router has not deleted the keys of changed rows. Clients read old values, or get misses above max_delay."
+          description: "The router has not deleted the keys of changed rows. Clients read stale values, or get misses above max_delay."
           runbook_url: ops/runbook/DatabaseLogBehind.md
       - alert: DatabaseLogGrows
         expr: max by (cluster) (router_database_log_backlog_bytes) > 1e9
@@ -299,7 +299,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A rule of {{ $labels.cluster }} cannot delete some of its keys."
-          description: "Clients may read old values until they expire. GET /changes names the table and the remedy."
+          description: "Clients may read stale values until they expire. GET /changes names the table and the fix."
           runbook_url: ops/runbook/DatabaseRuleMissesChanges.md
   - name: loadtest
     rules:

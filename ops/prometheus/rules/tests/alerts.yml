@@ -19,7 +19,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, cluster: main, job: cache-node, instance: "a:1" }
             exp_annotations:
-              summary: "Cache node a:1 does not answer."
+              summary: "Server a:1 is down."
               description: "Its keys are misses until the server is back and warm. In a replicated pool, the other servers answer."
               runbook_url: "ops/runbook/CacheNodeDown.md"
 
@@ -37,7 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, cluster: main, job: router, instance: "r:1" }
             exp_annotations:
-              summary: "Router r:1 does not answer."
+              summary: "Router r:1 is unreachable."
               description: "Clients that use only this router have no cache. All their reads go to the database."
               runbook_url: "ops/runbook/RouterDown.md"
 
@@ -158,7 +158,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main }
             exp_annotations:
               summary: "The busiest node of main has 1.5 times the average load."
-              description: "Typical causes are a very popular key, unequal weights, or a hash that is uneven."
+              description: "Typical causes are a hot key, unequal weights, or a hash that is uneven."
               runbook_url: "ops/runbook/ShardSkew.md"
 
   # Two routers know stock memcached: a young server at 30 %, and an old one at 90 % with three times its load.
@@ -328,8 +328,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, cluster: main, server: n1 }
             exp_annotations:
-              summary: "A router has stopped using server n1."
-              description: "The server refused connections or did not answer in time. The router uses it again when it answers a check."
+              summary: "Server n1 is down for a router."
+              description: "The server refused connections or timed out. The router uses it again when it answers a probe."
               runbook_url: "ops/runbook/ServerGivenUp.md"
 
   # 20 of 1,000 requests per second fail.
@@ -549,8 +549,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: main, pool: main }
             exp_annotations:
-              summary: "Pool main has only 2 full copies."
-              description: "A server does not answer, or is still being refilled. Do not restart or remove another one."
+              summary: "Pool main has only 2 replicas in sync."
+              description: "A server is down, or is still being refilled. Do not restart or remove another one."
               runbook_url: "ops/runbook/CopiesMissing.md"
 
   # The link to another region breaks after a minute, and the queue is full after four.
@@ -570,7 +570,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, pool: there }
             exp_annotations:
               summary: "The region of pool there is 2m 0s behind."
-              description: "It has not confirmed the deletes of this region. Its clients can read old values."
+              description: "It has not confirmed the deletes of this region. Its clients can read stale values."
               runbook_url: "ops/runbook/RegionBehind.md"
       - eval_time: 3m
         alertname: RegionDeletesLost
@@ -581,7 +581,7 @@ tests:
           - exp_labels: { severity: critical, cluster: main, pool: there }
             exp_annotations:
               summary: "Deletes for the region of pool there were lost."
-              description: "Its clients can read old values until these expire or the region is flushed."
+              description: "Its clients can read stale values until these expire or the region is flushed."
               runbook_url: "ops/runbook/RegionDeletesLost.md"
 
   # A spool that cannot be written.
@@ -598,7 +598,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, cluster: main, instance: "r:1" }
             exp_annotations:
-              summary: "Router r:1 cannot write to its --state folder."
+              summary: "Router r:1 cannot write to its --state directory."
               description: "Until it can, deletes that do not reach every server are answered with an error."
               runbook_url: "ops/runbook/SpoolFailed.md"
 
@@ -616,8 +616,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: main, instance: "r:1" }
             exp_annotations:
-              summary: "Router r:1 waits with a change of servers that looks like a mistake."
-              description: "The change would remove many servers at once. The former servers stay in use until you confirm the change."
+              summary: "Router r:1 delays a resize that looks like a mistake."
+              description: "The resize would remove many servers at once. The former servers stay in use until you confirm it."
               runbook_url: "ops/runbook/ChangeWaits.md"
 
   # Four stale reads, told at once.
@@ -718,7 +718,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main }
             exp_annotations:
               summary: "Routers of main use different lists of servers."
-              description: "Clients may read old values. Give all routers the same list, or start them with --coordinator."
+              description: "Clients may read stale values. Give all routers the same list, or start them with --coordinator."
               runbook_url: "ops/runbook/RoutersUseDifferentServers.md"
 
   # A restart of the database takes a moment; a log that is not read is reported.
@@ -736,7 +736,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, instance: "a:1" }
             exp_annotations:
               summary: "Changes of the database have waited at a:1 for 2m 0s."
-              description: "The router has not deleted the keys of changed rows. Clients read old values, or get misses above max_delay."
+              description: "The router has not deleted the keys of changed rows. Clients read stale values, or get misses above max_delay."
               runbook_url: "ops/runbook/DatabaseLogBehind.md"
 
   # Every router sees the same log.
@@ -792,7 +792,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main }
             exp_annotations:
               summary: "A rule of main cannot delete some of its keys."
-              description: "Clients may read old values until they expire. GET /changes names the table and the remedy."
+              description: "Clients may read stale values until they expire. GET /changes names the table and the fix."
               runbook_url: "ops/runbook/DatabaseRuleMissesChanges.md"
 
   # The limit is reached for a moment, which is normal, and then for good.
@@ -816,5 +816,5 @@ tests:
           - exp_labels: { severity: warning, cluster: main, instance: "r:1" }
             exp_annotations:
               summary: "The database behind main cannot answer all cache misses. r:1 delays them."
-              description: "Reads of missing keys wait, and are refused with --protect-database error. After a loss of the cache, this ends when the popular keys are back."
+              description: "Reads of missing keys wait, and are refused with --protect-database error. After a loss of the cache, this ends when the hot keys are back."
               runbook_url: "ops/runbook/DatabaseOverloaded.md"
