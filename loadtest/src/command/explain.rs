@@ -1,4 +1,4 @@
-//! `explain` prints the meaning of a metric, of a reason for misses, or of an exit code.
+//! `explain` prints the meaning of a metric of a run, a router or a server, of a reason for misses, or of an exit code.
 
 use service::nearest;
 
@@ -7,10 +7,15 @@ use crate::exit::Exit;
 use crate::former;
 use crate::measure::metrics::METRICS;
 
+/// The manual's table of the metrics that routers and servers export. It is generated from the programs.
+const EXPORTED: &str = include_str!("../../../docs/reference/metrics.md");
+/// The manual's tables of former names, each beside its present one.
+const FORMER_NAMES: &str = include_str!("../../../docs/reference/former-names.md");
+
 /// The arguments of `loadtest explain`.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ExplainArgs {
-    /// Metric, reason for misses or exit code, such as `hit_rate.min`, `remapped` or `99` [default: all metrics]
+    /// Metric, reason for misses or exit code, such as `hit_rate.min`, `router_gets_total`, `remapped` or `99` [default: all metrics of runs]
     #[arg(value_name = "WORD", num_args = 0..)]
     pub word: Vec<String>,
     /// The metric to explain if `word` is empty. The command line sets only `word`.
@@ -35,7 +40,8 @@ pub fn main(args: &ExplainArgs) -> Exit {
     if !found.is_empty() {
         return super::print(&found.concat());
     }
-    let near = nearest(&asked, METRICS.iter().map(|metric| metric.name));
+    let names = METRICS.iter().map(|metric| metric.name);
+    let near = nearest(&asked, names.chain(exported().map(|[name, ..]| name)));
     let near = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));
     refuse(
         &format!("unknown metric or exit code `{asked}`{near}"),
@@ -75,7 +81,43 @@ fn meanings(asked: &str) -> Vec<String> {
                 .map(|metric| line(metric.name, metric.help)),
         );
     }
+    if found.is_empty() {
+        found = exported_meanings(asked);
+    }
     found
+}
+
+/// The rows of a page's tables that have `N` cells and begin with a name.
+fn rows<const N: usize>(page: &'static str) -> impl Iterator<Item = [&'static str; N]> {
+    page.lines().filter_map(|line| {
+        let cells = line.strip_prefix("| `")?.strip_suffix(" |")?.splitn(N, " | ");
+        let mut cells: [&str; N] = Vec::from_iter(cells).try_into().ok()?;
+        cells[0] = cells[0].trim_end_matches('`');
+        Some(cells)
+    })
+}
+
+/// The name, type and meaning of each metric of routers and servers.
+fn exported() -> impl Iterator<Item = [&'static str; 3]> {
+    rows(EXPORTED)
+}
+
+/// Explains a series as a query or `/metrics` writes it, or else all metrics that begin with these words.
+fn exported_meanings(asked: &str) -> Vec<String> {
+    let asked = asked.split('{').next().unwrap_or_default();
+    let present = rows(FORMER_NAMES).find(|[former, _]| *former == asked);
+    let asked = present.map_or(asked, |[_, present]| present.trim_matches('`'));
+    let parts = ["_bucket", "_sum", "_count"];
+    let histogram = parts.iter().find_map(|part| asked.strip_suffix(part));
+    let family = format!("{}_", asked.trim_end_matches('_'));
+    let lines = |is_meant: &dyn Fn(&str) -> bool| {
+        let meant = exported().filter(|[name, ..]| is_meant(name));
+        Vec::from_iter(meant.map(|[name, kind, help]| format!("{name} ({kind}): {help}\n")))
+    };
+    match lines(&|name| name == asked || Some(name) == histogram) {
+        exact if exact.is_empty() => lines(&|name| name.starts_with(&family)),
+        exact => exact,
+    }
 }
 
 /// All metrics as a Markdown table.
@@ -113,6 +155,13 @@ mod tests {
             ("recovery_95", "recovery_95.requests"),
             ("evicted", "misses.evicted"),
             ("99", "threshold"),
+            (
+                "router_gets_total{result=\"hit\"}",
+                "router_gets_total (counter): ",
+            ),
+            ("cache_node_command_seconds_bucket", "(histogram)"),
+            ("cache_node_items_lost_total", "cache_node_items_removed_total"),
+            ("router_server", "router_server_evictions_total"),
         ] {
             assert!(meanings(asked).concat().contains(says), "{asked}");
         }
