@@ -66,6 +66,8 @@ struct Before {
     at: u64,
     totals: Totals,
     evicted: u64,
+    /// The `flush_all` commands that were not refused.
+    flushes: u64,
     latency: Sampled,
     limit_bytes: u64,
     misses: ByReason,
@@ -141,6 +143,11 @@ impl Recorder {
             at: now,
             totals: node.totals(),
             evicted: store.evicted,
+            flushes: if node.config.flush_enabled {
+                node.totals().cmd_flush
+            } else {
+                0
+            },
             latency: sampled(node.workers.iter().map(|worker| &worker.latency)),
             limit_bytes: node.memory_limit_bytes.load(Ordering::Relaxed),
             misses: recorded.misses(),
@@ -269,7 +276,7 @@ impl Recorded {
             }
         };
         mark(
-            now.totals.cmd_flush > before.totals.cmd_flush,
+            now.flushes > before.flushes,
             Tone::Warn,
             "A client emptied the server (flush_all)",
         );

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use config_file::twemproxy;
+use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -95,7 +96,7 @@ where
             Err(why) => refuse(&why),
         };
     }
-    if let Err(why) = log_to_stderr() {
+    if let Err(why) = log_to_stderr(line.log_format) {
         return refuse(&why);
     }
     if line.options.inherited_sockets().is_empty() {
@@ -182,11 +183,13 @@ fn refuse(why: &str) -> ExitCode {
     ExitCode::from(BAD_CONFIG)
 }
 
-fn log_to_stderr() -> Result<(), String> {
+fn log_to_stderr(format: log::Format) -> Result<(), String> {
     let filter = log::levels(&std::env::var("ROUTER_LOG").unwrap_or_default())?;
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal());
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = match format {
+        log::Format::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        log::Format::Json => lines.json().flatten_event(true).with_ansi(false).boxed(),
+    };
     // A program that embeds the router may have installed its own log subscriber. That subscriber is then
     // kept.
     let _ = tracing_subscriber::registry().with(lines).with(filter).try_init();

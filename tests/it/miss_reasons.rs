@@ -175,7 +175,7 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
     there.next_round();
     servers[1].kill();
     let lost = there.read(&users, "unavailable");
-    expect_price(&first, "n1 does not answer", lost);
+    expect_price(&first, "n1 is down", lost);
     let server = page(&second, "/status")["pools"][0]["servers"][1].take();
     assert!(lost > 0 && server["memory_bytes"].is_null(), "{server}");
     servers[1] = Process::restart_node(servers[1].addr());

@@ -274,7 +274,7 @@ fn status_shows_a_leaving_server_and_its_failure_at_once() {
     });
     fleet.kill_server(1);
     let (code, text) = status(&fleet);
-    let problem = format!("leaving server n1 does not answer at {}", fleet.link(1).addr());
+    let problem = format!("leaving server n1 is down at {}", fleet.link(1).addr());
     assert!(code == 1 && text.contains(&problem), "{text}");
     succeeds(fleet.router(0).expect("it runs"), "confirm --cold --yes");
 }

@@ -3,6 +3,8 @@
 #![cfg(test)]
 
 mod browser;
+mod incident;
 mod node;
 mod past;
 mod router;
+mod tab;

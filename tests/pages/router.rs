@@ -118,7 +118,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         (shown == own).then_some(()).ok_or(format!("{shown} and {own}"))
     });
     servers[1].kill();
-    wait_for_event(admin, "n1 does not answer");
+    wait_for_event(admin, "n1 is down");
     let shows_fall = || {
         let rates = values(&history(admin), "", "hit_rate");
         rates
@@ -141,7 +141,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     wait_for_event(admin, "n1 was replaced");
     if let Some(page) = page {
         for words in [
-            "n1 does not answer · Hearth router on ",
+            "n1 is down · Hearth router on ",
             "the clients of this router",
             "Why reads miss",
             "Server unavailable",
@@ -154,7 +154,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         let figures = browser::figures(&page, "hits");
         let reason = figures
             .iter()
-            .position(|(_, events)| events.contains("n1 does not answer"));
+            .position(|(_, events)| events.contains("n1 is down"));
         // A row covers ten seconds, so the event can stand in the last good row or in the first bad one.
         let reason = reason.expect("the reason");
         let (before, after) = (&figures[..=reason], &figures[reason..]);
@@ -193,7 +193,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     let router = Process::start(Program::Router, &args);
     let kept = history(router.admin());
     assert!(values(&kept, "", "hit_rate").contains(&1.0), "{kept}");
-    assert!(kept["marks"].to_string().contains("n1 does not answer"), "{kept}");
+    assert!(kept["marks"].to_string().contains("n1 is down"), "{kept}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-const get = (path) => fetch(path).then((reply) => { if (!reply.ok) throw new Error(`${path}: ${reply.status}`); return reply.json(); });
+const get = async (path) => (await ask(path)).json();
 const share = (value) => amount(value, "percent");
 
 /* "1 min to 10 min": classes have only ends. */
@@ -11,13 +11,10 @@ const classTable = (head, rows, field) =>
 
 const drawStatus = (status) => {
   const name = `Hearth cache-node on ${status.host}${status.port ? `:${status.port}` : ""}`;
-  put("name", name);
   put("about", `version ${status.version}, up ${lasting(status.uptime_seconds)}, ${amount(status.connections)} ${status.connections === 1 ? "client" : "clients"}`);
   const [tone, word] = status.is_stopping ? ["warn", "Stopping"] : !status.is_accepting ? ["bad", "Too many clients"]
     : fallOfHitRate() ? ["warn", fallOfHitRate()[0]] : ["good", "Ready"];
-  put("state", word);
-  byId("state").className = `state ${tone}`;
-  document.title = `${word} · ${name}`;
+  showState(tone, word, name);
   sayWhy(status.miss_sentence);
   const items = (number) => `${amount(number)} ${number === 1 ? "item" : "items"}`;
   const flash = status.flash ? `; ${items(status.flash.items)} on flash` : "";
@@ -30,7 +27,7 @@ const drawContents = ({ contents, evicted_after: ages, evicted_after_seconds: ag
   table("prefixes", contents.prefixes.length && tableOf(["Keys that begin with", "", "Memory", "Items", "Never read"],
     contents.prefixes.map((one) => [one.prefix ?? "other keys", barOf(one.memory), share(one.memory), share(one.items), share(one.unread)]), ["", "bars"]), "The memory is empty.");
   table("sizes", contents.prefixes.length && classTable("Size", named(contents.sizes, sizeText), "memory"), "The memory is empty.");
-  table("times", contents.prefixes.length && classTable("Time that is left", [...named(contents.times_left, timeText), ["never expires", contents.never_expire]], "memory"), "The memory is empty.");
+  table("times", contents.prefixes.length && classTable("TTL that is left", [...named(contents.times_left, timeText), ["never expires", contents.never_expire]], "memory"), "The memory is empty.");
   table("ages", ages.length && classTable("Not used for", named(ages, timeText), "items"), "No items were evicted in the last hour.");
   put("evictions-note", age === null ? "" : `after ${lasting(age)} without use`);
   drawForecast(forecast, limit);
@@ -41,22 +38,8 @@ const drawForecast = (forecast, limit) => {
   put("limits-note", forecast ? MEMORY_NOTE : "");
 };
 
-let isThere = true;
-const refreshStatus = async () => {
-  try {
-    drawStatus(await get("status"));
-    isThere = true;
-    byId("alarm").hidden = true;
-  } catch (error) {
-    if (isThere) {
-      put("state", "No answer");
-      byId("state").className = "state bad";
-      put("alarm", "The server does not answer. It has stopped, or it cannot be reached from here. The figures below are old.");
-      byId("alarm").hidden = false;
-    }
-    isThere = false;
-  }
-  setTimeout(refreshStatus, 2000);
-};
-refreshStatus();
+follow("server", async () => {
+  const status = await get("status");
+  return () => drawStatus(status);
+});
 dashboard(() => "This server", () => get("contents").then(drawContents).catch(() => {}));

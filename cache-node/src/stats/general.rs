@@ -56,6 +56,13 @@ fn write(node: &Node, mut lines: Lines<'_>) {
     if let Some(age) = node.identity.age_ms() {
         lines.line("contents_age_ms", age);
     }
+    if let Some(admin) = node.config.admin {
+        lines.line("hearth_admin_address", admin);
+    }
+    // Routers would take each refused command in `cmd_flush` for a loss of all items.
+    if !node.config.flush_enabled {
+        lines.line("hearth_flush_disabled", 1);
+    }
     lines
         .line("contents_id", node.identity.id)
         .line("contents_generation", node.identity.generation)

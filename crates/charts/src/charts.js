@@ -23,6 +23,7 @@
 
    amount(value, unit)   "98.6 %", "22,140 /s", "0.21 ms", "61.2 GiB"
    moment(at, clock)     "14:21:05", or "1 min 20 s"
+   zoneAt(at)            "UTC+1"
    make(tag, text, name) an element with this text and class. Text stays text: use it for everything that a user named
    reasonLine(reason)    the name, the key and the tone of the line for a reason for misses
    pageData()            the data that the program wrote into the page */
@@ -84,6 +85,12 @@ const moment = (at, clock, withDate = false) => {
   return parts.filter(([count]) => count).slice(0, 2).map(([count, name]) => `${count} ${name}`).join(" ") || "0 s";
 };
 
+/* The browser's time zone at that time: "UTC", "UTC+1" or "UTC-3:30". */
+const zoneAt = (at) => {
+  const east = -new Date(at * 1000).getTimezoneOffset(), [hours, minutes] = [Math.floor(Math.abs(east) / 60), Math.abs(east) % 60];
+  return `UTC${east ? `${east > 0 ? "+" : "-"}${hours}` : ""}${minutes ? `:${minutes}` : ""}`;
+};
+
 const chart = (() => {
   const known = new WeakMap(), groups = new Map();
   const SVG = "http://www.w3.org/2000/svg";
@@ -142,6 +149,7 @@ const chart = (() => {
     return Array.from({ length: Math.floor(to / step) - first + 1 }, (_, i) => [(first + i) * step, `${grouped((first + i) * step)} ${name}`]);
   };
   const timeText = (spec, at, withDate) => (spec.counts ? `${grouped(at)} ${spec.counts}` : moment(at, spec.clock, withDate));
+  const zonedText = (spec, at, withDate) => timeText(spec, at, withDate) + (spec.clock && !spec.counts ? ` ${zoneAt(at)}` : "");
 
   /* The same lines, each lifted by those before it. `base` has the values that it stands on. */
   const stack = (lines) => {
@@ -339,7 +347,7 @@ const chart = (() => {
       if (!withValues) return;
       const near = (spec.marks || []).filter((mark) => Math.abs(self.toX(mark.at) - place) < 7);
       const around = (spec.spans || []).filter((span) => times[i] >= span.from && times[i] <= span.to);
-      const lines = shown(), most = 12, time = timeText(spec, times[i], self.to - self.from > 86400);
+      const lines = shown(), most = 12, time = zonedText(spec, times[i], self.to - self.from > 86400);
       const told = [...near, ...around].map((mark) => mark.text);
       values.replaceChildren(make("b", time), ...told.map((text) => make("div", text)));
       for (const [line, index] of lines.slice(0, most)) {

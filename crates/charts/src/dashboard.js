@@ -5,6 +5,8 @@
      ready(current, hour)  is called with the newest figures, a function of kind and name, and with all figures of the hour
      path  where the figures come from. The default is "history"
      eventsPath  where the events with their prices come from, if they have any
+   follow(program, update) calls `update` every two seconds, shows the age of its data, and warns while `program` is unreachable
+   showState(tone, words, name) shows the headline, unless the data is stale
    sayWhy(sentence) shows the sentence about the main reason for the misses of the last minute
    fallOfHitRate() returns a headline and its meaning if the hit rate is far below its usual level
 
@@ -72,10 +74,68 @@ const MEMORY_UNKNOWN = "There is no estimate yet. It needs some minutes of norma
 
 /* The router shows whole keys only to a request with its token. The page keeps that until its tab is closed. */
 const TOKEN = "admin token";
+/* A request that is lost in a silent network must end, or the page would never ask again. */
+const TIMEOUT_MS = 10000;
 const ask = async (path) => {
-  const token = sessionStorage.getItem(TOKEN), reply = await fetch(path, { headers: token ? { Authorization: `Bearer ${token}` } : {} });
-  if (!reply.ok) throw new Error(`${path}: ${reply.status}`);
+  const token = sessionStorage.getItem(TOKEN), headers = token ? { Authorization: `Bearer ${token}` } : {};
+  const reply = await fetch(path, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (!reply.ok) throw Object.assign(new Error(`${path}: ${reply.status}`), { status: reply.status });
   return reply;
+};
+
+const clockTime = (at, withDate) => `${moment(at, true, withDate)} ${zoneAt(at)}`;
+
+let shownName = "Hearth";
+const paintState = (tone, words) => {
+  put("state", words);
+  byId("state").className = `state ${tone}`;
+  document.title = `${words} · ${shownName}`;
+};
+const showState = (tone, words, name) => {
+  shownName = name;
+  put("name", name);
+  if (byId("stale").hidden) paintState(tone, words);
+};
+
+/* An update is overdue after this time. A router waits up to 2 s for the others. The age of the data would be no
+   criterion, because a browser delays the timers of a tab in the background. */
+const OVERDUE_MS = 4000;
+/* The charts have requests of their own. Their age is named once they have missed several. */
+const CHARTS_OVERDUE_MS = 30000;
+let chartsAt = null;
+/* `update` fetches the data, and returns a function that draws it. */
+const follow = (program, update) => {
+  let updatedAt = null;
+  const showAge = () => {
+    const ago = (at) => `${lasting(Math.max(0, Date.now() - at) / 1000)} ago`;
+    const charts = chartsAt !== null && updatedAt - chartsAt > CHARTS_OVERDUE_MS ? `, charts ${ago(chartsAt)}` : "";
+    put("age", updatedAt === null ? "" : `updated ${ago(updatedAt)}${charts}`);
+  };
+  const setStale = (isStale) => { byId("stale").hidden = !isStale; document.body.classList.toggle("stale", isStale); };
+  const warn = (why) => {
+    const since = updatedAt === null ? "" : ` Everything below is stale: it shows the state at ${clockTime(updatedAt / 1000, Date.now() - updatedAt > 3600000)}.`;
+    const text = `The ${program} is unreachable: ${why}.${since} The dashboard keeps trying.`;
+    if (byId("stale").textContent !== text) put("stale", text);
+    setStale(true);
+    paintState("bad", "Unreachable");
+  };
+  const SILENT = "it hangs, or the network drops its packets";
+  const round = async () => {
+    const overdue = setTimeout(warn, OVERDUE_MS, SILENT);
+    try {
+      const draw = await update();
+      updatedAt = Date.now();
+      setStale(false);
+      draw();
+    } catch (error) {
+      warn(error.status ? `its address returns HTTP ${error.status}` : ["TimeoutError", "AbortError"].includes(error.name) ? SILENT : "it has stopped, or there is no route to it");
+    }
+    clearTimeout(overdue);
+    showAge();
+    setTimeout(round, 2000);
+  };
+  setInterval(showAge, 1000);
+  round();
 };
 
 /* What the page's address asks for: a range, and a span within it or null. */
@@ -163,7 +223,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     const dearest = [...priced].reverse().sort((a, b) => (isSpan ? b.price.hits_lost - a.price.hits_lost : 0)).slice(0, 4);
     byId("prices").replaceChildren(...priced.filter((event) => dearest.includes(event)).map((event) => {
       const line = make("li");
-      line.append(make("time", moment(event.at, true, withDate)), ...withPrice(event));
+      line.append(make("time", clockTime(event.at, withDate)), ...withPrice(event));
       return line;
     }));
     if (!isSpan) return;
@@ -181,7 +241,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     const [first, last] = [Math.floor(place(span.from)), Math.ceil(place(span.to))], [from, to] = [first, last].map((i) => times[0] + i * step);
     const sameDay = new Date(from * 1000).toDateString() === new Date(to * 1000).toDateString();
     const steps = [Math.max(0, first), Math.max(-1, Math.min(view.steps - 1, last))];
-    return { steps, from, to, isSpan: true, name: `${moment(from, true, true)} to ${moment(to, true, !sameDay)}`, withDate: !sameDay };
+    return { steps, from, to, isSpan: true, name: `${moment(from, true, true)} to ${clockTime(to, !sameDay)}`, withDate: !sameDay };
   };
 
   const draw = (view, allEvents, shown) => {
@@ -216,7 +276,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     const rows = [...events].reverse().map((event) => {
       const what = make("span");
       what.append(...withPrice(event));
-      return [moment(event.at, true, shown.withDate), what];
+      return [clockTime(event.at, shown.withDate), what];
     });
     byId("events").replaceChildren(rows.length ? folded("events", rows, (some) => tableOf(null, some), 10) : make("p", `Nothing happened in ${shown.isSpan ? "this time" : shown.name}.`, "dim"));
   };
@@ -262,13 +322,15 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
       if (turn !== latest) return;
       const current = currentOf(hour), shown = shownOf(view, span);
       fall = findFall(hour, day);
+      chartsAt = Date.now();
       put("span-name", shown.name);
+      put("zone", `Times are in ${zoneAt(now)}, the zone of this browser.`);
       headings(span && totalOf(view) ? meansOf(totalOf(view), view, shown.steps) : current("all"), Boolean(span), span ? "in this time" : newestHitRate(totalOf(hour), hour).time);
       draw(view, events, shown);
       ready(current, hour);
       document.body.dataset.drawn = wanted;
     } catch (error) {
-      /* The page says elsewhere that the program does not answer. */
+      /* The page says elsewhere that the program is unreachable. */
       document.body.dataset.error = String(error);
     }
     if (turn === latest) timer = setTimeout(refresh, 5000);

@@ -165,7 +165,7 @@ pub struct Top {
     /// Print one screen and end. This is the default if the output is no terminal
     #[arg(long)]
     pub(crate) once: bool,
-    /// Rows in each table [default: 4, or 3 on a screen that is refreshed]
+    /// Rows in each table [default: as many as fit the terminal, or 4 with --once]
     #[arg(short = 'n', long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=20))]
     pub(crate) rows: Option<u8>,
     #[command(flatten)]

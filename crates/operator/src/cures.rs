@@ -5,7 +5,7 @@ use admin_api::change::{Delay, Obstacle};
 pub(crate) const fn of(delay: &Delay) -> &'static str {
     match (delay.code, delay.needs_force) {
         (Obstacle::ConfigurationDiffers, true) => {
-            "Give the same configuration to all routers. `hearth confirm` switches this router alone, and clients can then read old values."
+            "Give the same configuration to all routers. `hearth confirm` switches this router alone, and clients can then read stale values."
         }
         (Obstacle::ForeignItems, _) | (_, true) => {
             "If you want this change, run `hearth confirm`. That deletes the items on servers which are new to the pool. Otherwise run `hearth abort`."
@@ -30,7 +30,7 @@ pub(crate) const fn of(delay: &Delay) -> &'static str {
         (Obstacle::RouterTooOld, _) => {
             "Upgrade that router. If you have requested a change, `hearth abort` cancels it."
         }
-        (Obstacle::StateUnwritable, _) => "Free some space in the folder, or repair it.",
+        (Obstacle::StateUnwritable, _) => "Free some space in the directory, or repair it.",
         (Obstacle::ExpectedRoutersUnknown, _) => {
             "If the router has just started, wait. Otherwise check the source of --expect-routers."
         }

@@ -15,8 +15,19 @@ mod top;
 mod status;
 
 mod session;
+mod terminal;
 
 mod commands;
 
 pub use args::Command;
 pub use commands::run;
+
+/// Items that only Hearth's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    /// The field `problems` of `hearth status --json`.
+    #[must_use]
+    pub fn problems(cluster: &admin_api::checks::Overview) -> serde_json::Value {
+        serde_json::json!(crate::status::problems(cluster))
+    }
+}

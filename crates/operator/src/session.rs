@@ -35,6 +35,7 @@ pub(crate) enum Failure {
     Incomplete { why: String, result: Box<Value> },
 }
 
+#[derive(Clone)]
 pub(crate) struct Session {
     pub address: String,
     /// Whether the user has named the router.

@@ -79,6 +79,11 @@ pub(crate) fn sentence(fragment: &str) -> String {
 /// Lays out rows under `headings`. A heading that begins with `>` aligns its column to the right. Empty columns are
 /// left out, and the widest are shortened until the table fits.
 pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> String {
+    table_within(WIDTH, headings, rows)
+}
+
+/// Like [`table`], for a terminal with `room` columns.
+pub(crate) fn table_within<const N: usize>(room: usize, headings: [&str; N], rows: &[[String; N]]) -> String {
     let names = headings.map(|heading| heading.trim_start_matches('>').to_owned());
     let cells = rows.iter().map(|row| row.each_ref().map(|cell| printable(cell)));
     let lines: Vec<[String; N]> = [names].into_iter().chain(cells).collect();
@@ -87,9 +92,9 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -
     let mut columns: Vec<(usize, usize)> = used.map(|column| (column, widest(column).unwrap_or(0))).collect();
     let needed: usize = columns.iter().map(|(_, width)| width + 2).sum();
     // Narrow gaps are better than a shortened address.
-    let is_tight = needed > WIDTH + 2 && needed - columns.len() <= WIDTH + 1;
+    let is_tight = needed > room + 2 && needed - columns.len() <= room + 1;
     let gap = if is_tight { " " } else { "  " };
-    for _ in (WIDTH + 2..needed).filter(|_| !is_tight) {
+    for _ in (room + 2..needed).filter(|_| !is_tight) {
         if let Some((_, width)) = columns.iter_mut().max_by_key(|(_, width)| *width) {
             *width -= 1;
         }

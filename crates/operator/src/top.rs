@@ -1,11 +1,15 @@
-//! The popular keys and prefixes, as text.
+//! The hot keys and prefixes, as text.
 
 use admin_api::keys::{Cluster, Share as Row, Traffic};
 
-use crate::text::{bytes, count, percent, printable, several, table};
+use crate::text::{WIDTH, bytes, count, percent, printable, several, table_within};
 
-/// The columns for a key. All tables use the same, so that their numbers line up.
-const NAME_COLUMNS: usize = 44;
+/// The columns for the figures of a row. The rest is for its key, in all tables alike, so that their numbers line up.
+const FIGURE_COLUMNS: usize = 36;
+/// The further columns that a reason for misses can need.
+const REASON_COLUMNS: usize = 8;
+/// The router lists fewer keys and prefixes than this.
+const ROWS_MAX: usize = 64;
 
 /// The figure by which a table is sorted.
 type Figure = fn(&Row) -> f64;
@@ -22,11 +26,38 @@ fn name(row: &Row) -> String {
     }
 }
 
-fn fits(row: &Row) -> bool {
-    name(row).chars().count() <= NAME_COLUMNS - 2
+fn fits(row: &Row, width: usize) -> bool {
+    name(row).chars().count() <= width - FIGURE_COLUMNS - 2
 }
 
-pub(crate) fn text(cluster: &Cluster, rows: usize) -> String {
+/// The tables below `alarm`, with as many rows as fit a terminal of this size, unless `rows` says otherwise. The last
+/// line of the terminal stays free.
+pub(crate) fn screen(
+    cluster: &Cluster,
+    alarm: &str,
+    rows: Option<usize>,
+    (width, height): (usize, usize),
+) -> String {
+    let screen = |rows| alarm.to_owned() + &text(cluster, rows, width.max(WIDTH));
+    if let Some(rows) = rows {
+        return screen(rows);
+    }
+    let lines_of = |line: &str| line.chars().count().div_ceil(width).max(1);
+    let counts = Vec::from_iter(1..=ROWS_MAX);
+    let fitting = counts.partition_point(|rows| screen(*rows).lines().map(lines_of).sum::<usize>() < height);
+    // A terminal that is too small even for one row shows the beginning.
+    let mut used = 0;
+    let screen = screen(fitting.max(1));
+    let lines = screen.split_inclusive('\n').take_while(|line| {
+        used += lines_of(line.trim_end());
+        used < height
+    });
+    lines.collect()
+}
+
+/// `width` is at least [`WIDTH`].
+pub(crate) fn text(cluster: &Cluster, rows: usize, width: usize) -> String {
+    let name_columns = width - FIGURE_COLUMNS;
     let Traffic {
         requests_per_second,
         keys,
@@ -63,7 +94,7 @@ pub(crate) fn text(cluster: &Cluster, rows: usize) -> String {
         let total = listed.max(of_prefixes);
         let line = |row: &&Row| {
             [
-                first_cell(row),
+                first_cell(row, width),
                 percent(figure(row) / total),
                 count(whole(row.requests_per_second)),
                 bytes(whole(row.bytes_per_second)),
@@ -73,21 +104,24 @@ pub(crate) fn text(cluster: &Cluster, rows: usize) -> String {
         sorted.sort_by(|one, other| figure(other).total_cmp(&figure(one)));
         if !sorted.is_empty() {
             let headings = [
-                &format!("{title:NAME_COLUMNS$}"),
+                &format!("{title:name_columns$}"),
                 ">  SHARE",
                 "> REQUESTS/S",
                 ">   BYTES/S",
             ];
             sorted.truncate(rows);
-            let table = table(headings, &Vec::from_iter(sorted.iter().map(line)));
-            out += &with_long_names(&table, sorted.into_iter());
+            let table = table_within(width, headings, &Vec::from_iter(sorted.iter().map(line)));
+            out += &with_long_names(&table, sorted.into_iter(), width);
         }
     }
-    out + &misses(prefixes, rows)
+    out + &misses(prefixes, rows, width)
 }
 
 /// The table of the prefixes that miss most, each with its main reason.
-fn misses(prefixes: &[Row], rows: usize) -> String {
+fn misses(prefixes: &[Row], rows: usize, width: usize) -> String {
+    // A wide terminal has room for the longest reason.
+    let width_for_names = width.saturating_sub(REASON_COLUMNS).max(WIDTH);
+    let name_columns = width_for_names - FIGURE_COLUMNS;
     let missing = prefixes.iter().filter_map(|row| {
         let misses = row.miss_reasons?;
         Some((row, misses.total(), misses.main()?))
@@ -102,35 +136,43 @@ fn misses(prefixes: &[Row], rows: usize) -> String {
             count(whole(*misses))
         };
         [
-            first_cell(row),
+            first_cell(row, width_for_names),
             misses,
             format!("{}, {:.0} %", reason.words(), 100.0 * share),
         ]
     });
     let headings = [
-        &format!("{:NAME_COLUMNS$}", "PREFIXES BY MISSES"),
+        &format!("{:name_columns$}", "PREFIXES BY MISSES"),
         ">MISSES/S",
         "MAIN REASON",
     ];
     match missing.is_empty() {
         true => String::new(),
         false => with_long_names(
-            &table(headings, &Vec::from_iter(lines)),
+            &table_within(width, headings, &Vec::from_iter(lines)),
             missing.iter().map(|(row, ..)| *row),
+            width_for_names,
         ),
     }
 }
 
-fn first_cell(row: &Row) -> String {
-    format!("  {}", if fits(row) { name(row) } else { String::new() })
+fn first_cell(row: &Row, width: usize) -> String {
+    format!(
+        "  {}",
+        if fits(row, width) {
+            name(row)
+        } else {
+            String::new()
+        }
+    )
 }
 
 /// Gives each long name a line of its own above its row. A shortened one could not be pasted.
-fn with_long_names<'r>(table: &str, rows: impl Iterator<Item = &'r Row>) -> String {
+fn with_long_names<'r>(table: &str, rows: impl Iterator<Item = &'r Row>, width: usize) -> String {
     let mut out = String::new();
     for (line, row) in table.lines().zip([None].into_iter().chain(rows.map(Some))) {
         out.extend(
-            row.filter(|row| !fits(row))
+            row.filter(|row| !fits(row, width))
                 .map(|row| format!("  {}\n", name(row))),
         );
         out += line;
@@ -143,7 +185,7 @@ fn with_long_names<'r>(table: &str, rows: impl Iterator<Item = &'r Row>) -> Stri
 mod tests {
     use serde_json::{from_value, json};
 
-    use super::text;
+    use super::{screen, text};
 
     #[test]
     fn the_tables_are_sorted_fit_on_one_screen_and_show_keys_as_text() {
@@ -152,7 +194,7 @@ mod tests {
         rows.push(json!({"name": "large", "requests_per_second": 5e6, "bytes_per_second": 1.9e9}));
         let traffic = json!({"requests_per_second": 1e8, "keys": rows, "prefixes": rows});
         let answer = json!({"routers": [{}, {}, {"missing": "refused"}], "traffic": traffic});
-        let text = text(&from_value(answer).unwrap(), 4);
+        let text = text(&from_value(answer).unwrap(), 4, 80);
         let fits = text.lines().count() < 24 && text.lines().all(|line| line.chars().count() <= 80);
         assert!(fits, "{text}");
         for fact in [
@@ -176,6 +218,7 @@ mod tests {
         let text = text(
             &from_value(json!({"traffic": {"prefixes": prefixes}})).unwrap(),
             4,
+            80,
         );
         let table = text.split_once("MAIN REASON\n").unwrap().1;
         let words = Vec::from_iter(table.split_whitespace()).join(" ");
@@ -186,10 +229,23 @@ mod tests {
     }
 
     #[test]
+    fn the_screen_fills_a_terminal_of_any_size() {
+        let row = |number| json!({"name": format!("{number:k>60}"), "requests_per_second": 5, "bytes_per_second": 9});
+        let rows = Vec::from_iter((0..20).map(row));
+        let cluster = from_value(json!({"traffic": {"keys": rows, "prefixes": rows}})).unwrap();
+        for (width, height, least) in [(80, 6, 5), (80, 24, 16), (160, 24, 20), (160, 60, 56)] {
+            let screen = screen(&cluster, "", None, (width, height));
+            let widest = screen.lines().map(str::len).max().unwrap();
+            assert!((least..height).contains(&screen.lines().count()), "{screen}");
+            assert!((width - 4..=width).contains(&widest), "{screen}");
+        }
+    }
+
+    #[test]
     fn a_long_key_is_shown_whole() {
         let name = "k".repeat(250);
         let answer = json!({"traffic": {"keys": [{"name": name, "requests_per_second": 5.0}]}});
-        let text = text(&from_value(answer).unwrap(), 4);
+        let text = text(&from_value(answer).unwrap(), 4, 80);
         assert!(
             text.contains(&format!("\n  {name}\n")) && text.contains("100.0 %"),
             "{text}"

@@ -154,7 +154,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     ) -> io::Result<()> {
         while let Some(line) = self.receive().await? {
             if wanted(&line) && !self.spool.push(&line, folder).await {
-                info!(folder = %folder.display(), "the folder has no room for a whole key list, so the server sends it slowly");
+                info!(folder = %folder.display(), "the directory has no room for a whole key list, so the server sends it slowly");
                 break;
             }
         }

@@ -42,6 +42,7 @@ mod own_window;
 pub mod plain;
 mod spool;
 
+mod figures;
 pub mod selection;
 mod unsent;
 
@@ -56,6 +57,13 @@ pub mod internal {
     pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
     pub use crate::reply_times::ReplyTimes;
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
+
+    /// What a server's statistics mean.
+    pub mod figures {
+        pub use crate::figures::{
+            EVICTIONS, FLUSH_DISABLED, bytes_in_slabs, has_refused_flushes, stats_without_refused_flushes,
+        };
+    }
 
     /// The window of the router's own work.
     pub mod own_window {

@@ -41,10 +41,10 @@ impl Login {
         match read {
             Ok(command) if command != **self.command.load() => {
                 self.command.store(Arc::new(command));
-                info!("new login for servers loaded");
+                info!("new credentials for servers loaded");
             }
             Err(error) if !was_unreadable => {
-                warn!(file = %self.file.display(), %error, "cannot read --server-login: the router keeps the former login");
+                warn!(file = %self.file.display(), %error, "cannot read --server-login: the router keeps the former credentials");
             }
             _ => {}
         }
@@ -68,7 +68,8 @@ impl Login {
         if !was_refused {
             error!(
                 server,
-                reply, "a server refuses the login: check --server-login, and the server's file of users"
+                reply,
+                "a server refuses the credentials: check --server-login, and the server's file of users"
             );
         }
         Err(io::Error::other(format!("the login is refused: {reply}")))

@@ -13,7 +13,7 @@ use axum::response::Response;
 use coordination::contents::Run;
 use futures_util::future::join_all;
 use invalidation::internal::FailoverMark;
-use serde_json::Value;
+use serde_json::{Value, json};
 use servers::health::ServerState;
 
 use super::latency::Latencies;
@@ -168,7 +168,10 @@ pub(super) async fn of_cluster(
         routers: [own].into_iter().chain(others).collect(),
         unlisted_routers: peers::unlisted(shared),
     });
-    answer(StatusCode::OK, &overview)
+    // The dashboard shows the same problems as `hearth status`.
+    let mut document = json!(overview);
+    document["problems"] = operator::internal::problems(&overview);
+    answer(StatusCode::OK, &document)
 }
 
 /// Describes another router. `unanswered` is its contact if it has given no report.
@@ -231,6 +234,11 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
                 server.bytes = contents.memory.and(contents.used_bytes);
                 server.limit_bytes = contents.memory.map(|(_, limit)| limit);
                 server.evictions = contents.evictions;
+                (server.more).extend(
+                    contents
+                        .dashboard
+                        .map(|admin| ("dashboard".to_owned(), json!(admin))),
+                );
                 let (program, version) = contents.release.unzip();
                 (server.program, server.version) = (program, version.flatten());
                 // A replaced server has the name of its successor.

@@ -177,7 +177,7 @@ fn notes(admin: &Admin, latest: &Latest, pool: &str) -> Vec<String> {
         )),
         None if shared.cluster.is_some() => None,
         None if shared.invalidations.are_durable() => Some(
-            "the router returns to the servers of its configuration when you edit or reload that. Write the new list there first"
+            "the router's configuration still has the former servers. Write the new list there, because an edit of that list or POST /reload puts it in force"
                 .to_owned(),
         ),
         None => Some("the router has no --state: after a restart, it uses the servers of its configuration".to_owned()),

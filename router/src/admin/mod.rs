@@ -7,8 +7,10 @@ mod checks;
 mod delete;
 mod delete_key;
 mod edit;
+mod event_line;
 mod forecast;
 mod former;
+pub(crate) mod journal;
 mod key;
 mod latency;
 mod lost_router;
@@ -49,7 +51,7 @@ use servers::clock;
 use servers::tls::ReloadMode;
 use service::exposition::Exposition;
 
-use crate::control::Control;
+use crate::control::{Control, ListsInForce};
 use crate::counters::ServerCounters;
 use crate::metrics;
 use crate::route::pool::checked::PoolView;
@@ -323,10 +325,13 @@ fn config_json(shared: &Shared) -> Value {
     })
 }
 
-/// Reloads the configuration file, even if it has not changed. Returns 400 with the reason if the file is
-/// invalid.
+/// Reloads the configuration file, even if it has not changed. A router without a coordinator returns to the file's
+/// servers. Returns 400 with the reason if the file is invalid.
 async fn reload(State(admin): State<Admin>) -> Answer {
-    admin.control.reread(ReloadMode::Always).await;
+    admin
+        .control
+        .reread(ReloadMode::Always, ListsInForce::Replace)
+        .await;
     // Answer even if the reload's change of servers still waits behind another one. It is applied later.
     let _ = tokio::time::timeout(change::CHANGE_PATIENCE, admin.control.applied()).await;
     let document = config_json(&admin.shared);

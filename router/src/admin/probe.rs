@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
-use servers::internal::refuses_key_lists;
+use servers::internal::figures::{EVICTIONS, bytes_in_slabs, stats_without_refused_flushes};
+use servers::internal::{Process, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
 use servers::{clock, proxy};
@@ -31,6 +32,8 @@ pub(super) struct Contents {
     pub room: Option<(u64, u64)>,
     pub items: u64,
     pub evictions: Option<u64>,
+    /// The admin address of a `cache-node`, if other programs can reach it as they reach the server.
+    pub dashboard: Option<SocketAddr>,
     pub run: Run,
     /// The program, and its version if the server reports that.
     pub release: Option<(String, Option<String>)>,
@@ -38,7 +41,8 @@ pub(super) struct Contents {
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
     let tls = &shared.settings.tls;
-    let stats = match connection(server, tls, PATIENCE).await?.stats().await {
+    let mut connection = connection(server, tls, PATIENCE).await?;
+    let stats = match stats_without_refused_flushes(&mut connection).await {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
         // Some proxies refuse `stats`. So does a server that refuses all commands, and a get shows which one it is.
         Err(_) => timeout(PATIENCE, proxy::kind(server, tls))
@@ -47,7 +51,13 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         Ok(stats) => stats,
     };
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
-    let memory = number("bytes").zip(number("limit_maxbytes").filter(|limit| *limit > 0));
+    let has_extstore =
+        Process::of(|name| stats.get(name)).is_memcached && stats.contains_key("extstore_limit_maxbytes");
+    let item_bytes = match has_extstore {
+        true => Some(bytes_in_slabs(&mut connection).await?),
+        false => number("bytes"),
+    };
+    let memory = item_bytes.zip(number("limit_maxbytes").filter(|limit| *limit > 0));
     let on_disk = |name| number(name).unwrap_or(0);
     Ok(Contents {
         memory,
@@ -57,12 +67,31 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
                 limit + on_disk("extstore_limit_maxbytes"),
             )
         }),
-        used_bytes: number("total_malloced").or_else(|| number("bytes")),
+        used_bytes: number("total_malloced").or(item_bytes),
         items: number("curr_items").unwrap_or(0),
-        evictions: number("evictions"),
+        evictions: EVICTIONS
+            .into_iter()
+            .filter_map(number)
+            .reduce(u64::saturating_add),
+        dashboard: (stats
+            .get("hearth_admin_address")
+            .and_then(|admin| admin.parse().ok()))
+        .and_then(|admin| dashboard(admin, server)),
         run: Run::of(|name| stats.get(name)),
         release: memory.map(|_| release(|name| stats.get(name).map(String::as_str))),
     })
+}
+
+/// Where `server` shows its dashboard, if it listens on `admin`.
+fn dashboard(admin: SocketAddr, server: &Server) -> Option<SocketAddr> {
+    let ip = server
+        .at
+        .first()
+        .map_or(Ipv4Addr::LOCALHOST.into(), SocketAddr::ip);
+    match admin.ip().is_unspecified() {
+        true => Some((ip, admin.port()).into()),
+        false => (ip.is_loopback() || !admin.ip().is_loopback()).then_some(admin),
+    }
 }
 
 /// The program and its version, from the reply to `stats`. A `cache-node` gives memcached's number as its `version`.

@@ -7,7 +7,8 @@ use clap::FromArgMatches as _;
 use clap::parser::ValueSource;
 use service::logins::without_login;
 
-use super::{NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
+use super::log::Format;
+use super::{LOG_FORMAT, NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
 
 /// All options of a router.
 #[derive(Debug, Clone)]
@@ -20,6 +21,7 @@ pub(crate) struct CommandLine {
     /// Whether `--server-timeout` and `--timeouts-until-tko` were left out. The `Options` of a program count as given.
     pub has_default_timeout: bool,
     pub has_default_tko: bool,
+    pub log_format: Format,
 }
 
 impl From<Options> for CommandLine {
@@ -29,6 +31,7 @@ impl From<Options> for CommandLine {
             is_strict: false,
             has_default_timeout: false,
             has_default_tko: false,
+            log_format: Format::default(),
             options,
         }
     }
@@ -84,6 +87,7 @@ impl CommandLine {
             is_strict: matches.get_flag(STRICT),
             has_default_timeout: is_default("server_timeout"),
             has_default_tko: is_default("timeouts_until_tko"),
+            log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
         })
     }
 }

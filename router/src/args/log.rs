@@ -1,6 +1,14 @@
-//! Parses the environment variable `ROUTER_LOG`, which sets one log level or a level for each module.
+//! The format of the log, and the environment variable `ROUTER_LOG`, which sets one log level or a level for each module.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
+
+/// The values of `--log-format`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Format {
+    #[default]
+    Text,
+    Json,
+}
 
 /// The log levels, each with the names that other programs use for it.
 const LEVELS: [(LevelFilter, &[&str]); 6] = [

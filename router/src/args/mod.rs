@@ -45,6 +45,8 @@ const NO_PLAIN_PORT: i32 = -1;
 
 /// The id of `--strict`, for which [`Options`] have no field.
 const STRICT: &str = "strict";
+/// The same for `--log-format`.
+const LOG_FORMAT: &str = "log-format";
 
 /// The section headings of `--help`, in the order in which they appear.
 mod heading {
@@ -877,7 +879,22 @@ fn command() -> Command {
         help.help("Print help: -h in short, --help in full"),
         version.help("Print the version and exit"),
     ];
-    let command = Options::command().args(printed.map(|option| option.help_heading(heading::CHECKS)));
+    let about_log_format = "Format of log lines: text or json [default: text]";
+    let log_format = Arg::new(LOG_FORMAT)
+        .long(LOG_FORMAT)
+        .value_name("FORMAT")
+        .value_parser(clap::value_parser!(log::Format))
+        .hide_possible_values(true)
+        .hide_short_help(true)
+        .help_heading(heading::ADMIN)
+        .help(about_log_format)
+        .long_help(format!(
+            "{about_log_format}\n\nWith json, each line is one object. The environment variable ROUTER_LOG sets the level.\n\n\
+             Example: --log-format json"
+        ));
+    let command = Options::command()
+        .arg(log_format)
+        .args(printed.map(|option| option.help_heading(heading::CHECKS)));
     command.mut_args(|option| {
         let text = |help: Option<&StyledStr>| help.map(ToString::to_string).unwrap_or_default();
         let (first, all) = (text(option.get_help()), text(option.get_long_help()));

@@ -21,6 +21,14 @@ pub(crate) enum KeyMigration {
     Drop,
 }
 
+/// What loading a configuration does to server lists that were changed through the admin API. With a coordinator, they
+/// always stay unless the list is edited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListsInForce {
+    KeepUnlessEdited,
+    Replace,
+}
+
 /// A request to replace the server list of one pool.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListChange {
@@ -49,7 +57,7 @@ pub(super) type Answer<T> = oneshot::Sender<Result<T, ChangeError>>;
 
 pub(super) enum Command {
     /// Load this configuration. The path is the file that it was read from, if any.
-    Load(Definition, Option<PathBuf>, Answer<()>),
+    Load(Definition, Option<PathBuf>, ListsInForce, Answer<()>),
     /// Replace a pool's server list. The reply is true once the new list is in use, or false if the change is
     /// delayed.
     Change(ListChange, Answer<bool>),

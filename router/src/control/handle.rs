@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::command::{Answer, Command, Latest, ListChange};
+use super::command::{Answer, Command, Latest, ListChange, ListsInForce};
 use super::driver::{Driver, report_failure, resolve};
 use super::error::ChangeError;
 use super::watched_file::ConfigFile;
@@ -129,13 +129,25 @@ impl Control {
 
     /// Makes `definition` the router's own configuration. Changes to its server lists take effect later, after
     /// this returns.
+    async fn load_with(
+        &self,
+        definition: Definition,
+        file: Option<PathBuf>,
+        lists: ListsInForce,
+    ) -> Result<(), ChangeError> {
+        self.resolve_names(&definition).await;
+        self.send(|answer| Command::Load(definition, file, lists, answer))
+            .await
+    }
+
+    /// Loads `definition` as `POST /reload` loads a file.
+    #[cfg(test)]
     pub(crate) async fn load(
         &self,
         definition: Definition,
         file: Option<PathBuf>,
     ) -> Result<(), ChangeError> {
-        self.resolve_names(&definition).await;
-        self.send(|answer| Command::Load(definition, file, answer)).await
+        self.load_with(definition, file, ListsInForce::Replace).await
     }
 
     /// Requests a new server list for a pool. Returns true once the list is in use, or false if the change is
@@ -184,7 +196,12 @@ impl Control {
             AdminState::Undrain => drop(self.shared.drained.lock().remove(name)),
             AdminState::Up => {}
         }
-        warn!(server = name, ?order, "an operator's order");
+        let what = match order {
+            AdminState::Drain => "an operator has drained a server: it gets no requests",
+            AdminState::Undrain => "an operator has undrained a server: it gets requests again",
+            AdminState::Up => "an operator has marked a server up: it gets requests again",
+        };
+        warn!(server = name, ?order, "{what}");
         self.workers.order(name, order);
     }
 
@@ -202,7 +219,8 @@ impl Control {
     pub(crate) async fn watch_files(self, pause: Duration) {
         self.watches_files.store(true, Ordering::Relaxed);
         loop {
-            self.reread(ReloadMode::IfChanged).await;
+            self.reread(ReloadMode::IfChanged, ListsInForce::KeepUnlessEdited)
+                .await;
             self.shared.next_beat(pause).await;
         }
     }
@@ -217,14 +235,19 @@ impl Control {
             if self.watches_files.load(Ordering::Relaxed) {
                 // A check that is dropped halfway would lose the edit, so it gets a task.
                 let control = self.clone();
-                let _ = tokio::spawn(async move { control.reread(ReloadMode::IfChanged).await }).await;
+                let _ = tokio::spawn(async move {
+                    control
+                        .reread(ReloadMode::IfChanged, ListsInForce::KeepUnlessEdited)
+                        .await
+                })
+                .await;
             }
         };
         timeout(LOAD_MAX, check).await.is_err()
     }
 
     /// Reads the configuration file and the certificates again. Errors go to the log and the status.
-    pub(crate) async fn reread(&self, mode: ReloadMode) {
+    pub(crate) async fn reread(&self, mode: ReloadMode, lists: ListsInForce) {
         let Some(file) = self.file.clone() else {
             let shared = Arc::clone(&self.shared);
             let _ = tokio::task::spawn_blocking(move || shared.settings.tls.reread(mode)).await;
@@ -242,7 +265,7 @@ impl Control {
             Ok(Some(Ok(source))) => {
                 let sources = config_file::digests(&source.files);
                 if self
-                    .load(source.value.into(), Some(file.path.clone()))
+                    .load_with(source.value.into(), Some(file.path.clone()), lists)
                     .await
                     .is_ok()
                 {

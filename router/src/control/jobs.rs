@@ -10,6 +10,7 @@ use control::Outcome;
 use coordination::contents::Run;
 use invalidation::{Origin, Pace, Rings, SweepOrder, Swept};
 use servers::clock;
+use servers::internal::figures::stats_without_refused_flushes;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
 use servers::server::Server;
@@ -210,7 +211,7 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
             return Ok(Outcome::Refused(format!("{} cannot take copies", server.name)));
         }
         loop {
-            let stats = connection.stats().await?;
+            let stats = stats_without_refused_flushes(&mut connection).await?;
             let run = Run::of(|name| stats.get(name));
             if !matches!(&last, Some(Outcome::Runs(known)) if known.is_same(&run)) {
                 return io::Result::Ok(Outcome::Runs(run));

@@ -33,6 +33,7 @@ mod builder;
 mod job_table;
 mod jobs;
 mod moved_keys;
+mod resize_log;
 mod saved;
 
 mod admin_requests;
@@ -41,7 +42,7 @@ mod driver;
 
 mod handle;
 
-pub(crate) use command::{KeyMigration, Latest, ListChange};
+pub(crate) use command::{KeyMigration, Latest, ListChange, ListsInForce};
 pub(crate) use copy_keys::{expected_seconds, holds_claims, own_hits};
 pub(crate) use copy_limit::CopyLimit;
 pub(crate) use driver::{Driver, Place};

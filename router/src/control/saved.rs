@@ -19,6 +19,7 @@ use super::entries::Table;
 use super::layout::Records;
 use super::machines::Machines;
 use super::regained::Bypassed;
+use crate::route::config::definition::WrittenLists;
 use crate::server_lists::PublishedList;
 
 const FILE: &str = "configurations.json";
@@ -45,6 +46,9 @@ pub(super) struct SavedRecord {
     pub source: String,
     /// The router's own configuration, including the server lists set through the admin API.
     pub own: Value,
+    /// The server lists of the configuration file or command line. Earlier releases did not save them.
+    #[serde(default)]
+    pub written_lists: WrittenLists,
     pub shape: Shape,
     /// The identities of the routes that the cluster's routers have left.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -99,7 +103,7 @@ impl Saved {
         };
         read().unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                warn!(path = %path.display(), %error, "cannot read the list of servers that were in use: they may have old values");
+                warn!(path = %path.display(), %error, "cannot read the list of servers that were in use: they may have stale values");
             }
             Self::default()
         })

@@ -531,7 +531,7 @@ impl ChangeSink for Database {
                 self.forget_missed(table).await;
             }
             MissedChanges::Report => {
-                error!(%tables, reason, "the router has missed changes of the database: empty the cache servers to remove old values");
+                error!(%tables, reason, "the router has missed changes of the database: empty the cache servers to remove stale values");
                 self.withdraw_missed_changes().await;
             }
         }

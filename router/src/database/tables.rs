@@ -91,7 +91,7 @@ impl Note {
             }
         });
         if let Err(error) = written.await {
-            error!(%error, "cannot write to the --state folder");
+            error!(%error, "cannot write to the --state directory");
         }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn reported(page: &mut Exposition, servers: &[Reported], age: Duratio
     add(
         "router_server_memory_bytes",
         "gauge",
-        "Memory in use, from a server's stats. For memcached, that is the items alone",
+        "Memory in use, from a server's stats. For memcached, that is the items alone, without those in extstore",
         &|one| one.used_bytes,
     );
     add(
@@ -54,13 +54,13 @@ pub(crate) fn reported(page: &mut Exposition, servers: &[Reported], age: Duratio
     add(
         "router_server_evictions_total",
         "counter",
-        "Items that were removed to make room, from a server's stats",
+        "Items that were removed to make room in memory or on flash, from a server's stats",
         &|one| one.evictions,
     );
     add(
         "router_server_flushes_total",
         "counter",
-        "Times that a server has got flush_all, from its stats",
+        "Times that a server has got flush_all, from its stats. It stays 0 while the server refuses them all",
         &|one| one.flushes,
     );
     add(

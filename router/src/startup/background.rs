@@ -14,8 +14,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::warn;
 
 use super::running::{Signals, Stop};
-use crate::admin::{self, Admin};
-use crate::control::{ConfigFile, Control, Driver};
+use crate::admin::{self, Admin, journal};
+use crate::control::{ConfigFile, Control, Driver, ListsInForce};
 use crate::counters::recent::SAMPLE_EVERY;
 use crate::shared::Shared;
 use crate::stats::results::Figures;
@@ -71,6 +71,7 @@ impl Background {
             tokio::task::spawn_local(Arc::clone(&self.shared).run_database(Arc::new(connect)));
         }
         let regions = host::spawn(send_to_regions(Arc::clone(&self.shared), self.stop.clone()));
+        host::spawn(journal::write(Arc::clone(&self.shared)));
         if let Some(listener) = self.admin {
             let stop = self.stop.clone();
             let admin = Admin {
@@ -198,7 +199,7 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control) {
                 // handled.
                 tokio::spawn(async move {
                     control.reread_users();
-                    control.reread(ReloadMode::Always).await;
+                    control.reread(ReloadMode::Always, ListsInForce::KeepUnlessEdited).await;
                 });
             }
         }

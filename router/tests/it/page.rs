@@ -65,7 +65,7 @@ fn the_page_shows_servers_shares_and_health() {
     let dom = rendered(&format!("http://{admin}/"));
     assert!(dom.contains("data-state=\"yes\""), "{dom}");
     let dom = dom.split("<script").next().expect("the part before the script");
-    for words in ["Pool main", "rendezvous", "n0", "25.0 %", "does not answer"] {
+    for words in ["Pool main", "rendezvous", "n0", "25.0 %", "is down"] {
         assert!(dom.contains(words), "{words}: {dom}");
     }
     assert!(

@@ -7,7 +7,7 @@ kept=$(ask 10.0.0.1:11211 "get $(echo key:{1..100})" | grep -c ^VALUE)
 stop $lost KILL
 
 run 'hearth status' 's/$/ || echo "exit code $?"/'
-says 'cache2 does not answer' 'hearth replace cache2=' 'exit code 1'
+says 'cache2 is down' 'hearth replace cache2=' 'exit code 1'
 # The reader answers the question with yes.
 run 'hearth replace' 's/$/ --yes/'
 eventually prints 'All is well' hearth status

@@ -44,7 +44,7 @@ impl File {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 let path = self.0.display();
-                warn!(%path, %error, "the coordinator starts without saved data: old values are deleted from all servers before they get new keys");
+                warn!(%path, %error, "the coordinator starts without saved data: stale values are deleted from all servers before they get new keys");
                 None
             }
         }

@@ -180,7 +180,7 @@ impl KeyFile {
             let append = move |files: &dyn Files| files.append(&place.path, &records, place.survives);
             let written = self.disk.run(append).await;
             if let (Err(error), false) = (&written, has_failed) {
-                error!(path = %self.place.path.display(), %error, "cannot write to the --state folder");
+                error!(path = %self.place.path.display(), %error, "cannot write to the --state directory");
             }
             has_failed = written.is_err();
             self.has_gaps.fetch_or(has_failed, Ordering::Relaxed);
@@ -189,7 +189,7 @@ impl KeyFile {
                 let place = Arc::clone(&self.place);
                 let compact = move |files: &dyn Files| place.compact(files).map(|(_keys, bytes)| bytes);
                 length = self.disk.run(compact).await.unwrap_or_else(|error| {
-                    error!(path = %self.place.path.display(), %error, "cannot rewrite a file in the --state folder");
+                    error!(path = %self.place.path.display(), %error, "cannot rewrite a file in the --state directory");
                     length
                 });
                 compacted = length;
@@ -252,11 +252,11 @@ impl Place {
             match record::next(bytes) {
                 Next::End => return keys,
                 Next::Broken if record::is_torn(bytes) => {
-                    warn!(%path, "a file in the --state folder has an incomplete last record: the record is removed");
+                    warn!(%path, "a file in the --state directory has an incomplete last record: the record is removed");
                     return keys;
                 }
                 Next::Broken => {
-                    error!(%path, "a file in the --state folder is damaged: the router treats all keys as if they were in it");
+                    error!(%path, "a file in the --state directory is damaged: the router treats all keys as if they were in it");
                     keys.insert(EVERY_KEY.into());
                     return keys;
                 }

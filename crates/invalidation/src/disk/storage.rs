@@ -168,7 +168,7 @@ impl Written {
         if self.error.is_some() && state.journal.error.is_none() {
             warn!(
                 error = self.error,
-                "cannot write to the --state folder: deletes that miss a server fail until this is repaired. Check its free space and permissions"
+                "cannot write to the --state directory: deletes that miss a server fail until this is repaired. Check its free space and permissions"
             );
         }
         for (number, sequences) in self.failed {
@@ -230,7 +230,7 @@ impl Storage {
         match read_doubts(files, &path).map_err(spool::at(&path))? {
             Some(saved) => restore_doubts(state, saved),
             None => {
-                error!(path = %path.display(), "a file in the --state folder is damaged: all servers will be emptied, because they may hold old values");
+                error!(path = %path.display(), "a file in the --state directory is damaged: all servers will be emptied, because they may hold stale values");
                 unassigned.is_damaged = true;
             }
         }
@@ -291,7 +291,7 @@ impl Storage {
         written.lacks_doubts = batch.doubts.is_some() && written.error.is_some();
         for folder in batch.converted.iter().filter(|_| written.error.is_none()) {
             if let Err(error) = files.remove_folder(folder) {
-                warn!(path = %folder.display(), %error, "cannot remove old files from the --state folder");
+                warn!(path = %folder.display(), %error, "cannot remove old files from the --state directory");
             }
         }
         written.disk_bytes = self.segments.values().map(Segments::disk_bytes).sum();
@@ -302,7 +302,7 @@ impl Storage {
 /// Restores a server's pending deletes into the ledger, and returns the server's index there.
 fn restore(state: &mut LedgerState, recovered: Recovered) -> usize {
     let (server, invalidations) = (&recovered.server, recovered.enqueued.len());
-    info!(%server, invalidations, "pending deletes loaded from the --state folder");
+    info!(%server, invalidations, "pending deletes loaded from the --state directory");
     let number = state.number(&Address::written(server));
     state.with_backlog(number, |account| {
         for (sequence, since_unix, key) in recovered.enqueued {

@@ -66,7 +66,7 @@ impl Lane {
             error!(
                 pool,
                 count,
-                "deletes for another region are lost, because {why}. That region may return old values: flush it"
+                "deletes for another region are lost, because {why}. That region may return stale values: flush it"
             );
         }
     }

@@ -153,12 +153,12 @@ impl Outbox {
                 true => warn!(
                     pool,
                     count,
-                    "deletes for another region wait in the --state folder: start the router again with it"
+                    "deletes for another region wait in the --state directory: start the router again with it"
                 ),
                 false => error!(
                     pool,
                     count,
-                    "deletes for another region are lost, because the router stops and has not saved them in --state. That region may return old values: flush it"
+                    "deletes for another region are lost, because the router stops and has not saved them in --state. That region may return stale values: flush it"
                 ),
             }
         }

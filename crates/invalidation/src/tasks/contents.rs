@@ -102,7 +102,7 @@ pub(crate) fn sight(
             if !had_stranger {
                 warn!(
                     server,
-                    "the server has items that this cluster does not know: it is not used. `hearth status` has the cure"
+                    "the server has items that this cluster does not know: it is not used. `hearth status` has the fix"
                 );
             }
             return Err(io::Error::other("it has items that this cluster does not know"));

@@ -421,7 +421,7 @@ impl Deleter {
         if is_stuck && !was_stuck {
             error!(
                 server = %server.name,
-                "the server does not list its keys, and --own-keys forbids emptying it: the keys stay misses. `hearth status` has the cure"
+                "the server does not list its keys, and --own-keys forbids emptying it: the keys stay misses. `hearth status` has the fix"
             );
         }
         let done = swept.map_err(|error| match error {
@@ -432,7 +432,7 @@ impl Deleter {
         self.set_reaches(true);
         let (mut state, number) = (self.ledger.state.lock(), self.gate.number);
         if done.is_some() {
-            info!(server = %server.name, "the server has deleted its old values");
+            info!(server = %server.name, "the server has deleted its stale values");
         } else {
             error!(
                 server = %server.name,

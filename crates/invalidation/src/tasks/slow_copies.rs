@@ -180,7 +180,7 @@ impl LedgerState {
         let account = &mut self.accounts[number];
         warn!(
             server = account.name,
-            "the server is slow or unsteady: requests go to the other copies until it answers well"
+            "the server is slow or unsteady: requests go to the other replicas until it answers well"
         );
         account.conduct.begin_probation(now);
         account.gate.is_set_aside.store(true, Ordering::Release);

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use admin_api::checks::Overview;
@@ -11,13 +12,17 @@ use serde_json::json;
 use crate::args;
 use crate::session::{Failure, Session, pause, read};
 use crate::status::{self, Cluster as _};
-use crate::text::paragraph;
+use crate::terminal::{self, KEY_WAIT, Keys};
+use crate::text::{WIDTH, paragraph, time};
 use crate::top;
 
 /// How long `status` gives the cluster to settle after a server or a router has started.
 const RETURN_PATIENCE: Duration = Duration::from_secs(5);
 const RETURN_POLL: Duration = Duration::from_millis(200);
 const REFRESH: Duration = Duration::from_secs(2);
+/// The router waits up to 2 s for the other routers, so a later answer is overdue.
+const STALE_AFTER: Duration = Duration::from_secs(6);
+const ROWS_ONCE: usize = 4;
 const ERASE_SCREEN: &str = "\x1b[H\x1b[J";
 
 pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
@@ -32,6 +37,7 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
     };
     let (problems, notes) = (status::problems(&cluster), status::notes(&cluster));
     answer["hit_rate"] = json!(status::hit_rate(&cluster));
+    answer["pending_deletes"] = json!(status::pending_deletes(&cluster));
     answer["why_reads_miss"] = json!(status::why_reads_miss(&cluster));
     let verdict = status::Verdict::of(&cluster, &problems);
     answer["ok"] = json!(verdict == status::Verdict::Well);
@@ -41,20 +47,62 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
 }
 
 pub(super) fn top(session: &Session, args: &args::Top) -> Result<(), Failure> {
-    let is_once = args.once || session.is_json || !io::stdout().is_terminal();
-    // Five tables of three rows fit on a screen of 24 lines.
-    let rows = args.rows.unwrap_or(if is_once { 4 } else { 3 });
-    let screen = |answer: &_| Ok(top::text(&read(answer)?, rows.into()));
+    let rows = args.rows.map(usize::from);
     let answer = session.get("/cluster")?;
-    let mut text = screen(&answer)?;
-    if is_once {
-        session.result(&answer, &text);
+    let mut cluster = read(&answer)?;
+    if args.once || session.is_json || !io::stdout().is_terminal() {
+        session.result(&answer, &top::text(&cluster, rows.unwrap_or(ROWS_ONCE), WIDTH));
         return Ok(());
     }
+    let (answers, keys) = (ask_repeatedly(session.clone()), Keys::open());
+    let (mut answered_at, mut failure, mut shown) = (clock::now(), None, String::new());
     loop {
-        session.say(&format!("{ERASE_SCREEN}{text}Ctrl-C ends. "));
-        pause(REFRESH);
-        let next = session.get("/cluster").and_then(|answer| screen(&answer));
-        text = next.unwrap_or_else(|why: Failure| paragraph("Waiting: ", &why.to_string()));
+        for answer in answers.try_iter() {
+            match answer {
+                Ok(new) => (cluster, answered_at, failure) = (new, clock::now(), None),
+                Err(why) => failure = Some(why.to_string()),
+            }
+        }
+        let age = clock::now() - answered_at;
+        let alarm = (failure.is_some() || age > STALE_AFTER).then(|| {
+            let why = failure.as_deref().unwrap_or("the router is unreachable");
+            paragraph(
+                "Stale: ",
+                &format!("These figures are {} old: {why}", time(age.as_secs())),
+            )
+        });
+        let hint = if keys.is_some() {
+            "q ends. "
+        } else {
+            "Ctrl-C ends. "
+        };
+        let screen = top::screen(&cluster, &alarm.unwrap_or_default(), rows, terminal::size()) + hint;
+        if screen != shown {
+            session.say(&format!("{ERASE_SCREEN}{screen}"));
+            shown = screen;
+        }
+        match &keys {
+            Some(keys) if keys.wants_end() => break,
+            Some(_) => {}
+            None => pause(KEY_WAIT),
+        }
     }
+    session.say("\n");
+    Ok(())
+}
+
+/// Asks for the traffic in a thread, so that a router that hangs does not block the keyboard. The thread ends when it
+/// finds the receiver gone.
+fn ask_repeatedly(session: Session) -> Receiver<Result<admin_api::keys::Cluster, Failure>> {
+    let (sender, answers) = sync_channel(1);
+    std::thread::spawn(move || {
+        loop {
+            pause(REFRESH);
+            let answer = session.get("/cluster").and_then(|answer| read(&answer));
+            if sender.send(answer).is_err() {
+                return;
+            }
+        }
+    });
+    answers
 }

@@ -1,5 +1,6 @@
 //! The screen of `hearth status`.
 
+mod backlog;
 mod overview;
 mod problem;
 mod problems;
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server, Unused};
 use admin_api::overload::AtServer;
+pub(crate) use backlog::pending_deletes;
 use overview::hit_rate_at;
 pub(crate) use overview::{Cluster, hit_rate, why_reads_miss};
 pub(crate) use problem::Problem;
@@ -76,9 +78,9 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
         let copies = match change.copies.get(&pool.name) {
-            Some(copies) => format!("{} of {} copies are full", copies.full, copies.wanted),
-            None if pool.copies > 1 => format!("{} copies", pool.copies),
-            None => "1 copy of each key".to_owned(),
+            Some(copies) => format!("{} of {} replicas are in sync", copies.full, copies.wanted),
+            None if pool.copies > 1 => format!("{} replicas", pool.copies),
+            None => "no replicas".to_owned(),
         };
         let servers = several(
             pool.servers.iter().filter(|server| !server.leaves).count(),
@@ -87,6 +89,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
         out += &paragraph("Pool      ", &format!("{}: {servers}, {copies}", pool.name));
     }
     out.extend(regions::summaries(cluster).map(|summary| paragraph("Region    ", &summary)));
+    out.extend(backlog::summary(cluster).map(|summary| paragraph("Deletes   ", &summary)));
     out += &running(&change);
     let servers = cluster
         .pools
@@ -114,18 +117,37 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     out += "\n";
     out.extend(notes.iter().map(|note| paragraph("Note: ", note)));
     for problem in problems {
-        out += &(paragraph("Problem: ", &problem.what) + &paragraph("   Cure: ", &problem.cure));
+        out += &(paragraph("Problem: ", &problem.what) + &paragraph("    Fix: ", &problem.cure));
     }
-    out + &match Verdict::of(cluster, problems) {
-        Verdict::Unwell => String::new(),
-        Verdict::Well if cluster.unlisted_routers > 0 => {
-            "All is well with this router and its servers.\n".to_owned()
-        }
-        Verdict::Well => "All is well.\n".to_owned(),
+    out + &last_line(cluster, Verdict::of(cluster, problems))
+}
+
+/// The verdict, with what a reader of this line alone must not miss. It is never wrapped, so that `tail -n 1` has it all.
+fn last_line(cluster: &Overview, verdict: Verdict) -> String {
+    let mut caveats = Vec::new();
+    let verdict = match verdict {
+        Verdict::Unwell => return String::new(),
+        Verdict::Well if cluster.unlisted_routers > 0 => "All is well with this router and its servers",
+        Verdict::Well => "All is well",
         Verdict::Unknown => {
             let routers = several(cluster.unknown_routers(), "router");
-            format!("No problem was found, but {routers} could not be asked.\n")
+            caveats.push(format!("{routers} could not be asked"));
+            "No problem was found"
         }
+    };
+    let reports = cluster.reports().map(|(_, report)| report);
+    let mut unkept = reports.flat_map(|report| report.unkept_promises.iter().flatten());
+    if unkept.any(|unkept| unkept.promise == "fresh") {
+        caveats.push("reads can be stale (fresh: no)".to_owned());
+    }
+    match pending_deletes(cluster) {
+        0 => {}
+        1 => caveats.push("1 delete is pending".to_owned()),
+        deletes => caveats.push(format!("{} deletes are pending", count(deletes))),
+    }
+    match caveats.is_empty() {
+        true => format!("{verdict}.\n"),
+        false => format!("{verdict}, but {}.\n", caveats.join(" and ")),
     }
 }
 
@@ -163,7 +185,7 @@ fn server_row(cluster: &Overview, change: &Change, pool: &Pool, server: &Server)
         _ if server.leaves => "leaving",
         Some(Unused::Drained) => "drained",
         Some(Unused::Ejected) => "ejected",
-        Some(_) => "unused",
+        Some(_) => "DOWN",
         None if cluster
             .recent()
             .servers
@@ -203,7 +225,7 @@ fn router_row(router: &Router) -> [String; 7] {
         Contact::Answers => "up",
         Contact::Private => "unknown",
         Contact::Lost => "LOST",
-        _ => "SILENT",
+        _ => "UNREACHABLE",
     };
     let cell = |of: fn(&Report) -> Option<String>| report.and_then(of).unwrap_or_default();
     [
@@ -271,6 +293,24 @@ mod tests {
     }
 
     #[test]
+    fn the_last_line_hides_neither_stale_reads_nor_pending_deletes() {
+        let mut cluster = healthy();
+        cluster["pools"][0]["servers"].as_array_mut().unwrap().truncate(2);
+        cluster["routers"][1]["report"]["unkept_promises"] = json!([{"promise": "fresh"}]);
+        for router in [1, 2] {
+            let backlog = json!({"server": "cache1", "pending": 342, "oldest_seconds": 6 * router});
+            cluster["routers"][router]["report"]["invalidations"] = json!({"servers": [backlog]});
+        }
+        let (problems, screen) = status(cluster);
+        let last = "All is well, but reads can be stale (fresh: no) and 684 deletes are pending.";
+        assert!(problems == 0 && screen.ends_with(last), "{screen}");
+        assert!(
+            screen.contains("684 pending for cache1, the oldest for 12 s"),
+            "{screen}"
+        );
+    }
+
+    #[test]
     fn a_server_that_is_much_slower_than_the_others_is_named() {
         for (seconds, is_named) in [(0.0009, false), (0.04, true)] {
             let mut cluster = healthy();
@@ -313,7 +353,7 @@ mod tests {
         let (problems, screen) = look("pull", Some("refused"));
         assert!(
             problems == 1
-                && screen.contains("leaving server c does not answer at h:3")
+                && screen.contains("leaving server c is down at h:3")
                 && screen.contains("confirm --cold"),
             "{screen}"
         );
@@ -348,7 +388,7 @@ mod tests {
                 json!({"log": {"keys_are_misses": true}}),
                 "are misses",
             ),
-            ("database", json!({"log": {"behind_seconds": 11}}), "old values"),
+            ("database", json!({"log": {"behind_seconds": 11}}), "stale values"),
             ("database", Value::Null, "no invalidation rules"),
             ("miss_limit", json!(4), "refuses gets"),
         ] {
@@ -403,13 +443,13 @@ mod tests {
                 "/routers/9",
                 "contact",
                 json!("silent"),
-                "router9:9311 does not answer",
+                "router9:9311 is unreachable",
             ),
             (
                 "/routers/9/report",
                 "config_error",
                 json!("line 3"),
-                "line 3. (At router9:9311.) Cure: Correct",
+                "line 3. (At router9:9311.) Fix: Correct",
             ),
             (
                 "/routers/9/report",
@@ -433,13 +473,13 @@ mod tests {
                 "/routers/9/report",
                 "routers_without_copies",
                 json!(["old:9311"]),
-                "writes only one copy",
+                "writes only one replica",
             ),
             (
                 "/routers/9/report",
                 "invalidations",
                 json!({"write_error": "full"}),
-                "--state folder",
+                "--state directory",
             ),
             (
                 "/routers/9/report",
@@ -469,7 +509,7 @@ mod tests {
                 "/routers/9/report/change",
                 "delays",
                 delays,
-                "at once. (At router9:9311.) Cure: If you want this change, run `hearth confirm`",
+                "at once. (At router9:9311.) Fix: If you want this change, run `hearth confirm`",
             ),
             (
                 "/routers/0/report/change",
@@ -481,25 +521,25 @@ mod tests {
                 "/routers/0/report/change",
                 "copies",
                 json!({"main": {"wanted": 2}}),
-                "Cure: All servers answer",
+                "Fix: All servers answer",
             ),
             (
                 "/routers/0/report/change",
                 "uninformed",
                 json!(true),
-                "Cure: It has just started",
+                "Fix: It has just started",
             ),
             (
                 "/routers/0/report",
                 "unready_code",
                 json!("draining"),
-                "Cure: Wait until it has ended",
+                "Fix: Wait until it has ended",
             ),
             (
                 "/routers/0/report/change",
                 "delays",
                 json!([{"why": "in other words", "code": "new_server_silent"}]),
-                "Cure: Start the new server",
+                "Fix: Start the new server",
             ),
         ] {
             let mut cluster = healthy();

@@ -1,4 +1,4 @@
-//! Finds what is wrong with a cluster, and what cures it.
+//! Finds what is wrong with a cluster, and what fixes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,17 +62,17 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             .filter(|copies| copies.full < copies.wanted);
         if let Some(copies) = copies.filter(|_| change.phase == Phase::Steady || has_silent) {
             let cure = match copies.filling.join(", ") {
-                _ if pool.servers.len() < copies.wanted => "The pool has fewer servers than copies: run `hearth add`.".to_owned(),
+                _ if pool.servers.len() < copies.wanted => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
                 _ if has_silent => "Bring back the servers that are down. Restart no other server.".to_owned(),
-                _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their copy there, so restart no other server.".to_owned(),
+                _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their replica there, so restart no other server.".to_owned(),
                 _ if let Some(cure) = without_refill(cluster, &pool.name) => cure,
                 names if !names.is_empty() => format!("Wait until the refill of {names} has ended. Restart no other server."),
-                _ => "All servers answer, and the routers are checking what they hold. Wait, and restart no server. If this lasts, read the router's log.".to_owned(),
+                _ => "All servers are up, and the routers are checking what they hold. Wait, and restart no server. If this lasts, read the router's log.".to_owned(),
             };
             found.push(problem(
                 "copies_missing",
                 &format!(
-                    "pool {} has {} of {} full copies",
+                    "pool {} has {} of {} replicas in sync",
                     pool.name, copies.full, copies.wanted
                 ),
                 &cure,
@@ -87,11 +87,11 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         let (name, why) = (&router.name, router.error.as_deref().unwrap_or_default());
         found.extend(match router.contact {
             Contact::Lost => Some(problem("router_lost", 
-                &format!("the router {name} is not in touch with the coordinator"),
+                &format!("the router {name} has no session at the coordinator"),
                 &format!("Start it again, or repair its network. If it is gone for good, run `hearth remove --lost-router {name}`."),
             )),
             Contact::Silent => Some(problem("router_silent", 
-                &format!("the router {name} does not answer: {why}"),
+                &format!("the router {name} is unreachable: {why}"),
                 "Check that it runs, and that the other routers can reach its admin address.",
             )),
             _ => None,
@@ -103,7 +103,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         let without_rules = (has_rules && report.database.is_none()).then(|| {
             problem(
                 "rules_missing",
-                "the router has no invalidation rules, so it lets late stores pass",
+                "the router has no invalidation rules, so it lets stale sets pass",
                 "Give all routers the same --invalidation-rules.",
             )
         });
@@ -141,12 +141,12 @@ fn without_refill(cluster: &Overview, pool: &str) -> Option<String> {
         (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
     };
     let refusing = names(|copies| &copies.refusing).map(|names| {
-        format!("Copies cannot be stored on {names}. Run `hearth replace` to put cache-node there, or memcached 1.6.10 or newer without -C.")
+        format!("Replicas cannot be stored on {names}. Run `hearth replace` to put cache-node there, or memcached 1.6.10 or newer without -C.")
     });
     refusing.or_else(|| {
         let names = names(|copies| &copies.unlisted)?;
         Some(format!(
-            "There is no key list of {names}, so only keys in use get their copies, and the refill never ends. Run `hearth replace` to \
+            "There is no key list of {names}, so only keys in use get their replicas, and the refill never ends. Run `hearth replace` to \
              put cache-node there, or memcached without -X."
         ))
     })
@@ -171,14 +171,14 @@ fn of_silent_server(server: &Server, why: &str, change: &Change, is_alone: bool)
             && lists.new.iter().any(|new| new.address == *address)
     });
     let (kind, cure) = match (server.leaves, is_new) {
-        (true, _) => ("leaving ", "Start it again, so that its items are copied. To go on without them, run `hearth confirm --cold`.".to_owned()),
+        (true, _) => ("leaving ", "Start it again, so that its items are migrated. To go on without them, run `hearth confirm --cold`.".to_owned()),
         (_, true) => ("new ", "Start it again. To return to the former servers, run `hearth abort`.".to_owned()),
         _ if is_alone => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT`.")),
         _ => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT` or `hearth remove {name}`.")),
     };
     problem(
         "server_silent",
-        &format!("the {kind}server {name} does not answer at {address}: {why}"),
+        &format!("the {kind}server {name} is down at {address}: {why}"),
         &cure,
     )
 }
@@ -200,7 +200,7 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
         .iter()
         .filter(|router| cluster.is_restarted(router))
     {
-        notes.insert(format!("The router {} was restarted. A change of servers waits until the coordinator has forgotten its former process.", router.name));
+        notes.insert(format!("The router {} was restarted. A resize waits until the coordinator has forgotten its former process.", router.name));
     }
     for pool in &cluster.pools {
         for server in &pool.servers {
@@ -237,7 +237,7 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
             .iter()
             .filter(|_| change.cluster.is_none())
         {
-            notes.insert(format!("The configuration has other servers for pool {pool}. The router returns to them when you edit or reload it."));
+            notes.insert(format!("The configuration has other servers for pool {pool}. The router returns to them when you edit that list, or on POST /reload."));
         }
         let unkept = report.unkept_promises.iter().flatten();
         notes.extend(unkept.map(|unkept| sentence(&unkept.to_string())));
@@ -246,8 +246,7 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
         }
         if report.unkept_promises.is_none() && !report.invalidations.durable && change.cluster.is_none() {
             notes.insert(
-                "The router has no --state. A restart loses its changes of servers and its pending deletes."
-                    .to_owned(),
+                "The router has no --state. A restart loses its resizes and its pending deletes.".to_owned(),
             );
         }
     }

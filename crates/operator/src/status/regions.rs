@@ -8,7 +8,7 @@ use super::overview::Cluster as _;
 use super::problem::{Problem, problem};
 use crate::text::{count, several, time};
 
-/// Another region may be this many seconds behind. Its clients read old values meanwhile.
+/// Another region may be this many seconds behind. Its clients read stale values meanwhile.
 const BEHIND_MAX_SECONDS: f64 = 10.0;
 /// A loss is a problem for this many seconds, and then a note. The router does not learn of a flush there.
 const LOSS_IS_NEW_SECONDS: u64 = 3600;
@@ -57,7 +57,7 @@ pub(super) fn problems(region: &Region) -> Vec<Problem> {
         Some(why) => found.push(problem(
             "region_unreachable",
             &format!("the region of pool {pool} takes no deletes: {why}"),
-            "Repair the link, or start a router there. The deletes are then sent. Until then, that region can return old values.",
+            "Repair the link, or start a router there. The deletes are then sent. Until then, that region can return stale values.",
         )),
         None if region.behind_seconds > BEHIND_MAX_SECONDS => found.push(problem(
             "region_behind",

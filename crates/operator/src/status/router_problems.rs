@@ -13,7 +13,7 @@ use crate::text::{count, several, time};
 
 /// Pending deletes may wait for this many seconds. Longer is a problem.
 const BEHIND_MAX_SECONDS: u32 = 60;
-/// The same for the database's log. It is shorter, because clients read old values meanwhile.
+/// The same for the database's log. It is shorter, because clients read stale values meanwhile.
 const LOG_BEHIND_MAX_SECONDS: f64 = 10.0;
 
 /// The problems that one router reports. Those of the `silent` servers are known already.
@@ -68,7 +68,7 @@ fn of_readiness(report: &Report) -> Vec<Problem> {
         (Some(why), _) => add(
             "coordinator_unusable",
             format!("the router cannot use its coordinator: {why}"),
-            "Check the coordinator, and the router's --coordinator. Changes of servers wait until then.",
+            "Check the coordinator, and the router's --coordinator. Resizes wait until then.",
         ),
         (None, _) if report.unready_code == Some(Unready::Draining) => add(
             "router_stopping",
@@ -91,7 +91,7 @@ fn of_readiness(report: &Report) -> Vec<Problem> {
 /// Why a change of servers waits.
 fn of_change(report: &Report) -> Vec<Problem> {
     let delays = report.change.delays.iter().map(|delay| {
-        let what = format!("a change of servers waits: {}", delay.reason());
+        let what = format!("a resize waits: {}", delay.reason());
         problem("change_waits", &what, cures::of(delay))
     });
     delays.collect()
@@ -115,7 +115,9 @@ fn of_unused_servers(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
             Unused::Drained => format!(
                 "Send {{\"server\": \"{server}\"}} to POST /servers/undrain, or run `hearth remove {server}`."
             ),
-            _ => "The server answers: check the network between the router and the server.".to_owned(),
+            _ => {
+                "The server is up for others: check the network between the router and the server.".to_owned()
+            }
         };
         add(
             "server_unused",
@@ -131,7 +133,7 @@ fn of_unused_servers(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
     {
         add(
             "server_withheld",
-            format!("the server {server} may hold old values, and is not read until they are deleted"),
+            format!("the server {server} may hold stale values, and is not read until they are deleted"),
             "Wait. If this lasts, read the router's log.",
         );
     }
@@ -161,7 +163,7 @@ fn of_pending_deletes(cluster: &Overview, report: &Report, silent: &BTreeSet<&st
             add(
                 "server_set_aside",
                 format!(
-                    "the server {} is slow or unsteady, so the router uses only the other copies of its keys",
+                    "the server {} is slow or unsteady, so the router uses only the other replicas of its keys",
                     pending.server
                 ),
                 "Check its machine and its network, or replace it. It is used again when it answers well. If it has moved farther away for good, restart the routers.",
@@ -205,7 +207,7 @@ fn of_pending_deletes(cluster: &Overview, report: &Report, silent: &BTreeSet<&st
                     pending.server
                 ),
                 &format!(
-                    "If this lasts, check that all routers run, and that they reach the server and the coordinator. If a router is gone for good or has lost its --state folder, restart the server empty. Then send {{\"server\": \"{}\"}} to POST /invalidations/discard.",
+                    "If this lasts, check that all routers run, and that they reach the server and the coordinator. If a router is gone for good or has lost its --state directory, restart the server empty. Then send {{\"server\": \"{}\"}} to POST /invalidations/discard.",
                     pending.server
                 ),
             );
@@ -279,9 +281,9 @@ fn of_other_routers(report: &Report) -> Vec<Problem> {
         add(
             "router_ignores_copies",
             format!(
-                "the router {router} is of a release that writes only one copy of a key, so clients may read old values"
+                "the router {router} is of a release that writes only one replica of a key, so clients may read stale values"
             ),
-            "Upgrade it or stop it. The other routers then make all further copies again.",
+            "Upgrade it or stop it. The other routers then make all further replicas again.",
         );
     }
     if let Some(routers @ 1..) = (report.change.cluster.as_ref()).map(|cluster| cluster.unregistered_routers)
@@ -289,7 +291,7 @@ fn of_other_routers(report: &Report) -> Vec<Problem> {
         add(
             "routers_unregistered",
             format!(
-                "this coordinator lacks {} with the same servers, so no change of servers can begin",
+                "this coordinator lacks {} with the same servers, so no resize can begin",
                 several(routers, "running router")
             ),
             "Restart each router that is missing above with this --coordinator, or stop it. If it has this one already, check its network.",
@@ -298,7 +300,7 @@ fn of_other_routers(report: &Report) -> Vec<Problem> {
     for difference in &report.change.differing_lists {
         add(
             "lists_differ",
-            format!("the routers use different servers, so clients may read old values: {difference}"),
+            format!("the routers use different servers, so clients may read stale values: {difference}"),
             "Give all routers the same servers. A --coordinator does that for you.",
         );
     }
@@ -337,7 +339,7 @@ fn of_inputs(report: &Report) -> Vec<Problem> {
             "state_unwritable",
             report.invalidations.write_error.as_ref(),
             "the router cannot save pending deletes",
-            "Free some space in its --state folder, or repair the folder.",
+            "Free some space in its --state directory, or repair the directory.",
         ),
         (
             "rules_refused",
@@ -358,7 +360,7 @@ fn of_inputs(report: &Report) -> Vec<Problem> {
     found
 }
 
-/// The reasons for old values and for refused gets that lie with the database.
+/// The reasons for stale values and for refused gets that lie with the database.
 fn of_database(report: &Report) -> Vec<Problem> {
     let mut found = Vec::new();
     if report.miss_limit.is_some() {
@@ -374,7 +376,7 @@ fn of_database(report: &Report) -> Vec<Problem> {
     for why in &database.rule_problems {
         found.push(problem(
             "rule_misses_changes",
-            &format!("a rule misses changes, so clients may read old values: {why}"),
+            &format!("a rule misses changes, so clients may read stale values: {why}"),
             "Correct the rule or the table. Then delete the rule's keys with `hearth delete --prefix`.",
         ));
     }
@@ -390,7 +392,7 @@ fn of_database(report: &Report) -> Vec<Problem> {
         match log.keys_are_misses {
             true => Some("the router is more than max_delay behind the log of the database, so keys with a rule are misses"),
             false => is_late.then_some(
-                "the router is more than 10 s behind the log of the database, so clients may read old values",
+                "the router is more than 10 s behind the log of the database, so clients may read stale values",
             ),
         }
     });

@@ -30,7 +30,7 @@ pub(in crate::admin) struct Snapshot {
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 pub(in crate::admin) struct ServerSnapshot {
     pub(in crate::admin) is_down: bool,
-    /// How often the server was marked TKO.
+    /// How often the server was marked down.
     pub(in crate::admin) failures: u64,
 }
 
@@ -105,28 +105,24 @@ pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event>
         events.add(Tone::Warn, text, Cause::None);
     }
     if before.is_changing && !now.is_changing {
-        events.add(Tone::Good, "The change of servers is complete", Cause::None);
+        events.add(Tone::Good, "The resize has ended", Cause::None);
     } else if now.is_changing && !before.is_changing && !has_new_servers {
-        events.add(Tone::Plain, "A change of servers began", Cause::None);
+        events.add(Tone::Plain, "A resize began", Cause::None);
     }
     for why in now.delays.difference(&before.delays) {
-        events.add(
-            Tone::Warn,
-            format!("A change of servers waits: {why}"),
-            Cause::None,
-        );
+        events.add(Tone::Warn, format!("A resize waits: {why}"), Cause::None);
     }
     for name in now.drained.difference(&before.drained) {
         events.add(
             Tone::Warn,
-            format!("{name} was taken out of use"),
+            format!("{name} was drained"),
             Cause::Down(name.clone()),
         );
     }
     for name in before.drained.difference(&now.drained) {
         events.add(
             Tone::Good,
-            format!("{name} is in use again"),
+            format!("{name} was undrained"),
             Cause::Up(name.clone()),
         );
     }
@@ -135,10 +131,10 @@ pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event>
             continue;
         };
         let (tone, what, cause): (_, _, fn(String) -> Cause) = match (old.is_down, server.is_down) {
-            (false, true) => (Tone::Bad, "does not answer", Cause::Down),
-            (true, false) => (Tone::Good, "answers again", Cause::Up),
+            (false, true) => (Tone::Bad, "is down", Cause::Down),
+            (true, false) => (Tone::Good, "is up again", Cause::Up),
             (false, false) if server.failures > old.failures => {
-                (Tone::Bad, "did not answer for a moment", Cause::Blip)
+                (Tone::Bad, "was down for a moment", Cause::Blip)
             }
             _ => continue,
         };
@@ -282,11 +278,11 @@ mod tests {
             ejected: Arc::new([("main".to_owned(), "a".to_owned())].into()),
             ..down.clone()
         };
-        check(&before, &down, &["a does not answer"]);
-        check(&down, &up, &["a answers again"]);
-        check(&before, &up, &["a did not answer for a moment"]);
+        check(&before, &down, &["a is down"]);
+        check(&down, &up, &["a is up again"]);
+        check(&before, &up, &["a was down for a moment"]);
         check(&down, &ejected, &["a was ejected from the ring"]);
-        check(&ejected, &up, &["a answers again", "a is back in the ring"]);
+        check(&ejected, &up, &["a is up again", "a is back in the ring"]);
     }
 
     #[test]
@@ -298,7 +294,7 @@ mod tests {
             refused_configs: 1,
             ..before.clone()
         };
-        let began = "A change of servers began";
+        let began = "A resize began";
         let refused = "A new configuration has an error: the old one stays in use";
         check(&before, &changing, &["New configuration", refused, began]);
         check(&changing, &changing, &[]);
@@ -306,6 +302,6 @@ mod tests {
             is_changing: false,
             ..changing.clone()
         };
-        check(&changing, &done, &["The change of servers is complete"]);
+        check(&changing, &done, &["The resize has ended"]);
     }
 }

@@ -16,6 +16,7 @@ use super::judge::{Keys, Loss, REFILL_SECONDS};
 use super::past::LOST_SECONDS;
 use super::places::Rings;
 use super::witness::{Change, Signs};
+use crate::admin::event_line::EventLine;
 use crate::admin::mask;
 
 /// The most events that later misses can be blamed on. Each can keep a ring in memory.
@@ -28,6 +29,29 @@ const ECHO_SECONDS: u32 = 10;
 const SAME_RESTART_SECONDS: u64 = 15;
 /// A delete by prefix is recorded for each server, and may be repeated at once.
 const REPEAT_SECONDS: u32 = 2;
+
+/// The log's text for a delete by prefix. That of the dashboard has keys.
+pub(super) const DELETED_BY_PREFIX: &str = "keys were deleted by prefix";
+const EMPTIED: &str = "its items are lost, so each of its keys misses once, unless another replica has it";
+
+/// The event of a server whose statistics show `change`.
+pub(in crate::admin) fn restart_line(server: &Server, change: Change) -> (Tone, EventLine) {
+    let (tone, event, what, effect) = match change {
+        Change::RestartedEmpty => (Tone::Warn, "server_restarted", "restarted empty", EMPTIED),
+        Change::RestartedWithItems => (
+            Tone::Plain,
+            "server_restarted",
+            "restarted with its items",
+            "it stays warm",
+        ),
+        Change::Flushed => (Tone::Warn, "server_emptied", "was emptied", EMPTIED),
+    };
+    let line = EventLine {
+        cause: (change == Change::Flushed).then(|| "it may have held stale values".to_owned()),
+        ..EventLine::new(event, format!("{} {what}", server.name))
+    };
+    (tone, line.at(server).with_effect(effect))
+}
 
 /// The time and the cluster at which events are noticed.
 pub(super) struct Scene<'s> {
@@ -277,12 +301,10 @@ impl Losses {
     }
 
     fn flush_of_all(&mut self, scene: &mut Scene<'_>, at: Tick) {
-        let mark = scene.mark(
-            at,
-            Tone::Warn,
-            "A client emptied all servers (flush_all)".to_owned(),
-            (EventKind::Flush, About::default()),
-        );
+        let line = EventLine::new("flush", "A client emptied all servers (flush_all)");
+        let line = line.with_effect("each key misses once");
+        line.log(Tone::Warn);
+        let mark = scene.mark(at, Tone::Warn, line.text, (EventKind::Flush, About::default()));
         self.add(mark, at, Keys::All, Reason::Invalidated, scene.signs);
     }
 
@@ -306,6 +328,9 @@ impl Losses {
                 .map(|one| Vec::from_iter(one.0.iter().map(written)).join("*")),
         );
         let (text, about) = (mask::deleted(&shown), build!(About { keys: shown }));
+        let line = EventLine::new("delete_by_prefix", DELETED_BY_PREFIX);
+        line.with_effect("each of these keys misses once")
+            .log(Tone::Plain);
         let mark = scene.mark(at, Tone::Warn, text, (EventKind::DeleteByPrefix, about));
         self.add(
             mark,
@@ -326,17 +351,12 @@ impl Losses {
                 .is_some_and(|at| Some(at.plus(1)) >= report.before.1);
             // memcached overstates its uptime by 2 s.
             let ago = u32::try_from(report.uptime_seconds.saturating_sub(3)).unwrap_or(u32::MAX);
-            let (at, text) = match report.change {
-                Change::RestartedEmpty => (scene.now.minus(ago), format!("{name} restarted empty")),
-                Change::RestartedWithItems => {
-                    (scene.now.minus(ago), format!("{name} restarted with its items"))
-                }
+            let at = match report.change {
+                Change::RestartedEmpty | Change::RestartedWithItems => scene.now.minus(ago),
                 Change::Flushed if is_echo => continue,
                 // The router empties a returning server, even if that has just restarted.
                 Change::Flushed if self.is_returning_empty(address, scene.now) => continue,
-                Change::Flushed if report.is_distrusted || self.outages.contains_key(address) => {
-                    (scene.now, format!("{name} was emptied"))
-                }
+                Change::Flushed if report.is_distrusted || self.outages.contains_key(address) => scene.now,
                 Change::Flushed => {
                     flushed.push(report);
                     continue;
@@ -344,7 +364,9 @@ impl Losses {
             };
             let at = at.max(report.before.1.unwrap_or_default());
             let is_certain = report.change != Change::RestartedWithItems;
-            let (tone, mut signs) = (if is_certain { Tone::Warn } else { Tone::Plain }, report.before.0);
+            let (tone, line) = restart_line(report.server, report.change);
+            line.log(tone);
+            let (text, mut signs) = (line.text, report.before.0);
             let mut about = about_servers(&[name]);
             about.is_emptied = report.change == Change::Flushed;
             let mark = match report.is_inherited {
@@ -366,6 +388,9 @@ impl Losses {
             _ => {
                 let names = Vec::from_iter(flushed.iter().map(|report| report.server.name.as_str()));
                 let text = format!("A client emptied {} (flush_all)", listed(&names));
+                EventLine::new("flush", &text)
+                    .with_effect("each of their keys misses once")
+                    .log(Tone::Warn);
                 let mark = scene.mark(
                     scene.now,
                     Tone::Warn,

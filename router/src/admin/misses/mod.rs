@@ -21,6 +21,7 @@ pub(super) mod servers;
 mod witness;
 
 use std::collections::{BTreeMap, HashMap};
+use std::io;
 use std::sync::Arc;
 
 use ::servers::clock;
@@ -30,21 +31,23 @@ use cluster::transition::Phase;
 use miss_reason::Reason;
 use miss_reason::internal::{Cause, Causes, Finding, KeyHash, Tick};
 use parking_lot::Mutex;
-use service::history::{History, MarkId};
+use service::history::{History, MarkId, Tone};
 
 use self::servers::{Plan, Servers, Visit, now};
+use crate::admin::event_line::EventLine;
 use crate::counters::misses::{Miss, MissLog};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use events::Event;
 use judge::{Blame, Case};
+pub(super) use losses::restart_line;
 use losses::{Losses, Scene};
 use past::{LOST_SECONDS, Past};
 use places::{Place, Rings};
 use prices::{Prices, Round};
 use report::{ByPrefix, Explained};
 use schedule::{Outlook, Schedule};
-use witness::Signs;
+use witness::{Change, Signs};
 
 /// How long misses wait for a sampled one while gets go on. They then count as unknown.
 const UNSAMPLED_SECONDS: u32 = 30;
@@ -435,11 +438,36 @@ impl<'e> Explainer<'e> {
         };
         let normal = normal.filter(|_| !self.losses.lasts(mark));
         // The first result stays, because the two clocks round differently each time.
+        let was_open = cost.normal_after_seconds.is_none();
         cost.normal_after_seconds =
             normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(0, lasted)));
         let kind = EventKind::named(cost.kind());
+        if let Some(seconds) = cost.normal_after_seconds.filter(|_| was_open) {
+            let what = match kind {
+                EventKind::DeleteByPrefix => losses::DELETED_BY_PREFIX,
+                _ => &marked.text,
+            };
+            let line = EventLine {
+                hits_lost: Some(cost.hits_lost),
+                seconds: Some(seconds.into()),
+                ..EventLine::new(
+                    "cost",
+                    format!(
+                        "cost of \"{what}\", {age} s ago: {}",
+                        report::lost(cost.hits_lost)
+                    ),
+                )
+            };
+            line.log(Tone::Plain);
+        }
         self.explained.lock().events.entry(kind).or_default().1 += more_hits;
     }
+}
+
+/// Asks a server that has restarted whether it has kept its items.
+pub(super) async fn restarted(shared: &Shared, server: &Server) -> io::Result<Change> {
+    let mut line = poll::Line::open(server, &shared.settings.tls, server.server_timeout).await?;
+    Ok(witness::restarted(&line.figures().await?))
 }
 
 /// The hashes of the keys that each server was asked for without success.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use miss_reason::internal::{Finding, KeyHash, Note, Tick};
 use servers::internal::Process;
+use servers::internal::figures::{EVICTIONS, FLUSH_DISABLED, bytes_in_slabs, has_refused_flushes};
 use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
@@ -26,6 +27,7 @@ pub(in crate::admin) struct Figures {
     pub misses: u64,
     pub stores: u64,
     pub deletes: u64,
+    /// The `flush_all` commands that it has accepted.
     pub flushes: u64,
     pub evictions: u64,
     /// Grows whenever the server comes across an expired item.
@@ -36,9 +38,18 @@ pub(in crate::admin) struct Figures {
     pub limit_bytes: u64,
 }
 
+/// The lines of `stats` that decide what other lines mean.
+#[derive(Default)]
+struct Caveats {
+    has_extstore: bool,
+    is_flush_disabled: bool,
+    /// memcached's crawler also counts the items that extstore has evicted as expired (`crawler_expired_eval`).
+    crawled: u64,
+}
+
 impl Figures {
     /// Takes one line of `stats`.
-    fn read(&mut self, name: &str, value: &str) {
+    fn read(&mut self, name: &str, value: &str, caveats: &mut Caveats) {
         let number = || value.parse().unwrap_or(0_u64);
         match name {
             "hearth_sample_level" => self.sample_level = value.parse().ok(),
@@ -47,14 +58,17 @@ impl Figures {
             "cmd_set" => self.stores = number(),
             "delete_hits" => self.deletes = number(),
             "cmd_flush" => self.flushes = number(),
-            "evictions" => self.evictions = number(),
-            "get_expired" | "expired_unfetched" | "reclaimed" | "crawler_reclaimed" => {
-                self.expirations = self.expirations.saturating_add(number());
+            "get_expired" | "reclaimed" => self.expirations = self.expirations.saturating_add(number()),
+            "expired_unfetched" | "crawler_reclaimed" => {
+                caveats.crawled = caveats.crawled.saturating_add(number())
             }
+            "extstore_limit_maxbytes" => caveats.has_extstore = true,
+            FLUSH_DISABLED => caveats.is_flush_disabled = true,
             "curr_items" => self.items = number(),
             // A `cache-node` also reports the memory that its own page shows, with the index and free room in segments.
             "bytes" | "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
             "limit_maxbytes" => self.limit_bytes = number(),
+            _ if EVICTIONS.contains(&name) => self.evictions = self.evictions.saturating_add(number()),
             _ => {}
         }
     }
@@ -85,7 +99,11 @@ impl Bookmark {
 }
 
 /// A connection for these questions.
-pub(in crate::admin) struct Line(pub(super) Connection);
+pub(in crate::admin) struct Line {
+    pub(super) connection: Connection,
+    /// Whether the server is known to have accepted a `flush_all`. That holds for as long as its process runs.
+    has_flushed: bool,
+}
 
 fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
@@ -93,15 +111,18 @@ fn hexadecimal(text: &str) -> Option<u64> {
 
 impl Line {
     pub(in crate::admin) async fn open(server: &Server, tls: &Tls, patience: Duration) -> io::Result<Self> {
-        connection(server, tls, patience).await.map(Self)
+        Ok(Self {
+            connection: connection(server, tls, patience).await?,
+            has_flushed: false,
+        })
     }
 
     /// Passes each name and value of one reply to `each`. Fails with `Unsupported` if the server refuses the command.
     async fn reply(&mut self, mut each: impl FnMut(&str, &str)) -> io::Result<()> {
         for _ in 0..LINES_MAX {
-            let line = match self.0.buffered_line() {
+            let line = match self.connection.buffered_line() {
                 Some(line) => line,
-                None => self.0.line().await?,
+                None => self.connection.line().await?,
             };
             let Some(stat) = line.strip_prefix(b"STAT ") else {
                 return (line == "END")
@@ -117,15 +138,29 @@ impl Line {
 
     pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
         let (mut figures, mut of_process) = (Figures::default(), BTreeMap::new());
-        self.0.ask_for_lines(b"stats\r\n").await?;
+        let mut caveats = Caveats::default();
+        self.connection.ask_for_lines(b"stats\r\n").await?;
         self.reply(
             |name, value| match Process::NAMES.iter().find(|known| **known == name) {
                 Some(name) => drop(of_process.insert(*name, value.to_owned())),
-                None => figures.read(name, value),
+                None => figures.read(name, value, &mut caveats),
             },
         )
         .await?;
         figures.process = Process::of(|name| of_process.get(name));
+        let is_memcached = figures.process.is_memcached;
+        match is_memcached && caveats.has_extstore {
+            true => figures.used_bytes = bytes_in_slabs(&mut self.connection).await?,
+            false => figures.expirations = figures.expirations.saturating_add(caveats.crawled),
+        }
+        if figures.flushes > 0 && !self.has_flushed {
+            let are_refused =
+                caveats.is_flush_disabled || is_memcached && has_refused_flushes(&mut self.connection).await;
+            match are_refused {
+                true => figures.flushes = 0,
+                false => self.has_flushed = true,
+            }
+        }
         Ok(figures)
     }
 
@@ -138,7 +173,7 @@ impl Line {
                 .for_each(|hash| _ = write!(questions, " {:x}", hash.bits()));
             questions += "\r\n";
         }
-        self.0.ask_for_lines(questions.as_bytes()).await?;
+        self.connection.ask_for_lines(questions.as_bytes()).await?;
         for _ in hashes.chunks(HASHES_PER_LINE) {
             let read = |digit: u8| Finding::from_number(digit.wrapping_sub(b'0').into());
             self.reply(|_, digits| findings.extend(digits.bytes().map(read)))
@@ -157,7 +192,7 @@ impl Line {
     ) -> io::Result<usize> {
         let first = bookmark.rest.map_or(0, |(place, _)| place);
         let question = format!("stats sample {:x} {level:x} {first:x}\r\n", bookmark.since.0);
-        self.0.ask_for_lines(question.as_bytes()).await?;
+        self.connection.ask_for_lines(question.as_bytes()).await?;
         let (mut theirs, mut next, mut count) = (Tick(0), None, 0);
         self.reply(
             |name, value| match (name, hexadecimal(name), hexadecimal(value)) {

@@ -190,11 +190,7 @@ fn put_into_words(report: &mut Misses) {
             let after = at.saturating_add(seconds).saturating_add(HANDOVER_SECONDS);
             falls.iter().any(|fall| fall.contains(&after))
         };
-        let lost = match price.hits_lost {
-            0 => "no hits lost".to_owned(),
-            1 => "about 1 hit lost".to_owned(),
-            hits => format!("about {} hits lost", three_digits(hits)),
-        };
+        let lost = lost(price.hits_lost);
         price.text = match (price.hits_lost, price.normal_after_seconds) {
             (_, None) => format!("{lost} so far"),
             (0, _) => lost,
@@ -202,6 +198,14 @@ fn put_into_words(report: &mut Misses) {
             (_, Some(seconds)) if is_still_low(seconds) => format!("{lost} in {}", lasting(seconds)),
             (_, Some(seconds)) => format!("{lost}, back to normal after {}", lasting(seconds)),
         };
+    }
+}
+
+pub(super) fn lost(hits: u64) -> String {
+    match hits {
+        0 => "no hits lost".to_owned(),
+        1 => "about 1 hit lost".to_owned(),
+        hits => format!("about {} hits lost", three_digits(hits)),
     }
 }
 
@@ -244,7 +248,7 @@ mod tests {
             event(1102, "b restarted empty", 6437, Some(185)),
             json!({"at": 1150, "text": "The router was started"}),
             event(1201, "d joined", 0, None),
-            event(1250, "c does not answer", 3, Some(0)),
+            event(1250, "c is down", 3, Some(0)),
             event(1300, "b restarted empty", 1_234_000, None),
         ];
         let mut sum: Misses = from_value(json!({"now_unix": 500, "events": own})).unwrap();
@@ -259,7 +263,7 @@ mod tests {
         let expected = [
             "b restarted empty: about 12,400 hits lost, back to normal after 3 minutes",
             "d joined: no hits lost",
-            "c does not answer: about 3 hits lost, too few to lower the hit rate",
+            "c is down: about 3 hits lost, too few to lower the hit rate",
             "b restarted empty: about 1,230,000 hits lost so far",
         ];
         assert_eq!(Vec::from_iter(texts), expected);
@@ -288,10 +292,7 @@ mod tests {
             add(&mut sum, other);
             sum.events.len()
         };
-        assert_eq!(
-            count(("b does not answer", "b"), ("b did not answer for a moment", "b")),
-            1
-        );
+        assert_eq!(count(("b is down", "b"), ("b was down for a moment", "b")), 1);
         assert_eq!(count(("the same words", "a"), ("the same words", "b")), 2);
     }
 }

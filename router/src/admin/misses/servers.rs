@@ -257,7 +257,9 @@ impl Known {
         if plan.wants_forecast || visit.before.1.is_none() {
             visit.forecast = Some(forecast::Answer::Unknown);
             if visit.figures.process.contents_id.is_some() {
-                visit.forecast = Some(forecast::Answer::read(&line.0.stats_of(b"forecast").await?));
+                visit.forecast = Some(forecast::Answer::read(
+                    &line.connection.stats_of(b"forecast").await?,
+                ));
             }
         }
         Ok(())

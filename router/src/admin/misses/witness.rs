@@ -31,7 +31,7 @@ pub(super) struct Sighting {
 
 /// What has happened at a server between two answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+pub(in crate::admin) enum Change {
     RestartedEmpty,
     RestartedWithItems,
     Flushed,

@@ -4,80 +4,84 @@ const listed = (names) => (names.length > 6 ? listed([...names.slice(0, 4), `${n
 
 /* The words of the manual for the states of a server. */
 const STATES = {
-  new: ["dim", "not used yet"], closed: ["dim", "not connected"], up: ["good", "answers"],
-  soft_tko: ["bad", "does not answer"], hard_tko: ["bad", "does not answer"],
+  new: ["dim", "not used yet"], closed: ["dim", "not connected"], up: ["good", "up"],
 };
-const isDown = (server) => server.state.endsWith("tko");
+/* The last answer to `GET cluster/checks`, and its servers by address. It also finds a failure without any traffic. */
+let checks = null, probes = new Map();
+const probeOf = (server) => probes.get(server.address);
+const isDown = (server) => server.state.endsWith("tko") || Boolean(probeOf(server)?.error);
 const withAddress = ({ name, address }) => (name === address ? name : `${name} at ${address}`);
 /* The same list, with those that have a problem first. */
 const worstFirst = (all, rank) => [...all].sort((a, b) => rank(b) - rank(a));
 /* A table with many columns. On a phone, each row becomes a block. */
 const blocksOf = (...parts) => Object.assign(tableOf(...parts), { className: "blocks" });
 const stateOf = (server) => {
-  const [tone, text] = STATES[server.state] || ["dim", server.state], made = make("span", text, `state ${tone}`);
+  const [tone, text] = isDown(server) ? ["bad", "down"] : STATES[server.state] || ["dim", server.state], made = make("span", text, `state ${tone}`);
   made.title = `State ${server.state}`;
   return made;
 };
 
-const fullCopies = ({ full, wanted }) => `${full} of ${wanted} full copies`;
+const inSync = ({ full, wanted }) => `${full} of ${wanted} replicas in sync`;
 
 /* How a pool places its keys, and how much of its traffic leaves the router's zone. */
 const placementOf = (pool, status) => {
   const copies = status.change.copies[pool.name], bytes = pool.zones && pool.zones.same_zone_bytes + pool.zones.cross_zone_bytes;
   return [
     pool.hash === "on every server" ? "every server has all keys" : `${plural(pool.servers.length, "server", "servers")}, hash ${pool.hash}`,
-    copies && fullCopies(copies),
+    copies && inSync(copies),
     bytes && `${amount(pool.zones.cross_zone_bytes, "bytes")} (${amount(pool.zones.cross_zone_bytes / bytes, "percent")}) crossed from zone ${status.zone} since the start`,
   ].filter(Boolean).join(", ");
 };
 
-/* What is wrong: tone, a few words, and what it means. The worst news come first. */
-const problems = (status, cluster) => {
+/* What is wrong, as far as this router knows without asking the servers. The worst news come first. Each finding has a
+   tone, a few words, its meaning, and the codes of the problems of `hearth status` that say the same with a fix. */
+const findings = (status, cluster) => {
   const pools = status.pools.filter((pool) => pool.servers.length), down = (pool) => pool.servers.filter(isDown), found = [];
+  const add = (tone, title, what, ...codes) => found.push({ tone, title, what, codes });
   for (const pool of pools) {
-    if (down(pool).length === pool.servers.length) found.push(["bad", `No server of pool ${pool.name} answers`, `No server of pool ${pool.name} answers. Every get is a miss, and every write fails.`]);
+    if (down(pool).length === pool.servers.length) add("bad", `All servers of pool ${pool.name} are down`, `All servers of pool ${pool.name} are down. Every get is a miss, and every write fails.`);
   }
   for (const pool of pools.filter((pool) => down(pool).length && down(pool).length < pool.servers.length)) {
-    const names = down(pool).map((server) => server.name), one = names.length === 1;
+    const names = down(pool).map((server) => server.name), verb = names.length === 1 ? "is" : "are";
     const share = down(pool).reduce((sum, server) => sum + (server.share || 0), 0);
     const copies = status.change.copies[pool.name];
-    const meaning = copies ? (copies.full ? `Other servers of pool ${pool.name} have copies of all keys and answer.` : `Some keys of pool ${pool.name} may have no other copy. They are misses until then.`)
-      : pool.servers.every((server) => server.share === null) ? `The other servers of pool ${pool.name} have the same keys and answer.`
-      : `Until then, ${amount(share, "percent")} of the keys of pool ${pool.name} are misses, or another server answers.`;
-    found.push(["bad", names.length > 3 ? `${names.length} servers do not answer` : `${listed(names)} ${one ? "does" : "do"} not answer`, `The router uses ${listed(down(pool).map(withAddress))} again when ${one ? "it answers" : "they answer"}. ${meaning}`]);
+    const effect = copies ? (copies.full ? `other servers of pool ${pool.name} have replicas of all keys, and answer for them.` : `some keys of pool ${pool.name} may have no other replica, and are misses.`)
+      : pool.servers.every((server) => server.share === null) ? `the other servers of pool ${pool.name} have the same keys, and answer for them.`
+      : `${amount(share, "percent")} of the keys of pool ${pool.name} are misses, or fail over.`;
+    add("bad", names.length > 3 ? `${names.length} servers are down` : `${listed(names)} ${verb} down`, `While ${listed(names)} ${verb} down, ${effect}`);
   }
-  for (const { title, what, cure } of cluster.overload) found.push(["bad", title, `${what} ${cure.replace(/`(.*?)`/g, "“$1”")}`]);
+  for (const { code, title, what } of cluster.overload) add("bad", title, what, code);
   for (const { server, refusal } of [...new Map(status.stuck_deletes.map((one) => [one.server, one])).values()].slice(0, 5)) {
     const why = refusal ? `it keeps refusing their deletes: ${refusal}` : "it does not list its keys, and --own-keys forbids emptying it";
-    found.push(["bad", `Deletes are stuck at ${server}`, `Keys stay misses at the server ${server}, because ${why}. “hearth status” has the cure.`]);
+    add("bad", `Deletes are stuck at ${server}`, `Keys stay misses at the server ${server}, because ${why}.`, "deletes_stuck", "deletes_refused");
   }
   const leaving = pools.flatMap((pool) => pool.leaving);
   for (const server of status.change.phase === "settle" ? [] : leaving.filter(isDown)) {
-    found.push(["bad", `${server.name} does not answer`, `The leaving server ${withAddress(server)} does not answer, so its items cannot be copied. Start it again, or run “hearth confirm --cold”.`]);
+    add("bad", `${server.name} is down`, `The leaving server ${withAddress(server)} is down, so its items cannot be migrated.`, "server_silent");
   }
   for (const [name, copies] of Object.entries(status.change.copies).filter(([, copies]) => copies.full < copies.wanted)) {
     const filling = copies.filling.length ? `${listed(copies.filling)} ${copies.filling.length === 1 ? "is" : "are"} being refilled from the other servers. ` : "";
-    found.push(["warn", `${fullCopies(copies)} of pool ${name}`, `${fullCopies(copies)} of pool ${name}. ${filling}Do not restart or remove another server until all copies are full.`]);
+    add("warn", `Pool ${name} has ${inSync(copies)}`, `Pool ${name} has ${inSync(copies)}. ${filling}Do not restart or remove another server until all replicas are in sync.`, "copies_missing");
   }
-  if (cluster.coordinator?.trouble) found.push(["warn", "The coordinator has a problem", `Changes of servers wait for the coordinator: ${cluster.coordinator.trouble}`]);
+  if (cluster.coordinator?.trouble) add("warn", "The coordinator has a problem", `Resizes wait for the coordinator: ${cluster.coordinator.trouble}`, "coordinator_unusable", "configuration_differs");
   for (const router of cluster.routers.filter((router) => router.unready || !router.has_session || router.missing).slice(0, 5)) {
-    if (router.unready) found.push(["warn", `Router ${router.name} is not ready`, `Router ${router.name} is not ready: ${router.unready}.`]);
-    else if (!router.has_session) found.push(["warn", `Router ${router.name} is lost`, `Router ${router.name} has stopped, or does not reach the coordinator. Changes of servers wait for it.`]);
-    else if (router.missing) found.push(["warn", `The state of router ${router.name} is unknown`, `The state of router ${router.name} is unknown: ${router.missing}.`]);
+    if (router.unready) add("warn", `Router ${router.name} is not ready`, `Router ${router.name} is not ready: ${router.unready}.`, "router_unready", "router_stopping");
+    else if (!router.has_session) add("warn", `Router ${router.name} is lost`, `Router ${router.name} has stopped, or does not reach the coordinator. Resizes wait for it.`, "router_lost");
+    else add("warn", `Router ${router.name} is unreachable`, `Router ${router.name} is unreachable: ${router.missing}. Give it an --admin address that the other routers reach.`, "router_silent");
   }
-  if (status.config.last_error) found.push(["warn", "The old configuration is in use", `The new configuration has an error. Correct it, and the router uses it:\n${status.config.last_error}`]);
-  if (status.config.apply_error && status.config.apply_error !== cluster.coordinator?.trouble) found.push(["warn", "The old configuration is in use", `The router cannot use its new configuration now, and tries again:\n${status.config.apply_error}`]);
-  if (status.change.delays.length) found.push(["warn", "A change of servers waits", `A change of servers waits: ${status.change.delays.map((delay) => delay.why).join("; ")}.`]);
-  if (status.change.differing_lists.length) found.push(["warn", "Routers use different servers", `${status.change.differing_lists.join("; ")}.`]);
-  if (status.database?.log?.error) found.push(["warn", "The log of the database cannot be read", `Keys of changed rows stay in the cache until the router can read the log of the database:\n${status.database.log.error}`]);
-  if (status.database?.rules_error) found.push(["warn", "The old invalidation rules are in use", `The rules file has an error. Correct it, and the router uses it:\n${status.database.rules_error}`]);
-  if (fallOfHitRate()) found.push(["warn", ...fallOfHitRate()]);
+  if (status.config.last_error) add("warn", "The previous configuration is in use", `The new configuration has an error:\n${status.config.last_error}`, "configuration_refused");
+  if (status.config.apply_error && status.config.apply_error !== cluster.coordinator?.trouble) add("warn", "The previous configuration is in use", `The router cannot use its new configuration now, and tries again:\n${status.config.apply_error}`, "configuration_unusable");
+  if (status.change.delays.length) add("warn", "A resize waits", `A resize waits: ${status.change.delays.map((delay) => delay.why).join("; ")}.`, "change_waits");
+  if (status.change.differing_lists.length) add("warn", "Routers use different servers", `${status.change.differing_lists.join("; ")}.`, "lists_differ");
+  if (status.database?.log?.error) add("warn", "The log of the database cannot be read", `Keys of changed rows stay in the cache until the router can read the log of the database:\n${status.database.log.error}`, "log_unreadable");
+  if (status.database?.rules_error) add("warn", "The previous invalidation rules are in use", `The rules file has an error:\n${status.database.rules_error}`, "rules_refused");
+  const keepOn = leaving.length ? ` Do not switch off ${listed(leaving.map(withAddress))} yet.` : "";
   if (status.change.on_demand) {
     const { servers, old_share: share } = status.change.on_demand;
-    found.push(["good", "Servers are changing", `There is no key list of ${listed(servers)}, so keys move when clients read them. ${share === null ? "Clients have read none yet." : `The old servers still give ${amount(share, "percent")} of the hits on these keys.`}${leaving.length ? ` Do not switch off ${listed(leaving.map(withAddress))} yet.` : ""}`]);
+    add("good", "A resize is running", `There is no key list of ${listed(servers)}, so keys move when clients read them. ${share === null ? "Clients have read none yet." : `The old servers still give ${amount(share, "percent")} of the hits on these keys.`}${keepOn}`);
   } else if (status.change.copied !== undefined) {
     const left = !status.change.left_s || !status.change.copied || status.change.delays.length ? "" : ` It takes about ${lasting(status.change.left_s)} more.`;
-    found.push(["good", "Servers are changing", `Pool ${listed(Object.keys(status.change.pools))}: ${amount(status.change.copied, "percent")} of the moved items are copied.${left}${leaving.length ? ` Do not switch off ${listed(leaving.map(withAddress))} yet.` : ""}`]);
+    add("good", "A resize is running", `Pool ${listed(Object.keys(status.change.pools))}: ${amount(status.change.copied, "percent")} of the items that move are migrated.${left}${keepOn}`);
   }
   return found;
 };
@@ -87,7 +91,7 @@ const allWell = (status) => {
   const servers = count(all), up = count(all.filter((server) => server.state === "up"));
   if (!servers) return ["warn", "There are no servers"];
   if (up < servers) return ["dim", `${amount(servers - up)} of ${plural(servers, "server", "servers")} not in use yet`];
-  return ["good", servers === 1 ? "The server answers" : `All ${amount(servers)} servers answer`];
+  return ["good", servers === 1 ? "The server is up" : `All ${amount(servers)} servers are up`];
 };
 
 /* One line if the promise holds, and otherwise one for each reason. */
@@ -96,19 +100,50 @@ const promiseLines = (name, unkept) => {
   return reasons.length ? reasons.map(({ why, instead }) => `${name}: no, because ${why}. Instead, ${instead}.`) : [`${name}: yes`];
 };
 
+/* Commands in a text stand between backticks. */
+const withCode = (text) => text.split("`").map((part, i) => (i % 2 ? make("code", part) : part));
+const problemOf = ({ what, cure }) => {
+  const made = make("p");
+  made.append(...(cure ? [make("b", what), "\nFix: ", ...withCode(cure)] : [what]));
+  return made;
+};
+
+/* While something is wrong, the tables of servers and routers come before the charts. */
+const tablesHome = byId("cluster").previousElementSibling;
+const placeTables = (isWrong) => {
+  if ((byId("alarm").nextElementSibling === byId("pools")) === isWrong) return;
+  if (isWrong) byId("alarm").after(byId("pools"), byId("cluster"));
+  else tablesHome.after(byId("cluster"), byId("pools"));
+};
+
 const drawState = (status, cluster) => {
-  const found = problems(status, cluster), [tone, words] = found[0] || allWell(status);
-  put("name", `Hearth router on ${status.host}`);
+  const own = findings(status, cluster), checked = checks?.problems ?? [], troubles = own.filter(({ tone }) => tone !== "good");
+  const fall = fallOfHitRate() ? [{ tone: "warn", title: fallOfHitRate()[0], what: fallOfHitRate()[1], codes: [] }] : [];
+  const others = checked.length ? [{ tone: "warn", title: plural(checked.length, "problem", "problems") }] : [];
+  const [first] = [...troubles, ...others, ...fall, ...own], [tone, words] = first ? [first.tone, first.title] : allWell(status);
+  showState(tone, words, `Hearth router on ${status.host}`);
   put("about", `version ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")} here`);
-  put("state", words);
-  byId("state").className = `state ${tone}`;
-  put("alarm", found.map(([, , meaning]) => meaning).join("\n\n"));
+  const isNew = ({ codes }) => !checked.some(({ code }) => codes.includes(code)), rest = [...own, ...fall].filter(isNew);
+  /* Drawing the same again would end a selection of text, and a screen reader would repeat it. */
+  const said = JSON.stringify([checked, rest]), list = (some) => { const made = make("div"); made.append(...some.map(problemOf)); return made; };
+  if (byId("alarm").dataset.said !== said) byId("alarm").replaceChildren(...(checked.length ? [folded("problems", checked, list, 3)] : []), ...rest.map(problemOf));
+  byId("alarm").dataset.said = said;
+  byId("alarm").hidden = !first;
+  byId("alarm").className = `card alarm ${tone}`;
+  placeTables(troubles.length + checked.length > 0);
   const limits = new Map(status.pools.flatMap((pool) => pool.servers.map((server) => [server.name, server.memory_limit_bytes])));
   const isKnown = limits.size && [...limits.values()].every(Boolean);
   put("memory-note", isKnown ? `of ${amount([...limits.values()].reduce((a, b) => a + b), "bytes")}` : "");
-  byId("alarm").hidden = !found.length;
-  byId("alarm").className = `card alarm ${tone}`;
-  document.title = `${words} · Hearth router on ${status.host}`;
+};
+
+/* A server's name, as a link if it has a dashboard. An address on the loopback works only on the same machine. */
+const LOOPBACK = /^(localhost|127\.[\d.]+|\[::1\])(:\d+)?$/;
+const nameOfServer = (server) => {
+  const text = server.zone ? `${server.name} @${server.zone}` : server.name, address = probeOf(server)?.dashboard;
+  const made = make(address && (!LOOPBACK.test(address) || LOOPBACK.test(location.host)) ? "a" : "span", text);
+  if (made.tagName === "A") made.href = `http://${address}/`;
+  if (server.name !== server.address) made.title = server.address;
+  return made;
 };
 
 /* One small chart for each server. They stay when the table around them is drawn again. */
@@ -129,7 +164,7 @@ const memoryOf = ({ name, memory, servers }) => {
   const card = make("section", null, "card"), head = card.appendChild(make("div", null, "head"));
   head.append(make("h2", `What would more or less memory change for pool ${name}?`));
   if (servers.some(isDown)) {
-    card.append(make("p", "There is no estimate while a server does not answer.", "dim"));
+    card.append(make("p", "There is no estimate while a server is down.", "dim"));
     return card;
   }
   if (memory.missing) {
@@ -151,16 +186,14 @@ const drawPools = (status, current) => {
     const fills = (server) => status.change.copies[pool.name]?.filling.includes(server.name);
     const trouble = (server) => [fills(server), current("server", server.name)("errors_per_second") > 0, overloaded.includes(server.name), isDown(server)].lastIndexOf(true) + 1;
     const rows = worstFirst(pool.servers, trouble).map((server) => {
-      /* A server that does not answer has only its errors. Its other figures are from before. */
+      /* A server that is down has only its errors. Its other figures are from before. */
       const known = current("server", server.name), now = (field) => (isDown(server) && field !== "errors_per_second" ? null : known(field));
-      const name = make("span", server.zone ? `${server.name} @${server.zone}` : server.name);
       const isFilling = fills(server) && !isDown(server);
-      if (server.name !== server.address) name.title = server.address;
       const memory = server.memory_limit_bytes ? `${amount(server.memory_bytes, "bytes")} of ${amount(server.memory_limit_bytes, "bytes")}` : "–";
       /* The hit rate counts only the server's replies, so it would hide the gets that have waited in vain. */
       const isOverloaded = overloaded.includes(server.name) && !isDown(server);
       const state = isOverloaded ? make("span", "overloaded", "state bad") : isFilling ? make("span", "filling", "state warn") : stateOf(server);
-      return [name, state, amount(isOverloaded ? null : now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
+      return [nameOfServer(server), state, amount(isOverloaded ? null : now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
         amount(now("errors_per_second"), "per second"), memory, server.share === null ? "all" : amount(server.share, "percent")];
     });
     const table = (some) => {
@@ -175,14 +208,14 @@ const drawPools = (status, current) => {
 /* Whose clients the figures count. */
 const scopeOf = ({ routers, unlisted_routers: unlisted }) => {
   const known = routers.filter((router) => !router.missing).length;
-  if (unlisted) return ["warn", `This page counts the clients of this router only. ${plural(unlisted, "other router has", "other routers have")} lately used the same servers. Give all routers a --coordinator to see them together.`];
-  if (known < routers.length) return ["warn", `This page counts the clients of ${known} of ${routers.length} routers. The figures of the others are missing.`];
-  return ["dim", routers.length === 1 ? "This page counts the clients of this router. It knows of no other." : `This page counts the clients of all ${routers.length} routers.`];
+  if (unlisted) return ["warn", `This dashboard counts the clients of this router only. ${plural(unlisted, "other router has", "other routers have")} lately used the same servers. Give all routers a --coordinator to see them together.`];
+  if (known < routers.length) return ["warn", `This dashboard counts the clients of ${known} of ${routers.length} routers. The figures of the others are missing.`];
+  return ["dim", routers.length === 1 ? "This dashboard counts the clients of this router. It knows of no other." : `This dashboard counts the clients of all ${routers.length} routers.`];
 };
 
 const routerState = (router) => {
   if (!router.has_session) return make("span", "lost", "state bad");
-  if (router.missing) return make("span", "no figures", "state dim");
+  if (router.missing) return make("span", "unreachable", "state dim");
   return make("span", router.unready ? "not ready" : "ready", `state ${router.unready ? "warn" : "good"}`);
 };
 
@@ -264,7 +297,7 @@ const drawDatabase = (changes, told) => {
   if (log) {
     rows.push(["Log read by", READERS[log.role] || log.role], ["Behind by", log.behind_seconds ? amount(log.behind_seconds, "seconds") : "nothing"], ["Log kept for it", amount(log.backlog_bytes, "bytes")]);
     rows.push(["p99 delay of changes", amount(log.delay_p99_ms / 1000, "seconds")]);
-    if (log.sampled_reads) rows.push(["Reads older than the database", percent(log.old_reads, log.sampled_reads)]);
+    if (log.sampled_reads) rows.push(["Stale reads", percent(log.old_reads, log.sampled_reads)]);
   }
   if (changes) rows.push(["Rows that changed", amount(changes.changes)], ["Deletes that wait", amount(changes.waiting_deletes)]);
   if (limit) {
@@ -276,33 +309,43 @@ const drawDatabase = (changes, told) => {
 };
 
 let current = () => () => null, last = null;
-const refresh = async () => {
-  try {
-    const json = (path) => ask(path).then((reply) => reply.json());
-    const [status, cluster, metrics] = await Promise.all([json("status"), json("cluster"), ask("metrics").then((reply) => reply.text())]);
+const json = async (path) => (await ask(path)).json();
+const redraw = () => {
+  if (!last) return;
+  drawState(...last);
+  drawPools(last[0], current);
+};
+
+/* The checks of `hearth status` ask each server and each router. So they run when the findings change, and otherwise
+   only every ten seconds, or more seldom in a large cluster. */
+let isChecking = false, checkedAt = 0, checkedFor = null;
+const check = async (status, cluster) => {
+  const servers = status.pools.flatMap((pool) => pool.servers);
+  const news = JSON.stringify([servers.map((server) => [server.address, server.state.endsWith("tko")]), findings(status, cluster).map(({ codes }) => codes)]);
+  const pause = Math.max(checks?.problems.length ? 3000 : 10000, 50 * servers.length);
+  if (isChecking || (news === checkedFor && Math.abs(Date.now() - checkedAt) < pause)) return;
+  [isChecking, checkedFor] = [true, news];
+  checks = await json("cluster/checks").catch(() => null);
+  probes = new Map(checks?.pools.flatMap((pool) => pool.servers.map((server) => [server.address, server])));
+  [isChecking, checkedAt] = [false, Date.now()];
+  redraw();
+};
+
+follow("router", async () => {
+  const [status, cluster, metrics] = await Promise.all([json("status"), json("cluster"), ask("metrics").then((reply) => reply.text())]);
+  return () => {
     last = [status, cluster];
     overloaded = cluster.overloaded_servers;
-    drawState(status, cluster);
     drawCluster(cluster);
-    drawPools(status, current);
+    redraw();
     drawRest(status, metrics);
     document.body.dataset.state = "yes";
-  } catch (error) {
-    last = null;
-    put("state", "No answer");
-    byId("state").className = "state bad";
-    put("alarm", "The router does not answer. It has stopped, or it cannot be reached from here. The figures below are old.");
-    byId("alarm").className = "card alarm bad";
-    byId("alarm").hidden = false;
-  }
-  setTimeout(refresh, 2000);
-};
-refresh();
+    check(status, cluster);
+  };
+});
 /* A header can only have printable characters. The next refresh sends the token. */
 byId("token").addEventListener("change", ({ target }) => { sessionStorage.setItem(TOKEN, target.value.replace(/[^!-~]/g, "")); target.value = ""; });
 dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, server: name })[kind], (...figures) => {
   [current, hour] = figures;
-  if (!last) return;
-  drawState(...last);
-  drawPools(last[0], current);
+  redraw();
 }, "cluster/history", "cluster/misses");

@@ -97,7 +97,7 @@ impl Recorder {
         let folder = folder.next().map(|(_, path)| PathBuf::from(path));
         let loaded = folder.as_deref().map(history::load).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
-            warn!(%error, "cannot read the file `history` in the --state folder: the charts start empty");
+            warn!(%error, "cannot read the file `history` in the --state directory: the charts start empty");
             None
         });
         let mut history = loaded.flatten().unwrap_or_default();
@@ -220,7 +220,7 @@ impl Recorder {
         let Some(folder) = &self.folder else { return };
         let history = self.history.lock().clone();
         if let Err(error) = history::save(folder, &history) {
-            warn!(%error, "cannot write the file `history` in the --state folder: the next start loses the charts");
+            warn!(%error, "cannot write the file `history` in the --state directory: the next start loses the charts");
         }
     }
 }

@@ -159,7 +159,7 @@ impl Source {
                 if !self.copying.is_stopped() {
                     info!(
                         server = name,
-                        copied, "all items that other servers need from this one are copied"
+                        copied, "all items that other servers need from this one are migrated"
                     );
                     self.copying.is_complete.store(true, Relaxed);
                 }
@@ -286,7 +286,7 @@ impl Source {
                 let (server, keys) = (&self.targets[target].0.name, items.len());
                 info!(
                     server,
-                    keys, "keys that are written all the time get their copies from these writes"
+                    keys, "keys that are written all the time get their replicas from these writes"
                 );
             }
         }

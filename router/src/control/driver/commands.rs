@@ -15,7 +15,7 @@ use tracing::warn;
 use super::state::{Driver, report_failure, report_success};
 use crate::control::builder::expect_same_hashes;
 use crate::control::clean_ups::{Share, StaleKeys};
-use crate::control::command::{Answer, Command, KeyMigration, Latest, ListChange};
+use crate::control::command::{Answer, Command, KeyMigration, Latest, ListChange, ListsInForce};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
 use crate::control::renames;
@@ -34,8 +34,8 @@ impl Driver {
             progress.send_modify(|progress| (progress.is_waiting, progress.is_unapplied) = (true, true));
         }
         match command {
-            Command::Load(definition, file, answer) => {
-                let loaded = self.load(definition, file.as_deref()).await;
+            Command::Load(definition, file, lists, answer) => {
+                let loaded = self.load(definition, file.as_deref(), lists).await;
                 match &loaded {
                     Ok(()) => report_success(&self.shared),
                     Err(error) => report_failure(&self.shared, error),
@@ -82,11 +82,24 @@ impl Driver {
         before
     }
 
-    async fn load(&mut self, definition: Definition, file: Option<&Path>) -> Result<(), ChangeError> {
-        let (config, layout) = self.check(&definition, file)?;
+    async fn load(
+        &mut self,
+        definition: Definition,
+        file: Option<&Path>,
+        lists: ListsInForce,
+    ) -> Result<(), ChangeError> {
+        let (mut config, mut layout) = self.check(&definition, file)?;
+        let written = layout.pools.clone();
+        let keeps_lists =
+            self.deployment.configuration_is_desired_state && lists == ListsInForce::KeepUnlessEdited;
+        if keeps_lists
+            && let Some(kept) = definition.keeping(&self.own.config.definition, &self.own.written_lists)
+        {
+            (config, layout) = self.check(&kept, file)?;
+        }
         config.log_ignored();
         self.own.source = fingerprint(definition.written());
-        self.own.written.clone_from(&layout.pools);
+        (self.own.written, self.own.written_lists) = (written, definition.written_lists());
         let before = self.set_own(config, layout);
         for (name, pool) in self.own.layout.pools.clone() {
             let earlier = before.pools.get(&name);
@@ -94,6 +107,10 @@ impl Driver {
             // not undo what the cluster has decided since.
             let is_edited =
                 earlier.is_some_and(|earlier| edition(earlier) != edition(&pool)) && !pool.is_discovered;
+            // A second request for the same list would drop what the operator has said in the first, such as `--cold`.
+            if keeps_lists && earlier == Some(&pool) && self.open_request(&name).is_some() {
+                continue;
+            }
             if is_edited || self.deployment.configuration_is_desired_state {
                 let edit = earlier.map(|earlier| (edition(earlier), edition(&pool)));
                 let mut pool = self.as_cluster_spells(pool, &self.own.config);

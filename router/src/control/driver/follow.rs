@@ -27,6 +27,7 @@ use crate::control::builder::expect_same_hashes;
 use crate::control::clean_ups::{Share, Shares, StaleKeys};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement, REPLICATED, Records, SCATTERED, special_kind};
+use crate::control::resize_log;
 use crate::control::saved::{Saved, SavedRecord};
 use crate::control::workers::SwitchMode;
 use crate::route::tree::{Config, NAMES_PATIENCE};
@@ -152,7 +153,7 @@ impl Driver {
             if let Some(now) = self.seen.followed.get(pool).filter(has_jumped).cloned() {
                 warn!(
                     pool,
-                    "another router knew a newer list of servers than the coordinator: deleting values that may be old"
+                    "another router knew a newer list of servers than the coordinator: deleting values that may be stale"
                 );
                 self.mark_all_but(pool, Some(was), &now);
                 self.hold_stale_keys();
@@ -235,7 +236,7 @@ impl Driver {
             }
             warn!(
                 pool,
-                "the coordinator can be reached again, and the servers have changed meanwhile: deleting values that may be old"
+                "the coordinator can be reached again, and the servers have changed meanwhile: deleting values that may be stale"
             );
             // If this router missed several changes of servers, any key may have moved away and back, so all
             // keys count as possibly stale.
@@ -496,15 +497,13 @@ impl Driver {
 
     fn log_phases(&self, before: &Records) {
         for (pool, record) in &self.seen.followed {
-            match before.get(pool) {
-                Some(known) if known.phase != record.phase => {
-                    info!(pool, phase = record.phase.name(), "change of servers");
-                    if record.phase == Phase::Fence {
-                        self.shared.change.items_left.lock().remove(pool);
-                    }
-                }
-                Some(_) => {}
-                None => self.warn_of_other_copies(pool, record),
+            let Some(known) = before.get(pool) else {
+                self.warn_of_other_copies(pool, record);
+                continue;
+            };
+            resize_log::step(pool, known, record);
+            if known.phase != record.phase && record.phase == Phase::Fence {
+                self.shared.change.items_left.lock().remove(pool);
             }
         }
     }
@@ -520,7 +519,7 @@ impl Driver {
                 pool,
                 cluster = record.spread.copies,
                 configuration = own.spread.copies,
-                "this router's configuration has another number of copies than its cluster: it uses that of the cluster, until all routers have the new one"
+                "this router's configuration has another number of replicas than its cluster: it uses that of the cluster, until all routers have the new one"
             );
         }
     }
@@ -703,6 +702,7 @@ impl Driver {
             cluster: self.shared.cluster.as_ref().map(|cluster| cluster.name.clone()),
             source: self.own.source.clone(),
             own: self.own.config.definition.to_json(),
+            written_lists: self.own.written_lists.clone(),
             shape: self.layout.shape.clone(),
             abandoned: self.seen.routes.abandoned.clone(),
             pools: self.seen.followed.clone(),
@@ -727,7 +727,7 @@ impl Driver {
         let saved = Saved::new(configurations, published.clone(), record);
         let written = saved.write(&self.place.disk, folder).await;
         if let (Err(error), false) = (&written, self.file.error.is_some()) {
-            warn!(folder = %folder.display(), %error, "cannot save the list of servers that are in use: no change of servers begins until this is repaired");
+            warn!(folder = %folder.display(), %error, "cannot save the list of servers that are in use: no resize begins until this is repaired");
         }
         (self.file.error, self.file.list) = (written.err().map(|error| error.to_string()), published);
     }

@@ -194,7 +194,7 @@ impl Driver {
             info!(
                 pool,
                 ?new,
-                "the names of running servers have new addresses: copying their items"
+                "the names of running servers have new addresses: migrating their items"
             );
             self.request(&pool, desired);
         }

@@ -42,7 +42,7 @@ impl Driver {
         for (pool, record) in &records {
             warn!(
                 pool,
-                "a router of a release without copies has served: deleting all copies but the first, and making them again"
+                "a router of a release without replication has served: deleting all replicas but the first, and making them again"
             );
             let mut share = |placement: &Placement| {
                 let ring = self.builder.find(base, pool, placement)?.view.ring().cloned();

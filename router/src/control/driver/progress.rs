@@ -13,6 +13,7 @@ use tracing::{info, warn};
 
 use super::state::Driver;
 use crate::control::admin_requests::Situation;
+use crate::control::resize_log::entry;
 use crate::shared::Progress;
 
 /// How many names of servers that have left are remembered.
@@ -25,14 +26,6 @@ fn as_written(servers: &[Server]) -> Vec<Server> {
         ..server.clone()
     };
     servers.iter().map(plain).collect()
-}
-
-/// A server as a configuration or a command names it.
-fn entry(server: &Server) -> String {
-    match server.name == server.address {
-        true => server.address.clone(),
-        false => format!("{}={}", server.name, server.address),
-    }
 }
 
 /// The edits that lead from the list in force to the `written` one.
@@ -64,8 +57,8 @@ fn log_new_delays(before: &Progress, now: &Progress) {
             |delay: &Delay| before.causes.get(&delay.why) == Some(&cause) && !now.delays.contains(delay);
         match cause {
             Cause::ForeignItems if before.delays.iter().any(is_known) => {}
-            Cause::ConfigurationDiffers | Cause::RouterTooOld => info!(why, "a change of servers waits"),
-            _ => warn!(why, "a change of servers waits"),
+            Cause::ConfigurationDiffers | Cause::RouterTooOld => info!(why, "a resize waits"),
+            _ => warn!(why, "a resize waits"),
         }
     }
 }
@@ -186,7 +179,7 @@ impl Driver {
             if before.get(pool) != Some(&lists) {
                 let what = match self.deployment.configuration_is_desired_state {
                     true => {
-                        "the list in force: it returns to them when the configuration is edited or reloaded"
+                        "the list in force: it returns to them when its list is edited, or on POST /reload"
                     }
                     false => "its cluster: it uses those of the cluster",
                 };

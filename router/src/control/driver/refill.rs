@@ -67,13 +67,15 @@ impl Driver {
         let pools: BTreeMap<String, PoolCopies> = pools.collect();
         for (pool, now) in &pools {
             match before.get(pool).filter(|before| before.full != now.full) {
-                Some(_) if now.full >= now.wanted => info!(pool, copies = now.full, "all copies are full"),
+                Some(_) if now.full >= now.wanted => {
+                    info!(pool, copies = now.full, "all replicas are in sync")
+                }
                 Some(before) if now.full < before.full => {
                     warn!(
                         pool,
                         full = now.full,
                         wanted = now.wanted,
-                        "the pool has fewer full copies"
+                        "the pool has fewer replicas in sync"
                     );
                 }
                 _ => {}

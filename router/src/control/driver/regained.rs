@@ -30,7 +30,7 @@ impl Driver {
             let pool = &view.pool.name;
             info!(
                 pool,
-                "the routes give this pool keys back: deleting their old values there"
+                "the routes give this pool keys back: deleting their stale values there"
             );
             let own = Shares::of([view], |pool| self.builder.moving(self.layout.record_of(pool)?));
             // Another pool on the same servers may hold the current values.

@@ -9,7 +9,7 @@ use discovery::table::DiscoveredServer;
 use futures_util::future::join_all;
 use servers::clock;
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::state::Driver;
 use crate::control::layout::Layout;
@@ -142,9 +142,19 @@ impl Driver {
             {
                 self.shared.ejections.fetch_add(1, Relaxed);
                 warn!(
+                    event = "server_ejected",
                     pool,
                     server,
-                    "server removed from the key placement because it kept failing: the other servers get its keys until it returns"
+                    "server ejected from the ring because it stays down: the other servers get its keys until it returns"
+                );
+            }
+        }
+        for (pool, servers) in before.iter() {
+            let is_back = |server: &&String| !out.get(pool).is_some_and(|out| out.contains(*server));
+            for server in servers.iter().filter(is_back) {
+                info!(
+                    event = "ejection_ended",
+                    pool, server, "server is no longer ejected from the ring"
                 );
             }
         }

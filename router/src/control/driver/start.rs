@@ -117,6 +117,7 @@ impl Driver {
             own: Own {
                 source: fingerprint(config.definition.written()),
                 written: layout.pools.clone(),
+                written_lists: config.definition.written_lists(),
                 config,
                 layout: layout.clone(),
             },
@@ -175,11 +176,22 @@ impl Driver {
         self.builder.settings = self.entries.settings();
         self.hosts.in_use = InUse::restored(record.machines, record.left_machines);
         self.builder.machines = Arc::clone(self.hosts.in_use.machines());
-        // Server lists set through the admin API stay in force until the configuration file or the command line
-        // changes.
+        // Server lists set through the admin API stay in force until the list in the configuration file or on the
+        // command line changes.
         let is_same_source = record.source == self.own.source;
-        let is_edited = is_same_source && record.own != *self.own.config.definition.written();
-        if let Some(config) = is_edited.then(|| self.checked(&record.own.into())).flatten() {
+        let (own, in_force) = (&self.own.config.definition, Definition::from(record.own));
+        let kept = match is_same_source {
+            true => (in_force.written() != own.written()).then_some(in_force),
+            false if deployment.configuration_is_desired_state => {
+                own.keeping(&in_force, &record.written_lists)
+            }
+            false => None,
+        };
+        // A router whose file has an error starts from its last configuration, which has the lists in force.
+        if self.shared.status.lock().last_error.is_some() {
+            self.own.written_lists = record.written_lists;
+        }
+        if let Some(config) = kept.and_then(|kept| self.checked(&kept)) {
             warn!(
                 "this router uses the servers that it had before its restart, not those of its configuration"
             );

@@ -34,7 +34,7 @@ use crate::control::refills::Refills;
 use crate::control::regained::{Bypassed, RouteHistory};
 use crate::control::sources::Sources;
 use crate::control::workers::Workers;
-use crate::route::config::definition::Definition;
+use crate::route::config::definition::{Definition, WrittenLists};
 use crate::route::tree::Config;
 use crate::server_lists::PublishedList;
 use crate::shared::Shared;
@@ -65,6 +65,8 @@ pub(super) struct Own {
     pub source: String,
     /// The pools as the file or command line lists them.
     pub written: BTreeMap<String, control::Pool>,
+    /// The text of these lists, which shows whether the next version has edited them.
+    pub written_lists: WrittenLists,
     pub config: Config,
     pub layout: Layout,
 }
@@ -217,7 +219,7 @@ impl Driver {
     pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
         for note in notes {
             if self.requests.add_note(&note) {
-                warn!(note, "change of servers");
+                warn!(note, "resize");
             }
         }
     }

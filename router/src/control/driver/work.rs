@@ -236,7 +236,7 @@ impl Driver {
             {
                 warn!(
                     server = self.name_of(source),
-                    why, "cannot copy items from this server"
+                    why, "cannot migrate items from this server"
                 );
             }
             _ => {}

@@ -1,7 +1,7 @@
 //! The source of a configuration: the original document plus later changes to its pools' servers.
 //!
 //! The document never changes. The admin API, a departing server and the coordinator each create a new
-//! [`Definition`] that shares it. Reloading the file discards the changes.
+//! [`Definition`] that shares it. A new document takes over the changes to settings that it has not edited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +14,17 @@ use servers::server::{Listed, Source, unpinned};
 
 /// The pool settings that have one value for each server.
 const LABELS: [&str; 3] = ["tags", "failure_domains", "hostnames"];
+
+/// The pool settings that can change without the document. An edit of one setting counts for its whole group.
+const CHANGEABLE: [&[&str]; 3] = [
+    &["servers", "weights", LABELS[0], LABELS[1], LABELS[2]],
+    &["hash"],
+    &["copies"],
+];
+
+/// What a document says about the settings in [`CHANGEABLE`], by pool.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WrittenLists(BTreeMap<String, Fields>);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Definition {
@@ -46,6 +57,8 @@ pub(crate) type KnownSettings = BTreeMap<(String, String), Settings>;
 /// The changes to a pool's servers, hash and number of copies since the configuration file was loaded.
 #[derive(Debug, Clone, Default)]
 struct PoolState {
+    /// The settings that were in force under the previous document. `None` stands for an absent one.
+    kept: BTreeMap<&'static str, Option<Value>>,
     list: Option<ServerList>,
     hash: Option<String>,
     copies: Option<usize>,
@@ -132,6 +145,37 @@ impl Definition {
     /// The original document, without later changes.
     pub(crate) fn written(&self) -> &Value {
         &self.written
+    }
+
+    pub(crate) fn written_lists(&self) -> WrittenLists {
+        let changeable = |fields: &Fields| {
+            let keys = CHANGEABLE.into_iter().flatten();
+            Fields::from_iter(keys.filter_map(|key| Some(((*key).to_owned(), fields.get(*key)?.clone()))))
+        };
+        let pools = self.written["pools"].as_object().into_iter().flatten();
+        let pools = pools.filter_map(|(name, pool)| Some((name.clone(), changeable(pool.as_object()?))));
+        WrittenLists(pools.collect())
+    }
+
+    /// Takes over the servers, hash and copies of `in_force`, except where this document differs from the previous one,
+    /// which has said `before`. Returns `None` if there is nothing to take over.
+    pub(crate) fn keeping(&self, in_force: &Self, before: &WrittenLists) -> Option<Self> {
+        let mut merged = None;
+        for (name, written) in self.written_lists().0 {
+            let (Some(before), Some(in_force)) = (before.0.get(&name), in_force.pool(&name)) else {
+                continue;
+            };
+            for group in CHANGEABLE {
+                let is_as_written =
+                    |other: &Fields| group.iter().all(|key| other.get(*key) == written.get(*key));
+                if is_as_written(before) && !is_as_written(&in_force) {
+                    let kept = group.iter().map(|key| (*key, in_force.get(*key).cloned()));
+                    let merged = merged.get_or_insert_with(|| self.clone());
+                    merged.state(&name).kept.extend(kept);
+                }
+            }
+        }
+        merged
     }
 
     /// Returns a pool's current settings, without those that it inherits from another pool.
@@ -352,6 +396,12 @@ impl Definition {
 
 impl PoolState {
     fn put_into(&self, fields: &mut Map<String, Value>) {
+        for (key, value) in &self.kept {
+            match value {
+                Some(value) => fields.insert((*key).to_owned(), value.clone()),
+                None => fields.shift_remove(*key),
+            };
+        }
         for key in ["servers", "weights"].into_iter().chain(LABELS) {
             if let Some(Value::Array(list)) = fields.get_mut(key) {
                 self.left.iter().for_each(|place| remove(list, *place));

@@ -69,12 +69,12 @@ pub(super) fn load_server(
             match record::next(&bytes[used..]) {
                 Next::End => break,
                 Next::Broken if index == last && record::is_torn(&bytes[used..]) => {
-                    warn!(path = %path.display(), at = used, bytes = bytes.len() - used, "a file in the --state folder has an incomplete last record: the record is removed");
+                    warn!(path = %path.display(), at = used, bytes = bytes.len() - used, "a file in the --state directory has an incomplete last record: the record is removed");
                     if_possible(disk.truncate(path, used as u64)).map_err(at(path))?;
                     break;
                 }
                 Next::Broken => {
-                    error!(path = %path.display(), at = used, "a file in the --state folder is damaged: the server will be emptied, because it may have missed any delete");
+                    error!(path = %path.display(), at = used, "a file in the --state directory is damaged: the server will be emptied, because it may have missed any delete");
                     recovered.damaged = true;
                     break;
                 }

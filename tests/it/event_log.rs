@@ -1,0 +1,132 @@
+//! The router's log says what has happened, why, and what it has cost, in one line for each event.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tests::{
+    client::Client,
+    cluster::server_list,
+    eventually,
+    process::{DEFAULT_TIMEOUTS, Process, Program},
+    settle,
+};
+
+use crate::operator::hearth;
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+fn node() -> Process {
+    Process::start(Program::CacheNode, &["-m", "64", "-t", "1"])
+}
+
+fn events(router: &Process, event: &str) -> Vec<Value> {
+    let log = router.stderr();
+    let whole = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let lines = whole.map(|line| serde_json::from_str::<Value>(line).expect(line));
+    lines.filter(|line| line["event"] == event).collect()
+}
+
+/// Reads and writes through several connections until the log has an `event`. Returns its first line.
+#[track_caller]
+fn work_until(router: &Process, event: &str) -> Value {
+    eventually(PATIENCE, event, || {
+        for key in 0..8 {
+            let mut client = Client::connect(router.addr());
+            client.try_get(&format!("k{key}")).expect("a reply").ok();
+            client.try_set(&format!("k{key}"), 0, b"v").expect("a reply");
+        }
+        events(router, event)
+            .into_iter()
+            .next()
+            .ok_or_else(|| router.stderr())
+    })
+}
+
+#[test]
+#[ignore = "waits for the router's rounds"]
+fn a_crash_is_logged_once_with_its_error_and_its_loss_even_without_an_admin_address() {
+    for admin in [&["--admin", "127.0.0.1:0"][..], &[]] {
+        let mut server = node();
+        let list = format!("a={}", server.addr());
+        let args = ["-p", "0", "-t", "3", "--log-format", "json", "--sharded", &list];
+        let router = Process::try_start(Program::Router, &[&args, admin].concat()).expect("a router");
+        let mut direct = Client::connect(server.addr());
+        // A restart shows in the start time of the server, which is known only to some seconds.
+        eventually(PATIENCE, "the server is in use, and has run for a while", || {
+            let reply = Client::connect(router.addr())
+                .try_set("k0", 0, b"v")
+                .expect("a reply");
+            (reply == "STORED" && direct.stat("uptime") > 8)
+                .then_some(())
+                .ok_or(reply)
+        });
+        server.kill();
+        let down = work_until(&router, "server_down");
+        assert!(
+            down["server"] == "a" && down["cause"].to_string().contains("refused"),
+            "{down}"
+        );
+        let _server = Process::restart_node(server.addr());
+        let up = work_until(&router, "server_up");
+        assert!(up["failed_requests"].as_u64() > Some(0), "{up}");
+        let restart = work_until(&router, "server_restarted");
+        assert_eq!(restart["message"], "a restarted empty");
+        let done = work_until(&router, "deletes_done");
+        assert!(done["pending_deletes"].as_u64() > Some(0), "{done}");
+        assert_eq!(events(&router, "server_down").len(), 1, "{}", router.stderr());
+    }
+}
+
+#[test]
+#[ignore = "waits for timeouts, and for the hit rate"]
+fn a_stall_is_logged_with_its_cause_and_its_cost() {
+    let server = node();
+    let list = format!("a={}", server.addr());
+    let args = ["--log-format", "json", "--sharded", &list];
+    let router = Process::start(Program::Router, &[&args[..], &DEFAULT_TIMEOUTS].concat());
+    settle(&router);
+    eventually(PATIENCE, "the server is in use", || {
+        let reply = Client::connect(router.addr())
+            .try_set("k0", 0, b"v")
+            .expect("a reply");
+        (reply == "STORED").then_some(()).ok_or(reply)
+    });
+    server.freeze();
+    let down = work_until(&router, "server_down");
+    assert!(down["cause"].to_string().contains("time"), "{down}");
+    server.signal(Signal::CONT);
+    eventually(PATIENCE, "the outage has a cost", || {
+        work_until(&router, "cost");
+        let is_it =
+            |cost: &Value| cost["message"].to_string().contains(" down") && cost["hits_lost"].is_u64();
+        events(&router, "cost")
+            .iter()
+            .any(is_it)
+            .then_some(())
+            .ok_or_else(|| router.stderr())
+    });
+}
+
+#[test]
+#[ignore = "waits for a resize"]
+fn a_resize_is_logged_with_its_servers() {
+    let (servers, new) = ([node(), node()], node());
+    let args = ["--log-format", "json", "--sharded", &server_list(&servers)];
+    let router = Process::start(Program::Router, &args);
+    settle(&router);
+    let (old, new) = (format!("n1={}", servers[1].addr()), format!("n1={}", new.addr()));
+    let (code, text) = hearth(&router, &format!("replace {new} --yes"));
+    assert_eq!(code, 0, "{text}");
+    let (began, ended) = (
+        work_until(&router, "resize_began"),
+        work_until(&router, "resize_ended"),
+    );
+    let named = [
+        &began["joining"],
+        &began["leaving"],
+        &ended["joined"],
+        &ended["left"],
+    ];
+    assert_eq!(named, [&*new, &old, &new, &old], "{}", router.stderr());
+}
