@@ -521,7 +521,7 @@ mod tests {
                 "/routers/0/report/change",
                 "copies",
                 json!({"main": {"wanted": 2}}),
-                "Fix: All servers answer",
+                "Fix: All servers are up",
             ),
             (
                 "/routers/0/report/change",
