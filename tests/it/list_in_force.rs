@@ -47,7 +47,7 @@ fn only_an_edit_of_the_list_and_post_reload_undo_a_replacement() {
             json!({"servers": [entry(server)], "hash": "rendezvous", "server_timeout": 30_000 + edition});
         files::replace(
             &path,
-            &json!({"pools": {"main": pool}, "route": "PoolRoute|main"}).to_string(),
+            json!({"pools": {"main": pool}, "route": "PoolRoute|main"}).to_string(),
         );
     };
     let [file, state] = [&path, &state].map(|path| path.to_str().expect("a plain path"));
