@@ -95,11 +95,16 @@ fn of_pool(pool: &Pool) -> String {
         "ADDRESS",
         "",
         ">KEYS AFTER",
-        ">USED NOW",
+        ">ITEMS NOW",
         ">AFTER",
         ">LIMIT",
     ];
-    let mut out = table(headings, &Vec::from_iter(pool.servers.iter().map(row))) + "\n";
+    let mut out = table(headings, &Vec::from_iter(pool.servers.iter().map(row)));
+    out += &paragraph(
+        "",
+        "These sizes count the items alone, in memory and on flash. USED in `hearth status` is memory only, with the index and the gaps between items.",
+    );
+    out += "\n";
     let moves = match pool.moved_share {
         Some(share) if pool.copies > 1 => format!("{} of the keys get a new copy.", percent(share)),
         Some(share) => format!("{} of the keys move.", percent(share)),

@@ -572,7 +572,7 @@ impl ServerConnection {
 
     pub(super) fn changed(&mut self, change: Change, now: Micros) {
         let Change::Down(kind) = change else { return };
-        warn!(server = %self.destination.name, address = %self.destination.address, kind = kind.name(), "server tko");
+        debug!(server = %self.destination.name, address = %self.destination.address, kind = kind.name(), "a connection has marked its server down");
         self.counters.tkos.add(1);
         self.counters.down_at.set(now.0);
         self.pause(now);

@@ -9,7 +9,7 @@ use client::{ParsedReply, ValueAt, without_placeholders};
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{Change, Outcome};
-use tracing::{debug, info};
+use tracing::debug;
 
 use super::connection::{ConnectionState, FULL, ServerConnection};
 use super::{Entry, PendingRequest, late_replies};
@@ -386,7 +386,7 @@ impl ServerConnection {
             return;
         }
         if self.health.on(Outcome::ProbeAnswered) == Change::Up {
-            info!(server = %self.destination.name, address = %self.destination.address, "server answers again");
+            debug!(server = %self.destination.name, address = %self.destination.address, "a connection has marked its server up");
         }
         if let ConnectionState::Probing(..) = &self.link
             && let ConnectionState::Probing(socket, _) =
