@@ -129,6 +129,32 @@ fn a_refused_edit_leaves_no_old_value_and_a_refused_refill_or_add_leaves_its_ite
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn an_item_that_another_router_replaces_during_its_check_stays_and_one_that_it_extends_does_not() {
+    for verb in ["set", "append"] {
+        in_cluster(cluster(2, 1), async move |world| {
+            fill(&world, "old").await;
+            let overload = Overload::begin(&world, FEW_REQUESTS).await;
+            let refused = overload.write(|page| store("set", page, "new")).await;
+            // The first deletes of the clean-up are held back.
+            let router = world.routers[0].machine;
+            let trap = |server| router.set_trap(world.machine(Process::Server(server)), "md page:", 800 * MS);
+            let _traps = [0, 1, 2].map(trap);
+            let running = world.running(0).unwrap();
+            drop(overload);
+            while running.shared.registry.sum(|worker| worker.refused_deleted.get()) == 0 {
+                sleep(10 * MS).await;
+            }
+            let writes = String::from_iter(WRITTEN.map(|page| store(verb, page, "newer")));
+            Talk::with(&world, 1).await.ask(&writes, WRITTEN.len()).await;
+            sleep(5 * SECOND).await;
+            assert_eq!(count(&world, "old").await, 0, "{verb}");
+            assert!(verb == "append" || count(&world, "newer").await > WRITTEN.len() - refused);
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn only_one_store_is_refused_and_the_next_one_is_not_cleaned_up() {
     in_cluster(cluster(1, 1), async |world| {
         fill(&world, "old").await;

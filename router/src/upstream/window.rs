@@ -30,7 +30,7 @@ const NOISE_PART: u64 = 8;
 const PROBE_PART: usize = 8;
 /// Without proof of overload, the window has room for so many small requests and so many usual values, within a limit.
 const FLOOR_REQUESTS: usize = 64;
-const FLOOR_VALUES: usize = 24;
+const FLOOR_VALUES: usize = 8;
 const FLOOR_MAX_BYTES: usize = 128 << 10;
 /// The newest value has a weight of one over this number in the expected size.
 const SMOOTHING: usize = 16;
@@ -338,7 +338,10 @@ mod tests {
             let cost = window.cost(20, 1);
             for _ in 0..100 {
                 burst(&mut window, 1 + dice.below(20), cost, dice.below(900) as u64 * MS);
-                assert!(window.has_room(24 * cost), "seed {seed}: {window:?}");
+                assert!(
+                    window.has_room(if value_bytes < 100 { 50 } else { 12 } * cost),
+                    "seed {seed}: {window:?}"
+                );
             }
         }
     }

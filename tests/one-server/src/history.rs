@@ -6,7 +6,7 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History as Actions};
 use todc_utils::specifications::Specification;
 
-use crate::command::{Command, Outcome};
+use crate::command::{Command, Mode, Outcome};
 use crate::model::{Allowances, Faults, Operation, Servers, State};
 
 /// How many requests before the one that does not fit are shown.
@@ -42,6 +42,13 @@ impl Record {
             Outcome::Absent if is_get && faults != Faults::None && !self.text.starts_with("touch") => false,
             _ => at.order <= now,
         })
+    }
+
+    /// Whether this is a `set` that did not get its key's lease. Its clean-up deletes the item, whoever wrote it.
+    fn is_refused_set(&self) -> bool {
+        let is_refused =
+            matches!(&self.answer, Some((_, Outcome::Error(text))) if text.contains("take too long"));
+        is_refused && matches!(self.command, Command::Store(Mode::Set, _))
     }
 
     pub(crate) fn is_uncertain_write(&self) -> bool {
@@ -125,7 +132,9 @@ impl History {
                 record.command,
                 Command::Lease | Command::Count { initial: Some(_), .. }
             );
-            if creates && operation.outcome.is_none() && allowances.faults == Faults::LoseItems {
+            let may_be_lost =
+                creates && operation.outcome.is_none() && allowances.faults == Faults::LoseItems;
+            if may_be_lost || record.is_refused_set() && allowances.faults != Faults::None {
                 let number = self.records.len() + number;
                 let loss = Operation {
                     number,
