@@ -44,10 +44,10 @@ pub(crate) fn hearth(router: &Process, words: &str) -> (i32, String) {
     let (code, output, errors) = run(router, words);
     let text = output + &errors;
     for line in text.lines() {
-        assert!(
-            line.chars().count() <= 80 && !line.contains(char::is_control),
-            "{line:?}"
-        );
+        // The verdict stays in one line, for `tail -n 1`.
+        let is_verdict = line.starts_with("All is well") || line.starts_with("No problem was found");
+        let fits = is_verdict || line.chars().count() <= 80;
+        assert!(fits && !line.contains(char::is_control), "{line:?}");
     }
     (code, Vec::from_iter(text.split_whitespace()).join(" "))
 }
