@@ -49,6 +49,8 @@ fn requests_that_time_out_in_the_queue_never_reach_the_server() {
         match client.read_line().as_str() {
             "SERVER_ERROR Deadline exceeded before it could be sent" => never_sent.push(set),
             "SERVER_ERROR Reply timeout" => {}
+            // The kernel ends a connection whose receive buffer stays full. That can come before the router's timer.
+            ended if ended.starts_with("SERVER_ERROR connection error") => {}
             other => panic!("set {set}: {other}"),
         }
     }
