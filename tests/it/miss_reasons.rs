@@ -313,10 +313,18 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
         server.kill();
         *server = Process::restart_node(server.addr());
     }
-    let second = router(&servers, &state);
+    let mut second = router(&servers, &state);
     assert_eq!(Misses::at(&second).read(&users, "unknown"), 100);
     expect_price(&second, "restarted empty", 100);
     assert!(!expect_sentence(&second, SENTENCE, &["restarted"]).contains("copies"));
+
+    // A later run knows these restarts from its history, and does not log them as news.
+    assert!(second.stderr().contains("server_restarted"));
+    second.signal(rustix::process::Signal::TERM);
+    assert!(second.wait(PATIENCE).success());
+    let third = router(&servers, &state);
+    assert_eq!(Misses::at(&third).read(&keys("other:", 10), "unknown"), 10);
+    assert!(!third.stderr().contains("server_restarted"), "{}", third.stderr());
 }
 
 #[test]

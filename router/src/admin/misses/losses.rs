@@ -76,16 +76,25 @@ impl Scene<'_> {
         mark
     }
 
-    /// Marks a restart from before the router's start, unless its last run has done that.
-    fn mark_earlier_restart(&mut self, seconds_ago: u32, tone: Tone, text: String, about: About) -> MarkId {
+    /// Marks and logs a restart from before the router's start, unless its last run has done that.
+    fn mark_earlier_restart(
+        &mut self,
+        seconds_ago: u32,
+        tone: Tone,
+        line: EventLine,
+        about: About,
+    ) -> MarkId {
         let (unix, kind) = (
             self.now_unix.saturating_sub(seconds_ago.into()),
             EventKind::Restart,
         );
         let known = self
             .history
-            .find_mark(&text, unix.saturating_sub(SAME_RESTART_SECONDS));
-        let mark = known.unwrap_or_else(|| self.history.mark_with_cost(unix, tone, text, kind.name()));
+            .find_mark(&line.text, unix.saturating_sub(SAME_RESTART_SECONDS));
+        let mark = known.unwrap_or_else(|| {
+            line.log(tone);
+            self.history.mark_with_cost(unix, tone, line.text, kind.name())
+        });
         self.opened.push((mark, kind, about));
         mark
     }
@@ -365,16 +374,18 @@ impl Losses {
             let at = at.max(report.before.1.unwrap_or_default());
             let is_certain = report.change != Change::RestartedWithItems;
             let (tone, line) = restart_line(report.server, report.change);
-            line.log(tone);
-            let (text, mut signs) = (line.text, report.before.0);
+            let mut signs = report.before.0;
             let mut about = about_servers(&[name]);
             about.is_emptied = report.change == Change::Flushed;
             let mark = match report.is_inherited {
                 true => {
                     signs.had_items = Some(scene.now);
-                    scene.mark_earlier_restart(ago, tone, text, about)
+                    scene.mark_earlier_restart(ago, tone, line, about)
                 }
-                false => scene.mark(at, tone, text, (EventKind::Restart, about)),
+                false => {
+                    line.log(tone);
+                    scene.mark(at, tone, line.text, (EventKind::Restart, about))
+                }
             };
             let keys = self.keys_of(scene, &[report]);
             let loss = self.add(mark, at, keys, Reason::NodeCold, signs);

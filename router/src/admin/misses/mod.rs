@@ -100,6 +100,8 @@ pub(super) struct Explainer<'e> {
     settled: (u64, Tick),
     /// The weights of the sampled misses in the round before, by pool and reason, and by cause.
     last_weights: (BTreeMap<(String, Reason), f64>, Causes),
+    /// The lost hits that the router's last run has logged, for the restarts that this run has taken over.
+    logged_costs: BTreeMap<MarkId, u64>,
     /// The sampled misses of rounds without a visit, or in which one has failed.
     deferred: Vec<Miss>,
     schedule: Schedule,
@@ -128,6 +130,7 @@ impl<'e> Explainer<'e> {
             counts: Counts::default(),
             settled: (0, now()),
             last_weights: Default::default(),
+            logged_costs: BTreeMap::new(),
             deferred: Vec::new(),
             schedule: Schedule::default(),
             grown: now(),
@@ -293,6 +296,11 @@ impl<'e> Explainer<'e> {
         };
         work(&mut self.losses, &mut scene);
         for (mark, kind, about) in scene.opened {
+            if let Some((_, cost)) = scene.history.cost_mut(mark)
+                && cost.normal_after_seconds.is_some()
+            {
+                self.logged_costs.insert(mark, cost.hits_lost);
+            }
             self.prices.open(mark, scene.now);
             self.log.expect_losses(scene.now);
             self.explained
@@ -442,7 +450,8 @@ impl<'e> Explainer<'e> {
         cost.normal_after_seconds =
             normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(0, lasted)));
         let kind = EventKind::named(cost.kind());
-        if let Some(seconds) = cost.normal_after_seconds.filter(|_| was_open) {
+        let is_news = was_open && self.logged_costs.get(&mark) != Some(&cost.hits_lost);
+        if let Some(seconds) = cost.normal_after_seconds.filter(|_| is_news) {
             let what = match kind {
                 EventKind::DeleteByPrefix => losses::DELETED_BY_PREFIX,
                 _ => &marked.text,
