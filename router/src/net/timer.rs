@@ -2,7 +2,8 @@
 //! clock three times per iteration and scan them. That costs 200 instructions per request, for timers that rarely
 //! fire.
 //!
-//! The thread also notices when the whole process was paused, which a worker cannot tell from having been idle.
+//! This thread also detects that the process was suspended, for example by SIGSTOP. A worker cannot detect that itself,
+//! because it also sleeps for long when it has no requests.
 
 use std::io;
 use std::sync::Arc;

@@ -44,7 +44,8 @@ impl Record {
         })
     }
 
-    /// Whether this is a `set` that did not get its key's lease. Its clean-up deletes the item, whoever wrote it.
+    /// Whether this `set` failed while it waited for other writes of its key. The router later deletes the key, so that
+    /// no stale value stays. That can also remove a newer value that another router has stored.
     fn is_refused_set(&self) -> bool {
         let is_refused =
             matches!(&self.answer, Some((_, Outcome::Error(text))) if text.contains("take too long"));

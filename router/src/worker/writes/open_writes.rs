@@ -272,7 +272,8 @@ impl OpenWrites {
         });
     }
 
-    /// Tells a write that has just begun to wait the round-trip time of its servers. Returns its stage after that.
+    /// Records `usual_us`, the usual round-trip time of the key's servers, for a write that waits behind earlier writes
+    /// of its key. This may end its wait, so its new stage is returned.
     pub(crate) fn expect(&self, ticket: Ticket, usual_us: u64) -> Stage {
         let stage = self.with(ticket, |slot, place| {
             let write = &mut slot.writes[place];
