@@ -126,6 +126,8 @@ impl Cli {
 enum Command {
     #[command(flatten)]
     Operator(operator::Command),
+    /// Make this router the coordinator
+    Promote(operator::internal::Promote),
     /// Start a memcached server. See `loadtest help cache-node`
     #[command(name = "cache-node", disable_help_flag = true)]
     CacheNode(ServiceArgs),
@@ -212,7 +214,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         args[1] = "--version".into();
     }
     // Keys and prefixes must reach the operator's commands exactly as they were typed.
-    let (args, notes) = match args[1].to_str().is_some_and(operator::Command::has_subcommand) {
+    let (args, notes) = match args[1].to_str().is_some_and(is_for_operators) {
         true => (args, Vec::new()),
         false => former::flags::arguments(normalize(is_installed, args)),
     };
@@ -228,6 +230,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         .map_or_else(|error| with_hint(error, &typed).exit(), |cli| cli.command);
     let exit = match command {
         Command::Operator(command) => return operator::run(&command),
+        Command::Promote(args) => return operator::internal::run_promote(&args),
         Command::CacheNode(service) => return process::serve("cache-node", service.args),
         Command::Router(service) => return process::serve("router", service.args),
         Command::Demo => command::both_ways::main(),
@@ -251,6 +254,10 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         Command::Man => command::completions::man(cli),
     };
     exit.into()
+}
+
+fn is_for_operators(command: &str) -> bool {
+    operator::Command::has_subcommand(command) || command == "promote"
 }
 
 /// Adds a hint to the error of `command` if its servers were given in a wrong way.
@@ -282,8 +289,7 @@ fn command_line(is_installed: bool) -> clap::Command {
         false => Cli::command()
             .after_help(format!("{ALONE}\n\n{EXAMPLES}"))
             .mut_subcommands(|command| {
-                let is_hidden =
-                    command.is_hide_set() || operator::Command::has_subcommand(command.get_name());
+                let is_hidden = command.is_hide_set() || is_for_operators(command.get_name());
                 command.hide(is_hidden)
             }),
     };
@@ -295,7 +301,7 @@ fn command_line(is_installed: bool) -> clap::Command {
 fn grouped(cli: clap::Command) -> clap::Command {
     let task = |name: &str| {
         let named = TASKS.iter().position(|(_, names)| names.contains(&name));
-        named.unwrap_or(if operator::Command::has_subcommand(name) {
+        named.unwrap_or(if is_for_operators(name) {
             OPERATE
         } else {
             TASKS.len() - 1
@@ -480,7 +486,7 @@ mod tests {
         for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
             let name = inner.get_name();
             let has_task = super::TASKS.iter().any(|(_, names)| names.contains(&name));
-            assert!(has_task || operator::Command::has_subcommand(name), "{name}");
+            assert!(has_task || is_for_operators(name), "{name}");
             assert_eq!(list.matches(&format!("\n  {name} ")).count(), 1, "{name}: {list}");
         }
         assert!(list.contains("Operate a cluster:\n  status "), "{list}");

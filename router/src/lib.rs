@@ -18,6 +18,7 @@ mod upstream;
 
 mod route;
 
+mod role;
 mod server_lists;
 
 mod settings;

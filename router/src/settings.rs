@@ -10,7 +10,7 @@ use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
 use crate::args::Advertise;
-use crate::args::{CommandLine, Coordinator, FlushPolicy, Options};
+use crate::args::{CommandLine, FlushPolicy, Options};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
@@ -52,8 +52,6 @@ pub(crate) struct Settings {
     pub warm_rate: Option<u32>,
     /// The Kubernetes Service that lists the routers of the cluster.
     pub expect_routers: Option<servers::server::Source>,
-    /// The admin address of the other router that is the coordinator.
-    pub coordinating_router: Option<String>,
     /// The keys that the router may delete on servers.
     pub own_keys: OwnKeys,
     /// How long fewer servers must have been enough before `router_pool_servers_needed` falls.
@@ -103,10 +101,6 @@ impl Settings {
             threads,
             warm_for: options.warm_for,
             scale_down_after: options.scale_down_after,
-            coordinating_router: match &options.coordinator {
-                Some(Coordinator::Router(address)) => Some(address.clone()),
-                _ => None,
-            },
             expect_routers: options.expect_routers.clone(),
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,

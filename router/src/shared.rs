@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use crate::counters::Registry;
 use crate::counters::pools::Pools;
 use crate::database::{Connect, Database};
+use crate::role::Role;
 use crate::route::config::live_state::LiveState;
 use crate::route::pool::transition::MovingCounters;
 use crate::route::state::gate::Gate;
@@ -230,6 +231,10 @@ pub(crate) struct Shared {
     pub ejections: AtomicU64,
     /// The cluster that this router belongs to, if any.
     pub cluster: Option<Arc<Cluster>>,
+    /// The coordinator's role, if it lies with one of the routers.
+    pub role: Option<Arc<Role>>,
+    /// The name of a running router that has this router's id.
+    pub twin: Mutex<Option<String>>,
     /// The status of the change of servers that is in progress.
     pub change: ChangeStatus,
     /// The server lists published to clients and other routers.
@@ -246,6 +251,18 @@ impl Shared {
     pub(crate) async fn next_beat(&self, period: Duration) {
         let due = servers::internal::next_beat(self.settings.started, period, clock::now());
         tokio::time::sleep_until(due.into()).await;
+    }
+
+    /// Where the cluster's records are kept, for operators.
+    pub(crate) fn coordinator_place(&self) -> Option<String> {
+        let Some(role) = &self.role else {
+            return Some(self.cluster.as_ref()?.place.clone());
+        };
+        Some(match (role.coordinating_router(), role.coordinator()) {
+            (Some(address), _) => format!("the router at {address}"),
+            (None, Some(_)) => "this router".to_owned(),
+            (None, None) => "no router yet".to_owned(),
+        })
     }
 
     /// Why the load balancer should not send clients here, or `None` if it should.

@@ -51,6 +51,7 @@ mod limits;
 mod list_in_force;
 mod loadtest_cli;
 mod loadtest_forecast;
+mod machines;
 mod malformed_input;
 mod manual;
 mod memcached_figures;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::coordinator::Coordinator;
 use crate::topology::Server;
 
 /// `GET /change`
@@ -161,6 +162,15 @@ pub struct Cluster {
     /// The admin address of the other router that is the coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coordinating_router: Option<String>,
+    /// The router that has the coordinator's role. `None` with etcd, Kubernetes or a coordinator of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coordinator: Option<Coordinator>,
+    /// The name of a router that uses the same servers under another coordinator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rival: Option<String>,
+    /// The name of a running router that has the same id as this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub twin: Option<String>,
     /// How many routers serve with the same servers, and are not registered at this router's coordinator.
     pub unregistered_routers: usize,
     #[serde(flatten)]
@@ -174,10 +184,8 @@ impl Cluster {
         let is_away = self.trouble_code == Some(Trouble::Coordinator);
         let address = self.coordinating_router.as_ref().filter(|_| is_away)?;
         Some(format!(
-            "The router at {address} is the coordinator. Start it again with its --state folder. If it is gone for good: \
-             1. Restart one router with --coordinator own, and wait about 6 s until it serves. \
-             2. Restart each other router with --coordinator http://HOST:PORT, the admin address of that one. \
-             Each router keeps its --state folder."
+            "The router at {address} is the coordinator. Start it again, or repair the network. If it is gone for good, \
+             run `hearth promote` at one of the other routers."
         ))
     }
 }

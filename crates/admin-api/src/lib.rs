@@ -4,6 +4,7 @@
 //! asked. The field `more` of a type holds what only scripts and the page read. Each problem has a code beside its
 //! text, and programs decide by the code.
 
+pub mod coordinator;
 pub mod key_text;
 pub mod keys;
 pub mod misses;

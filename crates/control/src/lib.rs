@@ -21,9 +21,11 @@
 
 mod decision;
 mod deployment;
+mod role;
 
 mod observed;
 
+mod predecessors;
 mod round;
 pub mod serving;
 
@@ -62,4 +64,15 @@ pub mod internal {
     pub use crate::deployment::Deployment;
     pub use crate::member::decide;
     pub use crate::observed::Announced;
+    pub use crate::predecessors::{Findings, Predecessors};
+
+    /// The rules by which the coordinator's role moves between routers.
+    pub mod role {
+        pub use crate::role::*;
+    }
+
+    /// Whether the router has saved records, and is still checking that it may serve by them.
+    pub const fn is_checking(serving: &crate::serving::Serving) -> bool {
+        serving.is_checking()
+    }
 }

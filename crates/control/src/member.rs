@@ -87,7 +87,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     if standing == Standing::Joining {
         // Publish the routes even before this router serves. Otherwise it and the others could wait for each other.
         let says = Router::from(statement(round, session));
-        if says.routes != own.record.routes {
+        if (&says.routes, &says.finds) != (&own.record.routes, &own.record.finds) {
             return round.write(("router", &settings.id), own.revision, &says);
         }
         if seen.followed.is_empty() && !have_expected_routers_joined(round) {
@@ -150,9 +150,11 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
 }
 
 /// Returns the write that replaces a stored record by the newer one that this router knows. The store has then
-/// returned from a backup, and its record may name servers that have missed writes since.
+/// returned from a backup, and its record may name servers that have missed writes since. Records of an earlier term
+/// are never newer, whatever their epoch.
 fn newer_record(round: &Round<'_>) -> Option<Swap> {
-    if !round.deployment.has_coordinator || host::without(host::Rule::RecordsNeverGoBack) {
+    let may_be_newer = round.deployment.has_coordinator && !round.announced.is_superseded;
+    if !may_be_newer || host::without(host::Rule::RecordsNeverGoBack) {
         return None;
     }
     round.seen.followed.iter().find_map(|(pool, known)| {
@@ -209,6 +211,10 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
         waits: Vec::new(),
         bypassed_keys: announced.bypassed_keys.clone(),
         flush_due_unix: announced.flush_due_unix,
+        known_pools: (seen.followed.keys())
+            .filter(|pool| seen.is_joining() && seen.pools.contains_key(*pool))
+            .cloned()
+            .collect(),
         unknown: BTreeMap::new(),
     }
 }
@@ -217,7 +223,8 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
 /// all pools have a record.
 ///
 /// If the store has lost everything, an outdated list would bring back servers that left long ago. So a router that
-/// is not sure first gives the others the time to write the list that they know.
+/// is not sure first gives the others the time to write the list that they know. A router without a record waits for as
+/// long as a running router has one.
 fn found_missing_records(round: &mut Round<'_>) -> bool {
     let (settings, seen) = (round.settings, round.seen);
     let mut is_complete = true;
@@ -241,6 +248,13 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
             ));
             continue;
         }
+        if let Some(holder) = holder_of(round, name).filter(|_| followed.is_none()) {
+            round.delay(Cause::CoordinatorForgot, format!(
+                "the coordinator has no servers for the pool {name}, but {holder} knows them: this router waits until \
+                 that one has stored them, or has stopped"
+            ));
+            continue;
+        }
         let record = match followed {
             Some(followed) if !round.deployment.has_coordinator => followed.clone(),
             Some(followed) => followed.with(followed.distrusted()),
@@ -253,10 +267,32 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
     is_complete
 }
 
+/// Names a running router that has a record of `pool`, and has not given it to the store yet.
+fn holder_of(round: &mut Round<'_>, pool: &str) -> Option<String> {
+    if !round.deployment.has_coordinator || host::without("EmptyDisksWait") {
+        return None;
+    }
+    if round.announced.known_by_absent.contains(pool) {
+        return Some("a router that does not reach it".to_owned());
+    }
+    let (view, own) = (round.view, &round.settings.router);
+    let others = view.routers.iter().filter(|(id, _)| !id.starts_with(own));
+    let running = others.filter(|(_, router)| view.is_alive(&router.record));
+    let mut states = running.map(|(_, router)| RouterState::from(&router.record));
+    let holder = states.find(|router| {
+        // An earlier release does not say what it has. It stores its record after one TTL, unless it has none.
+        let may_have_it = router.level < FeatureLevel::ROLES && router.applied_revision == 0;
+        router.known_pools.contains(pool)
+            || may_have_it && !round.has_lasted(format!("earlier/{pool}"), SESSION_TTL * 2)
+    });
+    Some(format!("the router {}", holder?.name))
+}
+
 /// Removes the record of an earlier process of this router, so that no change waits for it.
 fn remove_predecessor(round: &mut Round<'_>) {
     let settings = round.settings;
-    let is_predecessor = |id: &String| *id != settings.id && id.starts_with(&settings.router);
+    let has_twin = round.announced.has_twin;
+    let is_predecessor = |id: &String| *id != settings.id && id.starts_with(&settings.router) && !has_twin;
     if let Some((id, ended)) = round.view.routers.iter().find(|(id, _)| is_predecessor(id)) {
         round.delete(("router", id), ended.revision);
     }

@@ -194,10 +194,16 @@ impl Observed {
     }
 }
 
-/// The facts that the router only passes on to its record. No decision of this crate depends on them.
+/// The facts that the router passes on to its record, and those for which the public [`Observed`] has no field.
 #[derive(Debug, Clone, Default)]
 pub struct Announced {
     pub machines: BTreeMap<String, IpAddr>,
     pub bypassed_keys: Option<String>,
     pub flush_due_unix: Option<u64>,
+    /// Whether the router's records are of another line than the store's, so that their epochs say nothing.
+    pub is_superseded: bool,
+    /// The pools for which a router serves by a record of its own, because it does not reach the store.
+    pub known_by_absent: BTreeSet<String>,
+    /// Whether a running router has this router's id.
+    pub has_twin: bool,
 }

@@ -254,6 +254,10 @@ impl Serving {
         }
     }
 
+    pub(crate) const fn is_checking(&self) -> bool {
+        matches!(self.state, State::Checking(None))
+    }
+
     /// When the decision may change without an event.
     pub const fn wake(&self) -> Option<Instant> {
         self.looks_until

@@ -12,6 +12,7 @@ use tokio::time::{sleep, sleep_until};
 use super::reading::{News, Reading, SMALL_MAX};
 use super::records::{ROOT, Unreadable, View, servers_of_others};
 use super::store::{Record, SESSION_TTL, SessionId, Store, StoreError, Swap, Swapped};
+use lined::LinedReport;
 
 /// How often the session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);
@@ -58,6 +59,34 @@ pub struct Report {
     pub wrote: Option<bool>,
 }
 
+pub(crate) mod lined {
+    use super::{Link, Report, Request, mpsc, watch};
+    use crate::term::Term;
+
+    /// A report, and the line to which the records of its view belong.
+    #[derive(Debug)]
+    pub struct LinedReport {
+        pub report: Report,
+        pub line: Option<Term>,
+    }
+
+    impl From<LinedReport> for Report {
+        fn from(lined: LinedReport) -> Self {
+            lined.report
+        }
+    }
+
+    /// Like [`Link::run`], with the line of each report.
+    pub async fn run_link(
+        link: Link,
+        requests: mpsc::UnboundedReceiver<Request>,
+        reads_all: watch::Receiver<bool>,
+        reports: mpsc::Sender<LinedReport>,
+    ) {
+        link.run_for(requests, reads_all, reports).await;
+    }
+}
+
 pub struct Link {
     store: Arc<dyn Store>,
     prefix: String,
@@ -91,10 +120,24 @@ impl Link {
 
     /// Runs until either channel closes. While `reads_all` is set, a router of a large cluster reads every record.
     pub async fn run(
+        self,
+        requests: mpsc::UnboundedReceiver<Request>,
+        reads_all: watch::Receiver<bool>,
+        reports: mpsc::Sender<Report>,
+    ) {
+        self.run_for(requests, reads_all, reports).await;
+    }
+
+    fn lined<R: From<LinedReport>>(&self, report: Report) -> R {
+        let line = self.reading.line();
+        LinedReport { report, line }.into()
+    }
+
+    async fn run_for<R: From<LinedReport>>(
         mut self,
         mut requests: mpsc::UnboundedReceiver<Request>,
         reads_all: watch::Receiver<bool>,
-        reports: mpsc::Sender<Report>,
+        reports: mpsc::Sender<R>,
     ) {
         let mut failed = None;
         loop {
@@ -123,7 +166,11 @@ impl Link {
             }
             let session = self.session.map(|(id, renewed)| (id, renewed + SESSION_TTL));
             let wrote = self.wrote.take();
-            if reports.send(Report { session, view, wrote }).await.is_err() {
+            if reports
+                .send(self.lined(Report { session, view, wrote }))
+                .await
+                .is_err()
+            {
                 return;
             }
             let Some(view) = seen else {
@@ -198,7 +245,7 @@ impl Link {
     }
 
     /// Renews the session and reports that, until it fails. Then it stays pending.
-    async fn keep_session(&mut self, reports: &mpsc::Sender<Report>) -> Infallible {
+    async fn keep_session<R: From<LinedReport>>(&mut self, reports: &mpsc::Sender<R>) -> Infallible {
         while let Some((session, renewed)) = self.session {
             sleep_until((renewed + RENEWAL + RENEWAL_LATE).into()).await;
             let sent = clock::now();
@@ -212,18 +259,18 @@ impl Link {
                 view: Ok(self.reading.view()),
                 wrote: None,
             };
-            if reports.send(report).await.is_err() {
+            if reports.send(self.lined(report)).await.is_err() {
                 break;
             }
         }
         std::future::pending().await
     }
 
-    async fn write(
+    async fn write<R: From<LinedReport>>(
         &mut self,
         swap: Swap,
         free: &[String],
-        reports: &mpsc::Sender<Report>,
+        reports: &mpsc::Sender<R>,
     ) -> Result<(), LinkError> {
         self.wrote = Some(false);
         let (store, prefix) = (Arc::clone(&self.store), self.prefix.clone());

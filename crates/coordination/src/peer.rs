@@ -16,6 +16,19 @@ use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapp
 pub struct Peer {
     servers: Servers,
     token: Option<Token>,
+    /// The digest of the term that this router follows. A coordinator of another term refuses the requests.
+    term: Option<String>,
+}
+
+pub(crate) mod of_term {
+    use super::{Peer, Token};
+
+    pub fn peer_of_term(address: String, token: Option<Token>, term: Option<String>) -> Peer {
+        Peer {
+            term,
+            ..Peer::new(address, token)
+        }
+    }
 }
 
 impl Peer {
@@ -24,6 +37,7 @@ impl Peer {
         Self {
             servers: Servers::new(vec![address], None),
             token,
+            term: None,
         }
     }
 
@@ -32,9 +46,12 @@ impl Peer {
         let secret = secret.map_err(|error| StoreError::Refused(format!("--admin-token: {error}")))?;
         let authorization = secret.map(|secret| format!("Bearer {secret}"));
         let authorization = authorization.as_deref();
+        let separator = if question.path.contains('?') { '&' } else { '?' };
+        let path = (self.term.as_ref()).map(|term| format!("{}{separator}term={term}", question.path));
         self.servers
             .ask(Question {
                 authorization,
+                path: path.as_deref().unwrap_or(question.path),
                 ..question
             })
             .await

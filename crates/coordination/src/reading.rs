@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::records::{ENTRIES, Seen, Unreadable, View};
 use super::store::{Record, Revision, Snapshot, Swap};
+use super::term::{Term, line_of};
 
 /// In clusters of up to this many routers, every router reads all records.
 pub const SMALL_MAX: usize = 50;
@@ -34,6 +35,7 @@ pub struct Reading {
     news: News,
     view: Arc<View>,
     entries: Option<Arc<Record>>,
+    line: Option<Term>,
     read_everything: Option<Instant>,
 }
 
@@ -46,6 +48,7 @@ impl Reading {
             news: News::Anything,
             view: Arc::default(),
             entries: None,
+            line: None,
             read_everything: None,
         }
     }
@@ -102,6 +105,7 @@ impl Reading {
         if news == News::Anything {
             self.view = Arc::new(View::read(&self.prefix, found)?);
             self.learn_entries(found);
+            self.line = line_of(&self.prefix, found);
             self.read_everything = Some(now);
             self.news = News::Nothing;
             return Ok(true);
@@ -134,6 +138,10 @@ impl Reading {
         if record != self.entries.as_deref() {
             self.entries = record.cloned().map(Arc::new);
         }
+    }
+
+    pub(crate) fn line(&self) -> Option<Term> {
+        self.line.clone()
     }
 
     pub(crate) fn entries(&self) -> Option<Arc<Record>> {

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use crate::disk::spool::{SpoolError, SyncPolicy};
 use crate::disk::storage::{Storage, Unassigned};
 use crate::keys::backlog::EVERYTHING;
 use crate::keys::scope::{OwnKeys, Pattern, Rings, Scope};
+use crate::notices::bulletin::Bulletin;
 use crate::notices::in_force::InForce;
 use crate::notices::statement::Report;
 use crate::pending::account::{Account, Flagged, KeySet, Totals};
@@ -182,6 +183,11 @@ pub struct Ledger {
     pub limits: BacklogConfig,
     /// The id in the `--state` folder. Empty without a folder.
     pub router_id: String,
+    /// The id that the folder had before this start, if it has got a new one.
+    former_id: Option<String>,
+    /// That id, from when its router is known to have ended until its notices are taken over.
+    pub(crate) succeeded: Mutex<Option<String>>,
+    pub(crate) bulletin: OnceLock<Arc<dyn Bulletin>>,
     /// The boot id of the machine, unless each write to that folder is synced.
     pub(crate) boot_id: Option<String>,
     /// A random id of this router process.
@@ -217,11 +223,18 @@ pub struct Ledger {
 impl Ledger {
     /// Opens the ledger. With a folder, it locks the folder and loads the saved entries.
     pub fn open(config: LedgerConfig) -> Result<Arc<Self>, SpoolError> {
+        Self::open_at(config, None)
+    }
+
+    fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Self>, SpoolError> {
         let mut ledger = Self::new(config.limits, config.folder.is_some());
         (ledger.own_keys, ledger.tls) = (config.own_keys, config.tls);
         if let Some(folder) = &config.folder {
-            let (storage, unassigned) =
+            let (mut storage, unassigned) =
                 Storage::open(config.disk.files(), folder, config.sync, ledger.state.get_mut())?;
+            if let Some(home) = home {
+                ledger.former_id = storage.move_to(config.disk.files(), home)?;
+            }
             ledger.lists_folder.clone_from(folder);
             ledger.router_id.clone_from(&storage.router_id);
             ledger.boot_id = host::internal::boot_id().filter(|_| config.sync == SyncPolicy::Off);
@@ -262,6 +275,9 @@ impl Ledger {
             wakers: Arc::clone(&state.wakers),
             state: Mutex::new(state),
             router_id: String::new(),
+            former_id: None,
+            succeeded: Mutex::default(),
+            bulletin: OnceLock::new(),
             boot_id: None,
             run: format!("{:016x}", host::random::u64()),
             routers_met: AtomicU64::new(0),
@@ -818,6 +834,30 @@ impl Ledger {
             marks: None,
         };
         Arc::new(Self::new(limits, true))
+    }
+}
+
+/// Who the router is among the others.
+pub(crate) mod identity {
+    use super::{Arc, Bulletin, Ledger, LedgerConfig, SpoolError};
+
+    /// Like [`Ledger::open`]. A folder that was last used in another `home` gets a new router id, and keeps its entries.
+    pub fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Ledger>, SpoolError> {
+        Ledger::open_at(config, home)
+    }
+
+    pub fn former_id(ledger: &Ledger) -> Option<String> {
+        ledger.former_id.clone()
+    }
+
+    /// Takes over the notices of the router `former`, whose folder this router has.
+    pub fn succeed(ledger: &Ledger, former: String) {
+        *ledger.succeeded.lock() = Some(former);
+        ledger.wakers.coordinator.notify_one();
+    }
+
+    pub fn set_bulletin(ledger: &Ledger, bulletin: Arc<dyn Bulletin>) {
+        ledger.bulletin.get_or_init(|| bulletin);
     }
 }
 

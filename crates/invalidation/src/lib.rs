@@ -63,6 +63,8 @@ pub mod internal {
     pub use crate::failover_mark::FailoverMark;
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::turns::{is_turn, turn_of};
+    pub use crate::ledger::identity::{former_id, open_at, set_bulletin, succeed};
+    pub use crate::notices::bulletin::Bulletin;
     pub use crate::pending::gate::{RENEWAL_LATE_MAX, awaits_renewal, is_catching_up, may_need_refill};
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
     pub use crate::tasks::connections::withdraw_oldest;

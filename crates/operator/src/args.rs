@@ -159,6 +159,20 @@ pub struct Abort {
     pub(crate) wait: Wait,
 }
 
+/// Make this router the coordinator
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example: hearth promote --router 10.0.0.2:9311")]
+pub struct Promote {
+    /// Only show whether the coordinator would hand over
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask, even if the coordinator is unreachable
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
 /// The arguments of `hearth top`.
 #[derive(Debug, clap::Args)]
 pub struct Top {

@@ -6,6 +6,7 @@ mod args;
 mod cures;
 mod text;
 
+mod coordinator;
 mod delete;
 mod key;
 mod preview;
@@ -25,6 +26,9 @@ pub use commands::run;
 /// Items that only Hearth's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::args::Promote;
+    pub use crate::commands::run_promote;
+
     /// The field `problems` of `hearth status --json`.
     #[must_use]
     pub fn problems(cluster: &admin_api::checks::Overview) -> serde_json::Value {

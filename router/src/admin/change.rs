@@ -181,9 +181,12 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
 pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
     let known = shared.cluster.as_ref()?;
     let mut cluster: api::Cluster = typed(&known.to_json(), &["trouble_code", "unregistered_routers"]);
-    cluster
-        .coordinating_router
-        .clone_from(&shared.settings.coordinating_router);
+    if let Some(role) = &shared.role {
+        (cluster.coordinating_router, cluster.coordinator) = (role.coordinating_router(), role.coordinator());
+        cluster.rival = role.rival();
+    }
+    cluster.rival = cluster.rival.or_else(|| shared.server_lists.rival());
+    cluster.twin.clone_from(&shared.twin.lock());
     if cluster.trouble.is_none() {
         let (view, peers) = (known.asked_view(), shared.invalidations.peers());
         // The servers still show the former process of a router for some seconds after its restart.

@@ -4,6 +4,7 @@ mod body;
 mod change;
 mod changes;
 mod checks;
+mod coordinator;
 mod delete;
 mod delete_key;
 mod edit;
@@ -139,6 +140,9 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/servers/remove", post(edit::remove))
         .route("/servers/replace", post(edit::replace))
         .route("/routers/remove", post(lost_router::remove))
+        .route("/coordinator", get(coordinator::describe))
+        .route("/coordinator/promote", post(coordinator::promote))
+        .route("/coordinator/records", post(coordinator::records))
         .route("/keys/inspect", post(key::inspect))
         .route("/keys/delete", post(delete::by_prefix))
         .route("/keys/delete-one", post(delete_key::delete))
@@ -163,7 +167,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 38] = [
+const PATHS: [&str; 41] = [
     "/",
     "/history",
     "/traffic",
@@ -196,6 +200,9 @@ const PATHS: [&str; 38] = [
     "/servers/remove",
     "/servers/replace",
     "/routers/remove",
+    "/coordinator",
+    "/coordinator/promote",
+    "/coordinator/records",
     "/keys/inspect",
     "/keys/delete",
     "/keys/delete-one",

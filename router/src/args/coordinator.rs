@@ -5,9 +5,9 @@ use servers::server::{Listed, Source};
 /// Where the routers of a cluster agree on their servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Coordinator {
-    /// This router is the coordinator. Other routers may use it as theirs.
+    /// The coordinator is one of the routers. This one founds the cluster if there is none.
     Own,
-    /// The coordinator is the router with this admin address.
+    /// The coordinator is one of the routers. This is the admin address of any of them, or several with commas between.
     Router(String),
     /// The coordinator is an etcd cluster with these members.
     Etcd { members: Vec<String>, over_tls: bool },
@@ -55,10 +55,7 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
     }
     match text.split_once("://") {
         Some(("kubernetes", place)) => kubernetes(place),
-        Some(("http", address)) => match addresses(address)?.as_slice() {
-            [address] => Ok(Coordinator::Router(address.clone())),
-            _ => Err("name only one router: http://HOST:PORT".to_owned()),
-        },
+        Some(("http", listed)) => Ok(Coordinator::Router(addresses(listed)?.join(","))),
         Some((scheme @ ("etcd" | "etcds"), members)) => Ok(Coordinator::Etcd {
             members: addresses(members)?,
             over_tls: scheme == "etcds",
@@ -108,6 +105,8 @@ mod tests {
             coordinator("http://router-a:9311/"),
             Ok(Coordinator::Router("router-a:9311".to_owned()))
         );
+        let several = Coordinator::Router("a:1,b:2".to_owned());
+        assert_eq!(coordinator("http://a:1,b:2"), Ok(several));
         assert_eq!(coordinator("etcd://h1:2379,h2:2379"), Ok(etcd(false)));
         assert_eq!(coordinator("etcds://h1:2379,h2:2379"), Ok(etcd(true)));
         let (namespace, name) = (Some("shop".to_owned()), "cache".to_owned());
@@ -121,7 +120,7 @@ mod tests {
             "etcd",
             "etcd://",
             "etcd://h1",
-            "http://a:1,b:2",
+            "http://a:1,b",
             "zk://h:1",
         ] {
             assert!(coordinator(wrong).is_err(), "{wrong}");

@@ -520,9 +520,9 @@ pub struct Options {
     ///
     /// Use one of these:
     ///
-    /// - own: this router. The other routers name its admin address.
+    /// - own: one of the routers. This one founds the cluster if it finds none. `hearth promote` moves the role.
     ///
-    /// - http://HOST:PORT: the router with this admin address.
+    /// - http://HOST:PORT,...: one of the routers. These are the admin addresses of any of them.
     ///
     /// - etcd://HOST:PORT,... or etcds://HOST:PORT,...: etcd, without or with TLS.
     ///

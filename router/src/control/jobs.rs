@@ -36,7 +36,7 @@ const REUSED_WITHIN: Duration = Duration::from_secs(300);
 const UPTIME_ERROR: Duration = Duration::from_secs(3);
 /// If a server reports at most this many items, they may all be the routers' own bookkeeping items instead of
 /// client data.
-const ROUTERS_ITEMS_MAX: u64 = 4;
+const ROUTERS_ITEMS_MAX: u64 = 5;
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
     let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);

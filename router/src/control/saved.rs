@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use coordination::internal::Term;
 use coordination::records::{DesiredState, Shape};
 use host::disk::{Disk, Files, Survives};
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,9 @@ pub(super) struct SavedRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned: Vec<String>,
     pub pools: Records,
+    /// The line of these records, if the coordinator is one of the routers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub line: Option<Term>,
     /// The outstanding requests for new server lists, by pool. A router with a coordinator saves only those that
     /// the coordinator has not got yet.
     pub wants: BTreeMap<String, DesiredState>,

@@ -170,6 +170,11 @@ impl ServerLists {
         self.strangers.lock().reason(clock::now())
     }
 
+    /// A router that uses these servers under another coordinator.
+    pub(crate) fn rival(&self) -> Option<String> {
+        self.strangers.lock().rival(clock::now())
+    }
+
     /// Warnings about routers that have used a different server list for longer than a rollout takes.
     pub(crate) fn differing(&self, config: &Config) -> Vec<String> {
         self.differences

@@ -16,6 +16,8 @@ struct Sighting {
     is_certain: bool,
     /// Whether it is of an earlier release, which does not say whether it has this router's coordinator.
     may_be_member: bool,
+    /// Whether both routers have a coordinator.
+    is_rival: bool,
 }
 
 #[derive(Debug)]
@@ -53,17 +55,26 @@ impl Strangers {
                     renewed,
                     is_certain: is_certain || known.is_some(),
                     may_be_member: members.is_some() && line.process.is_none(),
+                    is_rival: members.is_some() && line.process > Some(0),
                 },
             };
             self.seen.insert(router.clone(), sighting);
         }
     }
 
+    fn running(&self, now: Instant) -> impl Iterator<Item = (&String, &Sighting)> {
+        (self.seen.iter()).filter(move |(_, seen)| seen.is_certain && now < seen.renewed + ENDED_AFTER)
+    }
+
+    /// A router that has another coordinator.
+    pub(super) fn rival(&self, now: Instant) -> Option<String> {
+        let (router, _) = self.running(now).find(|(_, seen)| seen.is_rival)?;
+        Some(router.clone())
+    }
+
     /// Why Fresh does not hold, and what to do.
     pub(super) fn reason(&self, now: Instant) -> Option<(String, &'static str)> {
-        let running =
-            (self.seen.iter()).filter(|(_, seen)| seen.is_certain && now < seen.renewed + ENDED_AFTER);
-        let (router, seen) = running.min_by_key(|(_, seen)| seen.may_be_member)?;
+        let (router, seen) = self.running(now).min_by_key(|(_, seen)| seen.may_be_member)?;
         Some(match seen.may_be_member {
             true => (
                 format!("the router {router} uses these servers too, and runs an earlier release"),
@@ -106,6 +117,12 @@ mod tests {
                 strangers.reason(now).is_some()
             });
             assert_eq!(found, expected, "{members:?} {process:?} {times:?}");
+            let is_rival = members.is_some() && process == Some(8) && expected[1];
+            assert_eq!(
+                strangers.rival(now).is_some(),
+                is_rival,
+                "{members:?} {process:?}"
+            );
             assert_eq!(strangers.reason(now + ENDED_AFTER), None);
         }
     }

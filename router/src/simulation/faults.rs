@@ -60,6 +60,8 @@ pub(super) struct Faults {
     pub has_moved_keys: Cell<bool>,
     /// Whether a router has restarted as another one. The others take over for it after `--router-dead-after`.
     pub has_lost_router: Cell<bool>,
+    /// Whether an operator has promoted a router without its coordinator, which may have taken later requests.
+    pub has_taken_over: Cell<bool>,
 }
 
 impl Faults {
@@ -84,6 +86,7 @@ impl Faults {
             has_moved_servers: Cell::default(),
             has_moved_keys: Cell::default(),
             has_lost_router: Cell::default(),
+            has_taken_over: Cell::default(),
         }
     }
 
@@ -104,7 +107,7 @@ impl Faults {
     /// Notes a fault of `process`, or of a link to it.
     fn note_lag(&self, process: Process) {
         self.has_record_lagged
-            .update(|has| has || self.world.cluster.keeper() == Some(process));
+            .update(|has| has || self.world.keeper() == Some(process));
     }
 
     /// Whether a process is away, or a link to it has a fault.
@@ -157,6 +160,7 @@ impl Faults {
     ) {
         let restart = async {
             let (world, machine) = (&self.world, self.world.machine(process));
+            let (keeper, had_witness) = (world.keeper(), self.has_witness(process));
             let has_saved = self.end(process, end, lasts).await;
             let ended = elapsed();
             let had_bad_disk = matches!(process, Process::Router(router) if self.has_bad_disk(router));
@@ -172,7 +176,7 @@ impl Faults {
                     items = match folder {
                         Folder::Same => saved.last().filter(|_| has_saved).cloned(),
                         Folder::Older => saved.get(dice.below(saved.len())).cloned(),
-                        Folder::Empty => None,
+                        Folder::Empty | Folder::Copied => None,
                     };
                 }
                 Process::Router(router) => {
@@ -182,9 +186,13 @@ impl Faults {
                         Folder::Same => {}
                         Folder::Empty => machine.set_disk_image(DiskImage::default()),
                         Folder::Older => machine.set_disk_image(self.older_folders[router].clone()),
+                        Folder::Copied => {
+                            let original = &world.routers[(router + 1) % world.cluster.routers];
+                            machine.set_disk_image(original.machine.disk_image());
+                        }
                     }
                     self.has_lost_router
-                        .update(|has_lost| has_lost || folder == Folder::Empty);
+                        .update(|has_lost| has_lost || matches!(folder, Folder::Empty | Folder::Copied));
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
                     let is_lost = folder != Folder::Same || is_unsynced || had_bad_disk;
                     world.routers[router].stopped_at.set(Some(ended));
@@ -204,7 +212,8 @@ impl Faults {
                         let situations = &mut world.situations.borrow_mut();
                         situations.note(Situation::OlderRecords, returned, elapsed());
                     }
-                    let is_only_keeper = world.cluster.keeper().is_none_or(|keeper| keeper == process);
+                    let has_witness = had_witness && self.has_witness(process);
+                    let is_only_keeper = keeper.is_none_or(|keeper| keeper == process && !has_witness);
                     let has_stand_ins = matches!(world.cluster.extra, Extra::Ejection | Extra::Failover);
                     let may_have_moved = self.has_moved_keys.get() || world.cluster.layout.is_some();
                     if is_lost && (has_stand_ins || is_only_keeper && may_have_moved) {
@@ -214,7 +223,7 @@ impl Faults {
                             .note(Situation::ItemsForgotten, ended, elapsed());
                     }
                     if is_lost && is_only_keeper {
-                        let is_restored = folder == Folder::Older && world.cluster.keeper() == Some(process);
+                        let is_restored = folder == Folder::Older && keeper == Some(process);
                         let until = elapsed()
                             + if is_restored {
                                 REJOINS_WITHIN
@@ -238,6 +247,17 @@ impl Faults {
             world.start(process, items);
         };
         self.while_away(process, restart).await;
+    }
+
+    /// Whether another router runs, has the records, and can give them to `process`.
+    fn has_witness(&self, process: Process) -> bool {
+        let others = (0..self.world.cluster.routers).filter(|other| Process::Router(*other) != process);
+        let mut others = others.filter(|other| !self.has_fault(Process::Router(*other)));
+        others.any(|other| {
+            self.world
+                .running(other)
+                .is_some_and(|running| running.is_ready())
+        })
     }
 
     /// Excuses outdated reads if a router has started before the newer records were written back.
@@ -434,14 +454,14 @@ impl Faults {
                 || running.iter().any(|router| router.servers().iter().any(is_it))
         };
         let servers = Vec::from_iter((0..self.world.servers.len()).filter(is_used).map(Process::Server));
-        let channels = || servers.iter().copied().chain(cluster.keeper());
+        let channels = || servers.iter().copied().chain(self.world.keeper());
         let has_server = |router| servers.iter().any(|server| self.reaches(router, *server));
         let are_apart = |one, other| {
             !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel))
         };
         // A router that reaches only the coordinator still sends gets, and the network may deliver them later.
         // Without a coordinator, a router that reaches no server cannot keep its warnings there.
-        let counts = |router: &usize| match cluster.keeper() {
+        let counts = |router: &usize| match self.world.keeper() {
             Some(keeper) => has_server(*router) || self.reaches(*router, keeper) && self.is_held_up(*router),
             None => has_server(*router) || cluster.routers > 1,
         };

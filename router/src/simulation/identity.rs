@@ -161,6 +161,7 @@ impl Plan {
                 What::List { .. }
                 | What::Copies(..)
                 | What::Abort(_)
+                | What::Promote { .. }
                 | What::NewAddresses
                 | What::Routes(_)
                 | What::Disk(..) => true,
@@ -171,7 +172,7 @@ impl Plan {
     /// Whether each server keeps its address, and starts empty or with the items that it saved last.
     pub(super) fn has_only_trusted_contents(&self) -> bool {
         !self.has(|what| match what {
-            What::Restart(_, _, folder) => *folder == Folder::Older,
+            What::Restart(_, _, folder) => matches!(folder, Folder::Older | Folder::Copied),
             What::MoveName(..) | What::SwapNames(_) | What::SwapMachines(_) | What::NewAddresses => true,
             _ => false,
         })

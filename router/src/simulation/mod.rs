@@ -14,6 +14,7 @@ mod layouts;
 mod plan_text;
 
 mod capacity;
+mod roles;
 
 mod cache_server;
 mod coordinator;
@@ -57,6 +58,7 @@ mod costs;
 mod dropped;
 mod given_up;
 mod holds;
+mod promotions;
 mod regressions;
 mod replies;
 mod saved;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::coordinator::How;
 use host::simulation::{Dice, elapsed};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -14,6 +15,7 @@ use super::plan::{Edit, Plan, Pool, Way};
 use super::router::{File, POOL, SECOND_POOL};
 use super::world::World;
 use crate::control::ListChange;
+use crate::role::Force;
 use crate::route::config::definition::ServerList;
 
 /// How long the admin port waits for a change to finish. It then answers HTTP 202, and the change stays
@@ -239,6 +241,19 @@ impl Operator {
             false
         };
         self.wish(&[], Duration::ZERO, no_list).await;
+    }
+
+    /// Returns how the router has become the coordinator, if it has.
+    pub(super) async fn promote(&self, router: usize, force: bool) -> Option<How> {
+        let promote = self.world.ask(router, async move |running| {
+            let role = running.shared.role.clone()?;
+            // `hearth promote` never founds a cluster.
+            let plan = role.promote(Force::DryRun).await.ok()?;
+            let is_forced = force && plan.how == How::TakeOver;
+            let promoted = role.promote(if is_forced { Force::Yes } else { Force::No });
+            Some(promoted.await.ok()?.how)
+        });
+        timeout(PATIENCE, promote).await.ok()??
     }
 
     pub(super) async fn edit(&self, edit: Edit, spread: Duration, dice: Dice) {

@@ -145,6 +145,8 @@ pub(super) enum Folder {
     Empty,
     /// The process restarts with an outdated copy of its saved state.
     Older,
+    /// A router restarts with a copy of the next router's state directory, so that two have the same.
+    Copied,
 }
 
 /// How a list of servers reaches the routers.
@@ -231,6 +233,11 @@ pub(super) enum What {
     /// pending.
     Roll(usize, End),
     Abort(usize),
+    /// The operator makes a router the coordinator. With `force`, also if the present one does not hand over.
+    Promote {
+        router: usize,
+        force: bool,
+    },
     /// The operator deletes some keys by their prefix, at this router.
     DeletePrefix(usize),
     /// Clients of this router keep storing values whose rows have changed since they missed them.
@@ -422,7 +429,7 @@ impl Cluster {
         matches!(self.extra, Extra::Rows | Extra::RowsAndRateLimit)
     }
 
-    /// The process that runs the coordination store for all routers, if there is one.
+    /// The process that runs the coordination store for all routers at first, if there is one.
     pub(super) const fn keeper(&self) -> Option<Process> {
         match self.coordinator {
             Coordinator::None => None,

@@ -171,7 +171,7 @@ enums! {
     SyncPolicy: Off, Each;
     Process: Router(usize), Server(usize), Coordinator;
     End: Orderly, Kill, KillAfter(usize), PowerFailure;
-    Folder: Same, Empty, Older;
+    Folder: Same, Empty, Older, Copied;
     DiskState: Fine, Slow(Duration), Full;
     Link: Open, Slow(Duration), Holds, Refuses;
     Direction: ToServer, ToClient;
@@ -186,6 +186,7 @@ enums! {
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),
         Stick(usize, Process, Direction, u8), Late(usize, Request), Cut(usize, Process, Direction, usize),
         List { router, without, way }, Copies(usize, usize), Roll(usize, End), Abort(usize), DeletePrefix(usize),
+        Promote { router, force },
         StoreLate(usize), Drain { router, server }, Routes(Edit), NewAddresses, MoveName(usize, OldMachine),
         WrongName(usize), SwapNames(usize), SwapMachines(usize), Stranger(usize), SecondList { router, servers };
 }

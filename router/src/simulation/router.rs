@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster::transition::Phase;
 use coordination::own::Own;
-use coordination::store::Store;
+use coordination::records::Addresses;
 use host::disk::Disk;
 use host::random;
 use host::simulation::{Listener, Machine, without_files};
@@ -18,12 +18,13 @@ use servers::server::SetErrors;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::coordinator::Calls;
+use super::coordinator::{self, Calls, Host};
 use super::plan::{Cluster, Coordinator, Extra, Pool};
 use crate::args::{self, Options};
 use crate::control::Control;
 use crate::shared::Shared;
-use crate::startup::assemble::{Assembled, Checked};
+use crate::startup::assemble::{Assembled, Checked, control_settings};
+use crate::startup::cluster::{Coordination, among_routers};
 use crate::startup::{StartError, ledger};
 use crate::worker::listener::Listeners;
 use crate::worker::{self, Worker, WorkerHandle};
@@ -175,6 +176,7 @@ pub(super) struct Start {
     pub cluster: Cluster,
     pub file: File,
     pub calls: Calls,
+    /// The machine that `--coordinator` names.
     pub keeper: Option<Machine>,
     pub edit_options: fn(&mut Options),
 }
@@ -198,25 +200,36 @@ impl RouterProcess {
         let disk = Disk::start().map_err(StartError::Thread)?;
         let checked = Checked::new(&options.clone().into(), start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
-        let ledger = ledger::open(&options, &checked.settings.tls, &disk)?;
-        let disk_of_records = Disk::start().map_err(StartError::Thread)?;
-        let store = start.keeper.map(|keeper| match keeper == machine {
-            true => keep_records(&start.calls, &disk_of_records),
-            false => start.calls.client(keeper),
-        });
+        let ledger = ledger::open(&options, &checked.settings.tls, &disk, &machine.name())?;
+        let addresses = Addresses {
+            admin: start
+                .keeper
+                .map(|_| (machine.address(), coordinator::PORT).into()),
+            ..Addresses::default()
+        };
+        let identity = control_settings(&options, &ledger, machine.name(), addresses);
+        let coordination = match start.cluster.coordinator {
+            Coordinator::FirstRouter => among_routers(
+                &options,
+                (None, Arc::new(start.calls.clone())),
+                (&ledger, &identity),
+            )?,
+            Coordinator::None | Coordinator::Separate => Coordination {
+                store: start.keeper.map(|keeper| start.calls.client(keeper)),
+                role: None,
+            },
+        };
         let Assembled {
             shared,
             common,
             driver,
             membership,
             file,
-        } = checked.assemble(
-            &options,
-            Arc::clone(&ledger),
-            disk,
-            store,
-            (machine.name(), coordination::records::Addresses::default()),
-        )?;
+        } = checked.assemble(&options, Arc::clone(&ledger), disk, coordination, identity)?;
+        if let Some(role) = &shared.role {
+            host::spawn(start.calls.clone().serve(Host::Router(Arc::clone(role))));
+            host::spawn(Arc::clone(role).run());
+        }
 
         let (ledger_ended, has_ledger_ended) = watch::channel(false);
         let ledger_task = host::spawn(Arc::clone(&ledger).run(membership, has_ledger_ended));
@@ -279,10 +292,9 @@ impl RouterProcess {
 }
 
 /// Opens the store of records on this machine's disk, and serves it to the routers.
-pub(super) fn keep_records(calls: &Calls, disk: &Disk) -> Arc<dyn Store> {
-    let store: Arc<dyn Store> = Arc::new(Own::open(Some((disk, Path::new(STATE)))));
-    host::spawn(calls.clone().serve(Arc::clone(&store)));
-    store
+pub(super) fn keep_records(calls: &Calls, disk: &Disk) {
+    let store = Arc::new(Own::open(Some((disk, Path::new(STATE)))));
+    host::spawn(calls.clone().serve(Host::Store(store)));
 }
 
 async fn accept(listener: Listener, workers: Vec<WorkerHandle>) {
@@ -308,11 +320,10 @@ fn options(start: &Start, machine: Machine) -> Options {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/src/simulation/rows.toml");
     Options {
         config: Some(start.file.json(cluster).to_string().into()),
-        coordinator: match cluster.coordinator {
-            Coordinator::None => None,
-            _ if start.keeper == Some(machine) => Some(args::Coordinator::Own),
-            _ => Some(args::Coordinator::Router("keeper:2379".to_owned())),
-        },
+        coordinator: start.keeper.map(|keeper| match keeper == machine {
+            true => args::Coordinator::Own,
+            false => args::Coordinator::Router(format!("{}:{}", keeper.address(), coordinator::PORT)),
+        }),
         zone: cluster.zone_of(&machine.name()).map(args::OwnZone::Named),
         on_partition: cluster.on_partition,
         server_timeout: cluster.server_timeout,

@@ -42,6 +42,7 @@ impl Plan {
         plan.draw_popular();
         plan.draw_stalls();
         plan.draw_slow();
+        plan.draw_roles();
         plan.draw_layout();
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();

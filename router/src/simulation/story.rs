@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::coordinator::How;
 use futures_util::future::join_all;
 use host::simulation::{Dice, Link, elapsed, fingerprint};
 use tokio::sync::Mutex;
@@ -285,6 +286,14 @@ fn unrest(world: &World, router: usize) -> Option<String> {
     Some(format!("router {router}: {unrest}"))
 }
 
+/// What the routers say, unless all follow the same coordinator.
+pub(super) fn two_coordinators(world: &World) -> Option<String> {
+    let roles = (0..world.cluster.routers).filter_map(|router| world.running(router)?.shared.role.clone());
+    let followed = Vec::from_iter(roles.map(|role| role.coordinator()));
+    let are_the_same = followed.iter().all(|one| one.is_some() && *one == followed[0]);
+    (!are_the_same).then(|| format!("the routers follow {followed:?}"))
+}
+
 fn expect_no_distrust(world: &World) {
     let routers = (0..world.cluster.routers).filter_map(|router| world.running(router));
     let mut servers = routers.flat_map(|running| running.shared.pending());
@@ -459,6 +468,11 @@ impl Story {
                 most_ms,
             } => super::slow::happen(world, server, (least_ms, most_ms), lasts, Dice(seed)).await,
             What::Abort(router) => operator.abort(router).await,
+            What::Promote { router, force } => {
+                let how = operator.promote(router, force).await;
+                let may_have_split = force && !matches!(how, Some(How::HandOver | How::Unchanged));
+                faults.has_taken_over.update(|has| has || may_have_split);
+            }
             What::DeletePrefix(router) => super::prefix::delete(world, router).await,
             What::StoreLate(router) => load::keep_storing_late(world, router, lasts, Dice(seed)).await,
             What::Routes(edit) => operator.edit(edit, lasts, Dice(seed)).await,
@@ -486,6 +500,13 @@ impl Story {
         let world = &self.world;
         let routers = || 0..world.cluster.routers;
         spawn_local(cures::apply(Rc::clone(world)));
+        eventually(world, Broken::TwoCoordinators, RECOVERY_MAX, async || {
+            two_coordinators(world)
+        })
+        .await;
+        if self.faults.has_taken_over.get() {
+            self.operator.doubt();
+        }
         // A coordinator with older records takes servers at new addresses for strangers, which need `force`.
         if self.faults.has_moved_servers.get() && world.situations.borrow().include(Situation::StateLost) {
             self.operator.doubt();

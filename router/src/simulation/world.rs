@@ -31,6 +31,8 @@ pub(super) enum Broken {
     ForeignValue,
     NoAnswer,
     NoStart,
+    /// After the last fault, the routers do not follow one coordinator.
+    TwoCoordinators,
     LockGivenTwice,
     LostHit,
     LostItem,
@@ -83,6 +85,8 @@ pub(super) struct World {
     pub routers: Vec<Router>,
     pub servers: Vec<Server>,
     coordinator: Machine,
+    /// The process that kept the records when the simulation last looked.
+    keeper: Cell<Option<Process>>,
     calls: Calls,
     pub history: RefCell<History>,
     pub situations: RefCell<Situations>,
@@ -135,6 +139,7 @@ impl World {
             routers: routers.collect(),
             servers,
             coordinator: machine("coordinator".to_owned()),
+            keeper: Cell::new(cluster.keeper()),
             calls: Calls::default(),
             history: RefCell::default(),
             situations: RefCell::default(),
@@ -214,6 +219,21 @@ impl World {
                 router::keep_records(&calls, &disk);
             }),
         }
+    }
+
+    /// The process that keeps the records now. Of several, it is the one with the highest term.
+    pub(super) fn keeper(&self) -> Option<Process> {
+        let coordinators = (0..self.cluster.routers).filter_map(|router| {
+            let role = self.running(router)?.shared.role.clone()?;
+            let term = role
+                .coordinator()
+                .filter(|_| role.coordinating_router().is_none())?
+                .term;
+            Some((term, Process::Router(router)))
+        });
+        self.keeper
+            .update(|last| coordinators.max().map(|(_, router)| router).or(last));
+        self.keeper.get()
     }
 
     /// The router, if it has started and has not been told to stop.

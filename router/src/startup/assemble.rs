@@ -11,7 +11,6 @@ use coordination::etcd::Etcd;
 use coordination::own::Own;
 use coordination::records::Addresses;
 use coordination::status::Cluster;
-use coordination::store::Store;
 use discovery::Resolver;
 use host::disk::Disk;
 use invalidation::{Ledger, Membership};
@@ -19,11 +18,13 @@ use login::Users;
 use parking_lot::Mutex;
 use servers::clock;
 
+use super::cluster::Coordination;
 use super::error::StartError;
 use super::{cluster, configuration};
 use crate::args::{CommandLine, Options};
 use crate::control::{ConfigFile, CopyLimit, Driver, Place, Saved};
 use crate::database::Database;
+use crate::role;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
@@ -85,22 +86,21 @@ impl Checked {
     }
 
     /// Builds the router's components from the saved state in the state folder, which `ledger` has locked.
-    /// `name` identifies this router to the others.
     pub(crate) fn assemble(
         self,
         options: &Options,
         ledger: Arc<Ledger>,
         disk: Disk,
-        coordinator: Option<Arc<dyn Store>>,
-        (name, addresses): (String, Addresses),
+        Coordination {
+            store: coordinator,
+            role,
+        }: Coordination,
+        control_settings: control::Settings,
     ) -> Result<Assembled, StartError> {
         let saved = Saved::load(disk.files(), options.spool.as_deref());
-        let mode = if coordinator.is_some() {
-            Mode::Cluster
-        } else {
-            Mode::Alone
-        };
-        let control_settings = control_settings(options, mode, &ledger, name, addresses);
+        if let (None, Some(folder)) = (&role, &options.spool) {
+            role::forget(disk.files(), folder);
+        }
         let membership = coordinator.clone().map(|store| Membership {
             store,
             prefix: control_settings.prefix.clone(),
@@ -138,6 +138,8 @@ impl Checked {
             ejections: AtomicU64::new(0),
             change: ChangeStatus::default(),
             cluster: cluster.map(Arc::new),
+            role,
+            twin: Mutex::default(),
             delayed_flush: crate::shared::DelayedFlush::default(),
             names: self.names,
             database: self.database,
@@ -158,9 +160,9 @@ impl Checked {
     }
 }
 
-fn control_settings(
+/// `name` identifies this router to the others.
+pub(crate) fn control_settings(
     options: &Options,
-    mode: Mode,
     ledger: &Ledger,
     name: String,
     addresses: Addresses,
@@ -171,7 +173,10 @@ fn control_settings(
         kept => format!("{kept}-"),
     };
     control::Settings {
-        mode,
+        mode: options
+            .coordinator
+            .as_ref()
+            .map_or(Mode::Alone, |_| Mode::Cluster),
         id: format!("{router}{:08x}", host::random::u64() >> 32),
         router,
         name,

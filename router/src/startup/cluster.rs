@@ -5,19 +5,22 @@ use std::sync::Arc;
 
 use coordination::etcd::{Etcd, Login};
 use coordination::http::Secured;
+use coordination::internal::routes_by_term;
 use coordination::kubernetes::Kubernetes;
 use coordination::kubernetes::api::{Api, own_namespace};
-use coordination::own::{Own, served};
-use coordination::peer::Peer;
+use coordination::own::served;
 use coordination::store::Store;
 use discovery::members::Gossip;
 use discovery::{Resolver, Sources};
 use host::disk::Disk;
+use invalidation::Ledger;
+use invalidation::internal::set_bulletin;
 use servers::tls::{ServerFiles, Tls};
 use service::admin::{Access, Token};
 
 use super::error::StartError;
 use crate::args::{Coordinator, Options};
+use crate::role::{Http, Network, Role, Setup};
 use crate::route::config::live_state::LiveState;
 
 /// Creates the resolver for host names and discovery sources.
@@ -40,16 +43,27 @@ pub(super) fn resolver(
     }))
 }
 
-/// Returns the coordinator's record store. If other routers can use this one as their coordinator, also returns the
-/// HTTP endpoints that serve the store to them.
+/// A router's way to the records of its cluster.
+#[derive(Default)]
+pub(crate) struct Coordination {
+    /// `None` without a coordinator.
+    pub store: Option<Arc<dyn Store>>,
+    pub role: Option<Arc<Role>>,
+}
+
+/// Returns the way to the coordinator, and the HTTP endpoints through which other routers can use this one as theirs.
 pub(super) fn coordinator(
     options: &Options,
     etcd: Option<Arc<Etcd>>,
     access: &Access,
-) -> Result<(Option<Arc<dyn Store>>, axum::Router), StartError> {
-    let store: Arc<dyn Store> = match (&options.coordinator, etcd) {
-        (None, _) => return Ok((None, axum::Router::new())),
-        (Some(Coordinator::Router(address)), _) => Arc::new(Peer::new(address.clone(), access.token.clone())),
+    identity: (&Ledger, &control::Settings),
+) -> Result<(Coordination, axum::Router), StartError> {
+    let fixed = |store: Arc<dyn Store>| Coordination {
+        store: Some(store),
+        role: None,
+    };
+    match (&options.coordinator, etcd) {
+        (None, _) => Ok(Default::default()),
         (Some(Coordinator::Kubernetes { namespace, name }), _) => {
             // The store does not share the servers' TLS state, which drops unused certificates at each change.
             let api = Api::new(options.kubernetes_api.as_deref(), &Tls::default());
@@ -61,17 +75,49 @@ pub(super) fn coordinator(
             })?;
             let store = Kubernetes::open(api, &namespace, name).map_err(StartError::Thread)?;
             let routes = served::routes(Arc::new(store.for_other_routers()));
-            return Ok((Some(Arc::new(store)), routes));
+            Ok((fixed(Arc::new(store)), routes))
         }
-        (_, Some(etcd)) => etcd,
+        (_, Some(etcd)) => Ok((fixed(etcd), axum::Router::new())),
         (_, None) => {
-            // With a thread of their own, the records do not wait for the pending deletes.
-            let disk = Disk::start().map_err(StartError::Thread)?;
-            let own = Arc::new(Own::open(options.spool.as_deref().map(|folder| (&disk, folder))));
-            return Ok((Some(Arc::clone(&own) as _), served::routes(own)));
+            let token = access.token.clone();
+            let moving = among_routers(options, (token.clone(), Arc::new(Http(token))), identity)?;
+            let served = moving
+                .role
+                .clone()
+                .map(|role| routes_by_term(Arc::new(move |term| role.served(term))));
+            Ok((moving, served.unwrap_or_default()))
         }
+    }
+}
+
+/// The way to a coordinator that is one of the routers. The caller must [run](Role::run) the role.
+pub(crate) fn among_routers(
+    options: &Options,
+    (token, network): (Option<Token>, Arc<dyn Network>),
+    (ledger, settings): (&Ledger, &control::Settings),
+) -> Result<Coordination, StartError> {
+    let named = match &options.coordinator {
+        Some(Coordinator::Router(listed)) => listed.split(',').map(str::to_owned).collect(),
+        _ => Vec::new(),
     };
-    Ok((Some(store), axum::Router::new()))
+    let role = Role::open(Setup {
+        cluster: options.cluster.clone(),
+        prefix: settings.prefix.clone(),
+        router: settings.router.trim_end_matches('-').to_owned(),
+        name: settings.name.clone(),
+        address: settings.addresses.admin.map(|address| address.to_string()),
+        named,
+        token,
+        network,
+        // With a thread of their own, the records do not wait for the pending deletes.
+        disk: Disk::start().map_err(StartError::Thread)?,
+        folder: options.spool.clone(),
+    });
+    set_bulletin(ledger, Arc::clone(&role) as _);
+    Ok(Coordination {
+        store: Some(role.store()),
+        role: Some(role),
+    })
 }
 
 /// The etcd client, if etcd is the coordinator.

@@ -3,17 +3,21 @@
 use std::sync::{Arc, mpsc};
 
 use host::disk::Disk;
+use invalidation::internal::{former_id, open_at};
 use invalidation::{BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys};
 use servers::tls::Tls;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
+use tracing::info;
 
 use super::error::StartError;
 use super::running::{LedgerThread, Vital};
 use crate::args::{Coordinator, Options};
+use crate::role::Role;
 
 /// Opens the ledger of pending deletes. With a state folder, it locks the folder and loads the saved entries.
-pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk) -> Result<Arc<Ledger>, StartError> {
+/// In a cluster, a folder that comes from another `home` gets a new router id.
+pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk, home: &str) -> Result<Arc<Ledger>, StartError> {
     let limits = BacklogConfig {
         limit_bytes: options.spool_limit as u64,
         replay_rate: options.replay_rate,
@@ -24,21 +28,32 @@ pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk) -> Result<Arc<Ledg
             _ => Marks::Durable,
         }),
     };
-    Ok(Ledger::open(LedgerConfig {
+    let config = LedgerConfig {
         limits,
         own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
         tls: tls.clone(),
         sync: options.spool_sync,
         folder: options.spool.clone(),
         disk: disk.clone(),
-    })?)
+    };
+    let is_in_cluster = options.coordinator.is_some() && !host::without("CopiesGetNewIds");
+    let ledger = open_at(config, is_in_cluster.then_some(home))?;
+    if let Some(former) = former_id(&ledger) {
+        let id = &ledger.router_id;
+        info!(
+            former,
+            id,
+            "the state directory was last used with another host name, address or path: this router takes a new id, and keeps the pending deletes"
+        );
+    }
+    Ok(ledger)
 }
 
 /// Starts the thread that handles pending deletes, and waits until it has checked once for pending deletes
-/// announced by other routers.
+/// announced by other routers. That needs the coordinator, so the thread also runs the role.
 pub(crate) fn start(
     ledger: &Arc<Ledger>,
-    cluster: Option<Membership>,
+    (cluster, role): (Option<Membership>, Option<Arc<Role>>),
     vital: &Vital,
 ) -> Result<LedgerThread, StartError> {
     let (ended, has_ended) = watch::channel(false);
@@ -58,7 +73,19 @@ pub(crate) fn start(
             ledger.first_poll().await;
             let _ = tell.send(Ok(()));
         };
-        let run = Arc::clone(&ledger).run(cluster, has_ended);
+        let run = async {
+            let role = async {
+                match role {
+                    Some(role) => role.run().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = Arc::clone(&ledger).run(cluster, has_ended) => {}
+                () = role => {}
+            }
+        };
         vital.run(|| runtime.block_on(async { tokio::join!(biased; run, first_poll).0 }));
     };
     let thread = std::thread::Builder::new().name("router-ledger".to_owned());

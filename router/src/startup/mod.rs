@@ -3,7 +3,7 @@
 mod addresses;
 pub(crate) mod assemble;
 pub(crate) mod background;
-mod cluster;
+pub(crate) mod cluster;
 mod configuration;
 mod container;
 mod error;
@@ -56,12 +56,15 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
     // the old router drains.
     let patience = leave_of_predecessor(&options, &access)?;
-    let ledger = takeover::patiently(patience, || ledger::open(&options, &checked.settings.tls, &disk))?;
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let home = addresses::home(&options, &checked.config, &host);
+    let ledger = takeover::patiently(patience, || {
+        ledger::open(&options, &checked.settings.tls, &disk, &home)
+    })?;
     let bind = |addr: &str| takeover::patiently(patience, || sockets::bind_admin(addr));
     let admin = options.admin.as_deref().map(bind).transpose()?;
     let admin_addr = admin.as_ref().and_then(|listener| listener.local_addr().ok());
 
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let name = format!(
         "{host}:{}",
         admin_addr
@@ -78,21 +81,23 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
         Some(_) => addresses::reachable(bound, &checked.config, &host),
         None => bound,
     };
-    let (coordinator, store_routes) = cluster::coordinator(&options, checked.etcd.clone(), &access)?;
+    let identity = assemble::control_settings(&options, &ledger, name, addresses);
+    let (coordinator, store_routes) =
+        cluster::coordinator(&options, checked.etcd.clone(), &access, (&ledger, &identity))?;
     let Assembled {
         shared,
         common,
         driver,
         membership,
         file,
-    } = checked.assemble(&options, ledger, disk, coordinator, (name, addresses))?;
+    } = checked.assemble(&options, ledger, disk, coordinator, identity)?;
     let state = options.spool.as_deref().zip(shared.invalidations.state_disk());
     (shared.live.outbox).open(options.spool_limit as u64, state, options.spool_sync)?;
     if admin.is_some() {
         shared.registry.misses.get_or_init(Default::default);
     }
     let (config, vital) = (shared.config.load_full(), Vital::default());
-    let ledger = ledger::start(&shared.invalidations, membership, &vital)?;
+    let ledger = ledger::start(&shared.invalidations, (membership, shared.role.clone()), &vital)?;
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;
     let stop = Stop::new(handles, options.drain_timeout);
     vital.end_with(&stop);

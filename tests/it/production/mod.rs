@@ -19,7 +19,7 @@ use crate::rejoining_servers::{KEYS, read, write};
 
 /// Waits until `hearth status` exits with `code`, and says `words`. Returns all that it says.
 #[track_caller]
-fn status_says(router: &Process, code: i32, words: &str) -> String {
+pub(crate) fn status_says(router: &Process, code: i32, words: &str) -> String {
     eventually(PATIENCE, words, || match hearth(router, "status") {
         (found, said) if found == code && said.contains(words) => Ok(said),
         (found, said) => Err(format!("{found}: {said}")),
@@ -81,7 +81,7 @@ fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
 
 #[test]
 #[ignore = "slow"]
-fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
+fn a_restart_with_own_takes_over_from_a_coordinating_router_that_is_gone() {
     let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let start = |name: &str, coordinator: &str| {
         let (list, state) = (server_list(&servers[..2]), path(&folder, name));
@@ -110,16 +110,17 @@ fn the_steps_that_status_prints_replace_a_coordinating_router_that_is_gone() {
         .to_owned();
 
     first.kill();
-    status_says(&second, 1, "Restart one router with --coordinator own");
+    status_says(&second, 1, "run `hearth promote`");
     let (code, said) = hearth(&second, &format!("remove --lost-router {name} --yes"));
     assert!(
-        code != 0 && said.contains("--coordinator own") && !said.contains("still runs"),
+        code != 0 && said.contains("hearth promote") && !said.contains("still runs"),
         "{said}"
     );
 
     second.kill();
     let second = start("second", "own");
-    status_says(&second, 1, "lacks 1 running router");
+    status_says(&third, 1, &format!("{name} has no session"));
+    assert_eq!(hearth(&third, &format!("remove --lost-router {name} --yes")).0, 0);
     third.kill();
     let third = start("third", &url(&second));
     let said = status_says(&third, 0, "2 routers");

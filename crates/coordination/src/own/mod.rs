@@ -7,6 +7,7 @@ pub mod table;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,6 +32,8 @@ pub struct Own {
 struct Saved {
     table: Mutex<Table>,
     revision: watch::Sender<Revision>,
+    /// Whether another router has got the table.
+    is_closed: AtomicBool,
 }
 
 impl Saved {
@@ -47,11 +50,15 @@ impl Own {
     pub fn open(saved_in: Option<(&Disk, &Path)>) -> Self {
         let file = saved_in.map(|(disk, folder)| File::in_folder(disk, folder));
         let saved = file.as_ref().and_then(File::read);
-        let table = saved.unwrap_or_else(Table::after_all_earlier);
+        Self::with(saved.unwrap_or_else(Table::after_all_earlier), file)
+    }
+
+    fn with(table: Table, file: Option<File>) -> Self {
         Self {
             saved: Arc::new(Saved {
                 revision: watch::Sender::new(table.revision()),
                 table: Mutex::new(table),
+                is_closed: AtomicBool::new(false),
             }),
             file: Arc::new(tokio::sync::Mutex::new(file)),
         }
@@ -77,6 +84,11 @@ impl Own {
         work: impl FnOnce(&mut Table) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let locked = Arc::clone(&self.file).lock_owned().await;
+        if self.saved.is_closed.load(Ordering::Relaxed) {
+            return Err(StoreError::Refused(
+                "this router is no longer the coordinator".to_owned(),
+            ));
+        }
         let (mut changed, now) = {
             let table = self.saved.table.lock();
             (table.clone(), clock::now())
@@ -141,5 +153,55 @@ impl Store for Own {
 
     async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
         self.at_once(|table| table.renew(session, clock::now())).await
+    }
+}
+
+/// What a router needs to take the table from another router, and to give it up.
+pub(crate) mod moving {
+    use std::io;
+
+    use super::{Disk, File, Ordering, Own, Path, Table};
+
+    /// The place of the table. Without a directory, it is only in memory.
+    #[derive(Debug)]
+    pub struct TableFile(Option<File>);
+
+    impl TableFile {
+        pub fn new(disk: &Disk, folder: Option<&Path>) -> Self {
+            Self(folder.map(|folder| File::in_folder(disk, folder)))
+        }
+
+        /// `None` if the file is missing or corrupt.
+        pub fn read(&self) -> Option<Table> {
+            self.0.as_ref()?.read()
+        }
+
+        pub async fn save(&self, table: Table) -> io::Result<()> {
+            let Some(file) = self.0.clone() else {
+                return Ok(());
+            };
+            let disk = file.disk().clone();
+            disk.run(move |files| file.write(files, &table)).await
+        }
+
+        /// A file that cannot be removed stays unused, because the router remembers whose table it has.
+        pub async fn remove(&self) {
+            if let Some(file) = self.0.clone() {
+                let disk = file.disk().clone();
+                disk.run(move |files| drop(files.remove(file.path()))).await;
+            }
+        }
+
+        /// A store that begins with `table`, and saves each change here.
+        pub fn serve(&self, table: Table) -> Own {
+            Own::with(table, self.0.clone())
+        }
+    }
+
+    /// Waits for the change in progress, refuses all further ones, and returns the final table.
+    pub async fn close(store: &Own) -> Table {
+        let _locked = store.file.lock().await;
+        store.saved.is_closed.store(true, Ordering::Relaxed);
+        store.saved.table.lock().clone()
     }
 }

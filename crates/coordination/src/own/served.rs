@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Query, State};
+use axum::extract::{FromRequestParts, Query};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -44,39 +45,63 @@ type Answer<T> = Result<Json<T>, StoreError>;
 
 /// The store's HTTP routes. They rely on the admin port's access control.
 pub fn routes(store: Arc<dyn Store>) -> Router {
-    Router::new()
-        .route("/store", get(read))
-        .route("/store/swap", post(swap))
-        .route("/store/watch", get(watch))
-        .route("/store/session", post(open_session))
-        .route("/store/session/renew", post(renew))
-        .with_state(store)
+    by_term::routes_by_term(Arc::new(move |_| Arc::clone(&store)))
 }
 
-async fn read(State(store): State<Arc<dyn Store>>, Query(asked): Query<ReadQuery>) -> Answer<Snapshot> {
+pub(crate) mod by_term {
+    use super::{Arc, Router, Store, get, open_session, post, read, renew, swap, watch};
+
+    /// Returns the store for a router that follows the term with this digest. Earlier releases name no term.
+    pub type StoreOfTerm = Arc<dyn Fn(Option<String>) -> Arc<dyn Store> + Send + Sync>;
+
+    pub fn routes_by_term(stores: StoreOfTerm) -> Router {
+        Router::new()
+            .route("/store", get(read))
+            .route("/store/swap", post(swap))
+            .route("/store/watch", get(watch))
+            .route("/store/session", post(open_session))
+            .route("/store/session/renew", post(renew))
+            .with_state(stores)
+    }
+}
+
+/// The store that a request asks for with its parameter `term`.
+struct Asked(Arc<dyn Store>);
+
+impl FromRequestParts<by_term::StoreOfTerm> for Asked {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(
+        request: &mut Parts,
+        stores: &by_term::StoreOfTerm,
+    ) -> Result<Self, Self::Rejection> {
+        let mut parameters = request.uri.query().unwrap_or_default().split('&');
+        let term = parameters.find_map(|parameter| parameter.strip_prefix("term="));
+        Ok(Self(stores(term.map(str::to_owned))))
+    }
+}
+
+async fn read(Asked(store): Asked, Query(asked): Query<ReadQuery>) -> Answer<Snapshot> {
     Ok(Json(store.read(&asked.prefix).await?))
 }
 
-async fn swap(State(store): State<Arc<dyn Store>>, Json(swap): Json<Swap>) -> Result<Response, StoreError> {
+async fn swap(Asked(store): Asked, Json(swap): Json<Swap>) -> Result<Response, StoreError> {
     Ok(match store.swap(swap).await? {
         Swapped::Done(revision) => Json(Written { revision }).into_response(),
         Swapped::Refused => StatusCode::CONFLICT.into_response(),
     })
 }
 
-async fn watch(State(store): State<Arc<dyn Store>>, Query(asked): Query<WatchQuery>) -> Answer<()> {
+async fn watch(Asked(store): Asked, Query(asked): Query<WatchQuery>) -> Answer<()> {
     store.watch(&asked.prefix, asked.after).await.map(Json)
 }
 
-async fn open_session(
-    State(store): State<Arc<dyn Store>>,
-    Json(order): Json<SessionOrder>,
-) -> Answer<OpenSession> {
+async fn open_session(Asked(store): Asked, Json(order): Json<SessionOrder>) -> Answer<OpenSession> {
     let id = store.open_session(Duration::from_millis(order.ttl_ms)).await?;
     Ok(Json(OpenSession { id }))
 }
 
-async fn renew(State(store): State<Arc<dyn Store>>, Json(session): Json<OpenSession>) -> Answer<()> {
+async fn renew(Asked(store): Asked, Json(session): Json<OpenSession>) -> Answer<()> {
     store.renew(session.id).await.map(Json)
 }
 

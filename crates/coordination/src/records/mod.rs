@@ -7,6 +7,7 @@
 //! /hearth/CLUSTER/routes/SHAPE    the routers with these routes switch to others together
 //! /hearth/CLUSTER/router/ID       a router that uses the rings, and which revision it knows
 //! /hearth/CLUSTER/alive/SESSION   deleted when that session ends
+//! /hearth/CLUSTER/coordinator/line   the term in which this history of records began, if a router keeps them
 //! ```
 //!
 //! The crate `invalidation` keeps its own records under the same prefix.

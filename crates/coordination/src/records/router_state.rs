@@ -4,7 +4,7 @@
 //! becomes a field of [`RouterState`], and an entry of [`Router::finds`] in the two conversions below. If other routers
 //! must understand the fact before anything relies on it, it also gets a [`FeatureLevel`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ const MACHINE: &str = "machine of ";
 const CAUSE: &str = "cause of wait ";
 const BYPASSED_KEYS: &str = "keys that routes have bypassed";
 const FLUSH_DUE: &str = "end of the delay of flush_all";
+const KNOWN_POOLS: &str = "pools whose records the router has";
 
 /// What a router's release can do. Each level includes the earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +41,9 @@ impl FeatureLevel {
     pub const FOLLOWERS: Self = Self(7);
     /// Pools of every kind have records.
     pub const EVERY_POOL: Self = Self(8);
-    pub const CURRENT: Self = Self::EVERY_POOL;
+    /// The coordinator's role can move between routers, and a joining router names the pools whose records it has.
+    pub const ROLES: Self = Self(9);
+    pub const CURRENT: Self = Self::ROLES;
 
     pub const fn of(router: &Router) -> Self {
         Self(router.knows)
@@ -132,6 +135,8 @@ pub struct RouterState {
     pub bypassed_keys: Option<String>,
     /// When the delay of a client's `flush_all` ends, in Unix seconds.
     pub flush_due_unix: Option<u64>,
+    /// While the router joins: the pools whose records it has from before, and would give to a store that lacks them.
+    pub known_pools: BTreeSet<String>,
     /// The entries that this release cannot read, or would write in another way.
     pub unknown: BTreeMap<String, String>,
 }
@@ -142,6 +147,10 @@ impl RouterState {
         let mut entries = self.discovered.clone();
         entries.extend((self.bypassed_keys.clone()).map(|keys| (BYPASSED_KEYS.to_owned(), keys)));
         entries.extend((self.flush_due_unix).map(|due| (FLUSH_DUE.to_owned(), due.to_string())));
+        if !self.known_pools.is_empty() {
+            let pools = Value::from_iter(self.known_pools.iter().cloned());
+            entries.insert(KNOWN_POOLS.to_owned(), pools.to_string());
+        }
         entries.extend(
             self.machines
                 .iter()
@@ -194,6 +203,9 @@ impl From<&Router> for RouterState {
             waits,
             bypassed_keys: router.finds.get(BYPASSED_KEYS).cloned(),
             flush_due_unix: router.finds.get(FLUSH_DUE).and_then(|due| due.parse().ok()),
+            known_pools: (router.finds.get(KNOWN_POOLS))
+                .and_then(|pools| serde_json::from_str(pools).ok())
+                .unwrap_or_default(),
             unknown: router.finds.clone(),
         };
         let known = state.entries();

@@ -200,6 +200,12 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
+    /// See [`Spool::move_to`]. Returns the former id, if the folder has got a new one.
+    pub(crate) fn move_to(&mut self, files: &dyn Files, home: &str) -> Result<Option<String>, SpoolError> {
+        let id = self.spool.move_to(files, home)?;
+        Ok(id.map(|id| std::mem::replace(&mut self.router_id, id)))
+    }
+
     pub(crate) fn open(
         files: &dyn Files,
         folder: &Path,

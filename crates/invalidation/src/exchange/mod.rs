@@ -273,6 +273,21 @@ impl Exchange {
         state.wakers.statement_changed();
     }
 
+    /// Takes over the pending deletes of all processes of the router `former`, whose state folder this one has.
+    pub(crate) fn succeed(&mut self, state: &mut LedgerState, former: &str, now: Instant) {
+        let ended = self
+            .others
+            .iter()
+            .filter(|(_, other)| other.statement.router == former);
+        let (ended, own) = (
+            Vec::from_iter(ended.map(|(process, _)| process.clone())),
+            Arc::clone(&self.own),
+        );
+        for process in &ended {
+            self.take_over(state, process, Some(&own), now);
+        }
+    }
+
     fn apply_notices(&self, state: &mut LedgerState, process: &String, now: Instant) {
         let standing = self.others.get(process).filter(|other| other.has_notices());
         let notices = standing.map(|other| &other.statement.notices);

@@ -3,7 +3,7 @@
 //! | name | content |
 //! |---|---|
 //! | `hearth.debts`, `hearth.debts.lock` | stale flags |
-//! | `hearth.notices.…` | notices of pending deletes, the records in force, and receipts |
+//! | `hearth.notices.…` | notices of pending deletes, the records in force, the coordinator, and receipts |
 //! | `hearth.routers` | the server lists of routers without a coordinator |
 //! | `hearth.turn.…` | the turn to write a key, in a pool with copies |
 //! | `KEY\|#\|hearth.misses` | the marker of `KEY`, against late stores |
@@ -86,11 +86,22 @@ pub(crate) mod lasting {
         format!("{notices}.in-force")
     }
 
+    /// The name of the item that names the coordinator.
+    pub(crate) fn coordinator_of(notices: &str) -> String {
+        format!("{notices}.coordinator")
+    }
+
     /// The names of the items that the routers of this cluster keep on a server without any client.
     pub fn lasting_names(prefix: &str) -> Vec<String> {
         let notices = notices_of(prefix);
-        let in_force = in_force_of(&notices);
-        vec!["hearth.debts".into(), "hearth.routers".into(), notices, in_force]
+        let (in_force, coordinator) = (in_force_of(&notices), coordinator_of(&notices));
+        vec![
+            "hearth.debts".into(),
+            "hearth.routers".into(),
+            notices,
+            in_force,
+            coordinator,
+        ]
     }
 }
 

@@ -1,5 +1,6 @@
 //! What routers announce to each other, and when each may rely on it.
 
+pub(crate) mod bulletin;
 pub(crate) mod foreign;
 pub(crate) mod heartbeat;
 pub(crate) mod in_force;

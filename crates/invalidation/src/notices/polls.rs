@@ -69,6 +69,11 @@ impl Post {
         }
     }
 
+    /// Whether any poll has ended.
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.last.is_some()
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.last.is_some_and(|(_, outcome)| outcome == Outcome::Failed)
     }

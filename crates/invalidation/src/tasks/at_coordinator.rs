@@ -177,6 +177,12 @@ impl Announcer {
                 .map(|(by, (_, statement))| (by, statement)),
             now,
         );
+        // The lock stays, so that no predecessor is given up as a lost router before it is succeeded.
+        let mut given_up = cluster.ledger.given_up.lock();
+        let succeeded = cluster.ledger.succeeded.lock().take();
+        if let Some(former) = succeeded {
+            exchange.succeed(&mut state, &former, now);
+        }
         self.obey_old_marks(records, &mut state);
         let acknowledge = |expected, heard| Swap {
             session: Some(session),
@@ -224,12 +230,10 @@ impl Announcer {
             {
                 exchange.known(&mut state, version);
             }
-            let mut given_up = cluster.ledger.given_up.lock();
             given_up.retain(|process| {
                 records.members.contains(process) || records.statements.contains_key(process)
             });
             exchange.given_up.clone_from(&given_up);
-            drop(given_up);
             let sessions: BTreeSet<&String> = records.readers.keys().collect();
             for gone in exchange.bury(&mut state, &sessions, cluster.membership.lost_router_after, now) {
                 removals.extend(

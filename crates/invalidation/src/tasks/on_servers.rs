@@ -24,6 +24,7 @@ use tracing::debug;
 
 use crate::keys::own_items;
 use crate::ledger::Peers;
+use crate::notices::bulletin::BulletinCopy;
 use crate::notices::heartbeat::Heartbeat;
 use crate::notices::in_force::InForce;
 use crate::notices::polls::{self, Outcome, Post};
@@ -87,6 +88,8 @@ struct Link {
     lines: Lines,
     /// The records that were last written on this connection.
     told: InForce,
+    /// `None` for a proxy, because the routers behind it have a coordinator of their own.
+    bulletin: Option<BulletinCopy>,
 }
 
 impl Poller {
@@ -245,6 +248,11 @@ impl Poller {
         if cluster.reaches_servers.replace(verdict.is_any_answering) && !verdict.is_any_answering {
             cluster.ledger.wakers.coordinator.notify_one();
         }
+        if let Some(bulletin) = cluster.ledger.bulletin.get()
+            && posts.iter().all(|post| post.has_ended())
+        {
+            bulletin.note_all_polled();
+        }
         let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
         let peers = Peers {
             out_of_touch: exchange.out_of_touch(now).cloned().collect(),
@@ -353,6 +361,7 @@ impl Poller {
             item: None,
             lines: Lines::new(),
             told: InForce::default(),
+            bulletin: kind.is_greeted().then(BulletinCopy::new),
         })
     }
 
@@ -365,6 +374,19 @@ impl Poller {
         };
         let outcome = self.exchange_lines(&mut link).await?;
         self.share_records(watcher, &mut link).await?;
+        if let (Some(bulletin), Some(copy)) = (self.cluster.ledger.bulletin.get(), &mut link.bulletin) {
+            let (server, key) = (
+                watcher.server.address.to_string(),
+                own_items::lasting::coordinator_of(&self.key),
+            );
+            match copy
+                .refresh(&**bulletin, &mut link.connection, (&server, &key))
+                .await
+            {
+                Err(error) if error.kind() != io::ErrorKind::Unsupported => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+        }
         *kept = Some(link);
         Ok(outcome)
     }

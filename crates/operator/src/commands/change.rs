@@ -14,7 +14,7 @@ use service::internal::looks_like_server;
 use crate::progress::{Bar, Goal, Losses, Verdict, Watch, steps};
 use crate::session::{Failure, Session, pause, read};
 use crate::text::{count, paragraph, sentence};
-use crate::{args, cures, preview};
+use crate::{args, coordinator, cures, preview};
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long a new server may take to answer. It has often just been started.
@@ -143,10 +143,10 @@ fn edit(
     };
     if args.dry_run {
         let answer = session.post(path, &body)?;
-        session.result(
-            &answer,
-            &(shown(&read(&answer)?) + "This was a dry run. Nothing was changed.\n"),
-        );
+        let (preview, change) = (read(&answer)?, read(&session.get("/change")?)?);
+        let note = coordinator_note(&change, &preview).map(|note| paragraph("Note: ", &sentence(&note)));
+        let text = shown(&preview) + &note.unwrap_or_default();
+        session.result(&answer, &(text + "This was a dry run. Nothing was changed.\n"));
         return Ok(());
     }
     let (previewed, preview) = await_new_servers(session, path, &body)?;
@@ -203,7 +203,8 @@ fn edit(
         };
         text += &paragraph("", &format!("You may switch off {server}."));
     }
-    let notes = [accepted.notes, change.notes].concat();
+    let moves_role = Vec::from_iter(coordinator_note(&change, &preview));
+    let notes = [moves_role, accepted.notes, change.notes].concat();
     text.extend(notes.iter().map(|note| paragraph("Note: ", &sentence(note))));
     result["preview"] = previewed["pools"].clone();
     result["may_switch_off"] = json!(Vec::from_iter(free.iter().map(|(_, address)| address)));
@@ -214,6 +215,16 @@ fn edit(
     }
     session.result(&result, &text);
     Ok(())
+}
+
+/// Says so if the coordinator runs on the machine of a server that leaves, and other routers need it.
+fn coordinator_note(change: &Change, preview: &Preview) -> Option<String> {
+    let cluster = change
+        .cluster
+        .as_ref()
+        .filter(|cluster| cluster.routers.len() > 1)?;
+    let leaving = preview::leaving(preview).map(|server| (&*server.name, &*server.address));
+    coordinator::on_machine_of(cluster.coordinator.as_ref()?, leaving)
 }
 
 /// The items that a migration has evicted, if the servers say so. The change is complete in any case.

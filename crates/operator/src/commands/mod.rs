@@ -2,13 +2,14 @@
 
 mod change;
 mod keys;
+mod promote;
 mod watch;
 
 use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::args::Command;
+use crate::args::{Command, Promote, Target};
 use crate::session::{Failure, Session};
 use crate::text::{paragraph, printable_json};
 
@@ -16,14 +17,26 @@ use crate::text::{paragraph, printable_json};
 /// was wrong or not confirmed. `status` returns 3 if it has found no problem, but could not ask all routers.
 #[must_use]
 pub fn run(command: &Command) -> ExitCode {
-    let outcome = Session::new(command.target()).and_then(|session| {
-        let outcome = carry_out(&session, command);
+    run_at(command.target(), |session| carry_out(session, command))
+}
+
+/// Runs `hearth promote`, with the exit codes of [`run`].
+#[must_use]
+pub fn run_promote(args: &Promote) -> ExitCode {
+    run_at(&args.target, |session| {
+        promote::promote(session, args).map(|()| ExitCode::SUCCESS)
+    })
+}
+
+fn run_at(target: &Target, command: impl FnOnce(&Session) -> Result<ExitCode, Failure>) -> ExitCode {
+    let outcome = Session::new(target).and_then(|session| {
+        let outcome = command(&session);
         session.erase_bar();
         outcome
     });
     outcome.unwrap_or_else(|failure| {
         eprint!("{}", paragraph("hearth: ", &failure.to_string()));
-        if command.target().json {
+        if target.json {
             let mut result = match &failure {
                 Failure::Incomplete { result, .. } => (**result).clone(),
                 _ => json!({}),

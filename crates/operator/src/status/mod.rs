@@ -66,10 +66,14 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
             .filter(|router| !cluster.is_restarted(router)),
     );
     let mut out = match &change.cluster {
-        Some(known) => paragraph(
-            "Cluster   ",
-            &format!("{}, {}", known.name, several(routers.len(), "router")),
-        ),
+        Some(known) => {
+            let role = known.coordinator.as_ref().filter(|_| routers.len() > 1);
+            let role = role
+                .map(|it| format!(", coordinator on {}", it.name))
+                .unwrap_or_default();
+            let routers = several(routers.len(), "router");
+            paragraph("Cluster   ", &format!("{}, {routers}{role}", known.name))
+        }
         None => paragraph("Cluster   ", "one router without a coordinator"),
     };
     out.extend(versions::summary(cluster).map(|summary| paragraph("Version   ", &summary)));

@@ -297,6 +297,22 @@ fn of_other_routers(report: &Report) -> Vec<Problem> {
             "Restart each router that is missing above with this --coordinator, or stop it. If it has this one already, check its network.",
         );
     }
+    if let Some(rival) = (report.change.cluster.as_ref()).and_then(|cluster| cluster.rival.as_ref()) {
+        add(
+            "two_coordinators",
+            format!(
+                "the router {rival} uses the same servers under another coordinator, so clients may read stale values"
+            ),
+            "If a network partition has just ended, wait a few seconds. Otherwise restart the routers of one side with the --coordinator of the other: the address of etcd, or http://HOST:PORT of one of its routers. All need the same --cluster and --admin-token.",
+        );
+    }
+    if let Some(twin) = (report.change.cluster.as_ref()).and_then(|cluster| cluster.twin.as_ref()) {
+        add(
+            "router_id_shared",
+            format!("the router {twin} has the same id, because one state directory is a copy of the other"),
+            "Stop one of the two, delete the file router-id in its --state directory, and start it again.",
+        );
+    }
     for difference in &report.change.differing_lists {
         add(
             "lists_differ",

@@ -112,8 +112,9 @@ pub(crate) async fn cluster(
     let overloaded = recent.servers.iter().filter(|(_, server)| server.is_overloaded());
     let unlisted = unlisted(shared);
     let coordinator = shared.cluster.as_ref();
-    let coordinator =
-        coordinator.map(|cluster| json!({"cluster": cluster.name, "at": cluster.place, "trouble": trouble}));
+    let coordinator = coordinator.map(
+        |cluster| json!({"cluster": cluster.name, "at": shared.coordinator_place(), "trouble": trouble}),
+    );
     let mut document = json!({
         "coordinator": coordinator,
         "routers": routers.collect::<Vec<_>>(),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
+use control::internal::role::Stale;
 use control::{Job, Move, Offer};
 use coordination::records::{DesiredState, PoolRecord};
 use discovery::table::{DiscoveredServer, Query};
@@ -133,12 +134,29 @@ impl Driver {
         if self.seen.is_joining() {
             self.mark_scattered();
         }
-        if let Some(served) = self.serving.followed() {
+        let served = self.serving.followed();
+        if self.lines.differ() {
+            self.mark_after_takeover(&before);
+        } else if let Some(served) = served {
             self.mark_what_became_old(&served);
         } else if !self.seen.is_joining() && self.deployment.has_coordinator {
             self.mark_outdated_lists(&before);
         }
+        self.adopt_line();
         Ok(())
+    }
+
+    /// Marks keys as possibly stale if the records `before` were of a coordinator that the cluster has left behind.
+    fn mark_after_takeover(&mut self, before: &Records) {
+        for (pool, stale) in self.stale_after_takeover(before) {
+            warn!(
+                pool,
+                "this router has used other servers than the new coordinator: deleting values that may be stale"
+            );
+            let now = self.seen.followed[&pool].clone();
+            self.mark_all_but(&pool, before.get(&pool).filter(|_| stale == Stale::Moved), &now);
+            self.hold_stale_keys();
+        }
     }
 
     /// Marks keys as possibly stale if another router has replaced the records `served` with newer ones. This router
@@ -432,6 +450,14 @@ impl Driver {
     pub(super) fn announce(&mut self, config: Arc<Config>) {
         self.tell_ledger(&config, &[]);
         self.shared.server_lists.publish(&config);
+        if let Some(role) = &self.shared.role {
+            role.note_servers(
+                config
+                    .servers()
+                    .map(|(_, server)| server.address.to_string())
+                    .collect(),
+            );
+        }
         let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
         let servers = config
             .servers()
@@ -493,6 +519,7 @@ impl Driver {
             abandoned,
         });
         *cluster.rings.lock() = rings;
+        self.offer_records();
     }
 
     fn log_phases(&self, before: &Records) {
@@ -706,6 +733,7 @@ impl Driver {
             shape: self.layout.shape.clone(),
             abandoned: self.seen.routes.abandoned.clone(),
             pools: self.seen.followed.clone(),
+            line: self.lines.followed.clone(),
             wants: pools
                 .filter_map(|pool| Some((pool.clone(), self.open_request(pool)?.clone())))
                 .collect(),

@@ -1,11 +1,15 @@
 //! Collects the state of the other routers for [`Serving`](control::serving::Serving), and applies its decision to
 //! the workers' gate.
 
-use control::serving::{Event, Others};
+use std::time::Instant;
+
+use control::internal::is_checking;
+use control::serving::{Event, Gate, Others};
 use invalidation::{InForce, Peers};
 use servers::clock;
 
 use super::state::Driver;
+use crate::route::state::gate::{PAUSE_MAX, START_MAX};
 
 impl Driver {
     /// Pauses client requests while the routers with the same key placement decide whether to switch to new
@@ -45,7 +49,35 @@ impl Driver {
         let others = self.others();
         self.serving
             .decide(&self.place.settings, &self.seen, others, clock::now());
-        self.shared.gate.set(self.serving.gate());
+        let gate = &self.shared.gate;
+        gate.set(match self.awaits_first_notices() {
+            true => Gate::Closed,
+            false => self.serving.gate(),
+        });
+        self.has_served |= gate.is_open();
+        gate.set_start_end(self.start_end());
+    }
+
+    /// Whether a starting router could serve, but would answer with misses because it has not yet read the pending
+    /// deletes of the others.
+    pub(super) fn awaits_first_notices(&self) -> bool {
+        !self.has_served
+            && matches!(self.serving.gate(), Gate::Open | Gate::OpenUntil(_))
+            && clock::now() < self.started + START_MAX
+            && !self.shared.invalidations.is_informed()
+    }
+
+    /// Until when requests wait for a router that has not served yet. They wait longer while it runs a check that ends by
+    /// itself, and not at all if only the coordinator's return can help.
+    pub(super) fn start_end(&self) -> Option<Instant> {
+        let is_asking = self.shared.role.as_ref().is_some_and(|role| role.is_starting());
+        let is_busy = is_asking || is_checking(&self.serving) || self.awaits_first_notices();
+        match (self.has_served, self.has_store_failed) {
+            (true, _) => None,
+            _ if is_busy && !host::without("StartingRoutersWait") => Some(self.started + START_MAX),
+            (false, true) => None,
+            (false, false) => Some(self.started + PAUSE_MAX),
+        }
     }
 
     fn others(&self) -> Others {

@@ -16,6 +16,7 @@ mod stranded;
 mod state;
 
 mod delayed_flush;
+mod lines;
 mod new_records;
 mod old_copies;
 mod pods;
@@ -44,6 +45,7 @@ use std::time::{Duration, Instant};
 use control::internal::Announced;
 use control::serving::Event;
 use control::{Action, Decision};
+use coordination::internal::{LinedReport, run_link};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
 use servers::clock;
@@ -83,7 +85,7 @@ impl Driver {
         let (reporter, mut reports) = mpsc::channel(1);
         let link = Link::new(Arc::clone(&store), settings.prefix.clone(), settings.id.clone());
         let (entries, ledger) = (link.entries(), Arc::clone(&self.shared.invalidations));
-        let link = host::spawn(link.run(requested, reads, reporter));
+        let link = host::spawn(run_link(link, requested, reads, reporter));
         let (mut names, mut peers) = (self.shared.names.changes(), self.shared.invalidations.peers());
         let cluster = self.shared.cluster.clone().unwrap_or_default();
         let shared = Arc::clone(&self.shared);
@@ -126,7 +128,13 @@ impl Driver {
         self.tasks.jobs.abort_all();
         if self.written.is_some() && !self.view.routers.contains_key(&settings.id) {
             // This write may register the router, so it must not arrive after the router has left.
-            let ends = async { while reports.recv().await.is_some_and(|report| report.wrote.is_none()) {} };
+            let ends = async {
+                while reports
+                    .recv()
+                    .await
+                    .is_some_and(|it: LinedReport| it.report.wrote.is_none())
+                {}
+            };
             let _ = timeout(LEAVE_MAX, ends).await;
         }
         link.abort();
@@ -147,6 +155,7 @@ impl Driver {
         self.rebuild_if_needed().await;
         self.confirm().await;
         self.observe();
+        self.observe_predecessors();
         let now = clock::now();
         let view = Arc::clone(&self.view);
         let has_returned = |id: &str| view.routers.get(id).is_some_and(|it| view.is_alive(&it.record));
@@ -157,6 +166,11 @@ impl Driver {
             machines: self.hosts.in_use.published().clone(),
             bypassed_keys: self.bypassed_keys(),
             flush_due_unix: self.flush.due_unix(),
+            is_superseded: self.lines.differ(),
+            known_by_absent: (self.peers.out_of_touch_in_force.iter())
+                .flat_map(|other| other.epochs.keys().cloned())
+                .collect(),
+            has_twin: self.shared.twin.lock().is_some(),
         };
         let (mut decision, causes) = control::internal::decide(
             &self.place.settings,
@@ -188,7 +202,7 @@ impl Driver {
         self.publish(&decision, causes);
         let tick = if is_done_at_once {
             Duration::ZERO
-        } else if self.is_confirming {
+        } else if self.is_confirming || self.awaits_first_notices() {
             CONFIRM_TICK
         } else if self.ejects() || self.jobs.copies().next().is_some() {
             BUSY_TICK
@@ -245,7 +259,8 @@ impl Driver {
         true
     }
 
-    fn learn(&mut self, Report { session, view, wrote }: Report) {
+    fn learn(&mut self, LinedReport { report, line }: LinedReport) {
+        let Report { session, view, wrote } = report;
         match wrote.and_then(|is_made| self.written.take().filter(|_| is_made)) {
             Some(Written::DesiredState(pool, desired)) if self.seen.wants.get(&pool) == Some(&*desired) => {
                 self.seen.wants.remove(&pool);
@@ -272,13 +287,14 @@ impl Driver {
         let view = match view {
             Ok(view) => view,
             Err(error) => {
-                self.shared.gate.end_start();
+                self.has_store_failed = true;
                 return self.set_trouble(Some(error.to_string()));
             }
         };
         let was_listed = self.view.routers.contains_key(&self.place.settings.id);
-        let is_forgotten =
-            !view.routers.contains_key(&self.place.settings.id) || view.revision < self.seen.heard;
+        let is_forgotten = self.learn_line(line)
+            || !view.routers.contains_key(&self.place.settings.id)
+            || view.revision < self.seen.heard;
         if is_forgotten {
             (self.seen.heard, self.seen.confirmed) = (0, 0);
             self.serving.on(Event::Unlisted, clock::now());
@@ -294,6 +310,9 @@ impl Driver {
         self.file.is_unsaved |= !self.deployment.has_coordinator && view.wants != self.view.wants;
         if let Some(cluster) = &self.shared.cluster {
             *cluster.view.lock() = Arc::clone(&view);
+        }
+        if let Some(role) = &self.shared.role {
+            role.note_routers(&view);
         }
         self.view = view;
         self.learn_flushes_of_others();

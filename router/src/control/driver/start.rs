@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::transition::{Phase, addresses};
-use control::internal::Deployment;
+use control::internal::{Deployment, Predecessors};
 use control::serving::{Gate, Serving};
 use control::{Observed, Timers};
 use coordination::records::fingerprint;
@@ -15,7 +15,7 @@ use servers::health::eject::Ejector;
 use servers::server::Source;
 use tracing::warn;
 
-use super::state::{Driver, Hosts, Own, Place, StateFile, Tasks};
+use super::state::{Driver, Hosts, Lines, Own, Place, StateFile, Tasks};
 use crate::control::admin_requests::AdminRequests;
 use crate::control::builder::Builder;
 use crate::control::clean_ups::{PendingCleanUps, Shares};
@@ -99,7 +99,8 @@ impl Driver {
         } else {
             Gate::Paused
         });
-        driver.shared.gate.begin_start();
+        driver.started = clock::now();
+        driver.shared.gate.set_start_end(driver.start_end());
         Ok(driver)
     }
 
@@ -122,6 +123,11 @@ impl Driver {
                 layout: layout.clone(),
             },
             serving: Serving::new(place.settings.mode, clock::now()),
+            started: clock::now(),
+            has_served: false,
+            has_store_failed: false,
+            lines: Lines::default(),
+            predecessors: Predecessors::new(invalidation::internal::former_id(&shared.invalidations)),
             shared,
             place,
             deployment,
@@ -200,6 +206,7 @@ impl Driver {
             self.layout = self.own.layout.clone();
         }
         (self.moved, self.seen.followed) = (MovedKeys::new(record.clean_ups), record.pools);
+        self.lines.followed = record.line;
         self.set_has_records(true);
         if host::without(host::Rule::RestartRemembersEjections) {
             self.moved = MovedKeys::new(PendingCleanUps::default());

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use control::internal::Deployment;
+use control::internal::{Deployment, Predecessors};
 use control::serving::{self, Event, Serving};
 use control::{Job, Observed, Outcome, Settings, Timers};
+use coordination::internal::Term;
 use coordination::records::internal::FeatureLevel;
 use coordination::records::{DesiredState, View};
 use coordination::store::Store;
@@ -94,6 +95,21 @@ pub(super) struct Tasks {
     pub refusal_check: JoinSet<BTreeSet<String>>,
 }
 
+/// The [lines](coordination::internal::LINE) of the records, if the coordinator is one of the routers.
+#[derive(Default)]
+pub(super) struct Lines {
+    /// That of the last view.
+    pub stored: Option<Term>,
+    /// That of the records in use.
+    pub followed: Option<Term>,
+}
+
+impl Lines {
+    pub(super) fn differ(&self) -> bool {
+        self.stored.is_some() && self.followed.is_some() && self.stored != self.followed
+    }
+}
+
 /// Whether the state file is current.
 pub(super) struct StateFile {
     pub is_unsaved: bool,
@@ -114,6 +130,8 @@ pub(crate) struct Driver {
     pub(super) layout: Layout,
 
     pub(super) view: Arc<View>,
+    pub(super) lines: Lines,
+    pub(super) predecessors: Predecessors,
     pub(super) seen: Observed,
     pub(super) timers: Timers,
     pub(super) peers: Peers,
@@ -128,6 +146,10 @@ pub(crate) struct Driver {
     pub(super) is_confirming: bool,
 
     pub(super) serving: Serving,
+    pub(super) started: Instant,
+    /// Whether the gate has been open in this process, and whether a request to the store has failed in it.
+    pub(super) has_served: bool,
+    pub(super) has_store_failed: bool,
     pub(super) moved: MovedKeys<Hold>,
     pub(super) history: RouteHistory,
     /// What the other routers knew of earlier routes when this one joined them.

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use control::serving::Gate as GateState;
 use servers::clock::{self, Micros};
@@ -19,8 +19,11 @@ use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// The longest time that a request waits while routing is paused, and the interval at which it checks whether
 /// the pause has ended.
-const PAUSE_MAX: Duration = Duration::from_millis(2500);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(2500);
 const PAUSE_TICK: Duration = Duration::from_millis(2);
+/// How long after its start a router lets requests wait while it checks its records. Without the coordinator, that takes
+/// about 3 s.
+pub(crate) const START_MAX: Duration = Duration::from_secs(5);
 
 /// The switch that decides whether the router may send requests to servers. It starts closed.
 #[derive(Debug, Default)]
@@ -52,14 +55,11 @@ impl Gate {
         self.open_until.store(until, Ordering::Release);
     }
 
-    /// Lets requests wait, although the router is not ready: its coordinator should answer in a moment.
-    pub(crate) fn begin_start(&self) {
-        let until = Micros(clock::micros()).after(PAUSE_MAX);
-        self.starts_until.store(until.0, Ordering::Release);
-    }
-
-    pub(crate) fn end_start(&self) {
-        self.starts_until.store(0, Ordering::Release);
+    /// Lets requests wait until `end`, although the router is not ready: it should be in a moment.
+    pub(crate) fn set_start_end(&self, end: Option<Instant>) {
+        let left = end.map(|end| end.saturating_duration_since(clock::now()));
+        let until = left.map_or(0, |left| Micros(clock::micros()).after(left).0);
+        self.starts_until.store(until, Ordering::Release);
     }
 
     /// Whether requests go to servers now or in a moment.
@@ -113,7 +113,7 @@ impl ClosedRoute {
                 let routes = Rc::clone(&self.routes.borrow());
                 return cx.ask(&routes, &request).await;
             }
-            if cx.now() >= deadline {
+            if cx.now() >= deadline && cx.now().0 >= self.gate.starts_until.load(Ordering::Acquire) {
                 self.waits_from.set(cx.now().after(PAUSE_MAX));
             }
             if cx.now() < self.waits_from.get() {

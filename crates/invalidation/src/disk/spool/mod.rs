@@ -131,6 +131,23 @@ impl Spool {
         Ok(id)
     }
 
+    /// Notes the place in which the folder is used. If that was another one, the folder may be a copy whose original
+    /// runs, so it gets a new id, which is returned.
+    pub(crate) fn move_to(&mut self, files: &dyn Files, home: &str) -> Result<Option<String>, SpoolError> {
+        let path = self.folder.join("router-home");
+        let id = match files.read(&path) {
+            Ok(before) if before == home.as_bytes() => return Ok(None),
+            Ok(_) => Some(format!("{:016x}", host::random::u64())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(at(&path)(error)),
+        };
+        self.unsaved_id = id.clone().or(self.unsaved_id.take());
+        let written = (self.complete(files))
+            .and_then(|()| files.replace(&path, home.as_bytes(), Survives::PowerFailure));
+        if_possible(written).map_err(at(&path))?;
+        Ok(id)
+    }
+
     /// Makes the writes for which the disk had no room at the start. Nothing else may be saved before them.
     pub(crate) fn complete(&mut self, files: &dyn Files) -> io::Result<()> {
         if self.lock.is_none() {

@@ -1,0 +1,106 @@
+//! Decides which other processes in the records are earlier ones of this router, so that nothing waits for them.
+//!
+//! A state directory gets a new router id whenever it starts in another place, because it may be a copy. It succeeds its
+//! former id only if no router with that id turns out to be running.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use coordination::records::View;
+use coordination::store::SESSION_TTL;
+
+use crate::observed::Settings;
+
+/// A session that lasts this long is being renewed.
+const RUNS_AFTER: Duration = SESSION_TTL.saturating_add(Duration::from_secs(2));
+
+#[derive(Debug, Default)]
+pub struct Predecessors {
+    /// The id that the state directory had in its former place, until it is clear whether that router runs.
+    former: Option<String>,
+    former_seen_since: Option<Instant>,
+    /// The other processes with this router's id: those in the last view, and those that have gone from it.
+    listed: BTreeSet<String>,
+    removed: BTreeSet<String>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// The lost processes that this one replaces.
+    pub ended: Vec<String>,
+    /// The former id, once: this router takes over what that one has left.
+    pub succeeds: Option<String>,
+    /// The name of the running router from which the state directory was copied, once.
+    pub original: Option<String>,
+    /// The name of a running router with the same id. Only a directory that no release with this rule has used can cause that.
+    pub twin: Option<String>,
+}
+
+impl Predecessors {
+    pub fn new(former: Option<String>) -> Self {
+        Self {
+            former,
+            ..Self::default()
+        }
+    }
+
+    /// Looks at a current `view`. The processes in `out_of_touch` run without a session.
+    pub fn look(
+        &mut self,
+        settings: &Settings,
+        view: &View,
+        out_of_touch: &BTreeSet<String>,
+        now: Instant,
+    ) -> Findings {
+        let mut found = Findings::default();
+        let others = || view.routers.iter().filter(|(id, _)| **id != settings.id);
+        let runs = |id: &String| {
+            out_of_touch.contains(id) || view.routers.get(id).is_some_and(|it| view.is_alive(&it.record))
+        };
+        let name_of = |id: &String| view.routers.get(id).map_or(id, |it| &it.record.name).clone();
+
+        // One address has one process, so a reinstalled router replaces the one that had it.
+        let admin = settings.addresses.admin;
+        let replaced = others().filter(|(id, it)| {
+            admin.is_some()
+                && (it.record.addresses.admin, &it.record.name) == (admin, &settings.name)
+                && !id.starts_with(&settings.router)
+        });
+        found
+            .ended
+            .extend(replaced.map(|(id, _)| id.clone()).filter(|id| !runs(id)));
+
+        if let Some(former) = self.former.clone() {
+            let processes = || {
+                view.routers
+                    .keys()
+                    .chain(out_of_touch)
+                    .filter(|id| id.starts_with(&former))
+            };
+            match processes().find(|id| runs(id)) {
+                None => {
+                    found.ended.extend(processes().cloned());
+                    found.succeeds = self.former.take();
+                }
+                Some(id) if *self.former_seen_since.get_or_insert(now) + RUNS_AFTER <= now => {
+                    (found.original, self.former) = (Some(name_of(id)), None);
+                }
+                Some(_) => {}
+            }
+        }
+
+        // A process that has ended does not register again.
+        let listed = BTreeSet::from_iter(
+            others()
+                .map(|(id, _)| id.clone())
+                .filter(|id| id.starts_with(&settings.router)),
+        );
+        self.removed.extend(self.listed.difference(&listed).cloned());
+        found.twin = listed
+            .intersection(&self.removed)
+            .find(|id| runs(id))
+            .map(name_of);
+        self.listed = listed;
+        found
+    }
+}

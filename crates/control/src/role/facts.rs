@@ -1,0 +1,192 @@
+//! What routers know about the coordinator's role, and report to each other.
+
+use std::collections::BTreeSet;
+
+use coordination::internal::Term;
+use serde::{Deserialize, Serialize};
+
+/// The most addresses of routers, and of servers, in one report or item.
+pub const ADDRESSES_MAX: usize = 64;
+
+/// The fact that a router is the coordinator in a term. A higher claim replaces a lower one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Claim {
+    pub term: Term,
+    pub router: String,
+    pub name: String,
+    /// The coordinator's admin address.
+    pub address: Option<String>,
+}
+
+impl Claim {
+    pub fn is_of_cluster(&self, other: &Self) -> bool {
+        self.term.origin == other.term.origin
+    }
+
+    /// The claim of `router` after a promotion.
+    #[must_use]
+    pub fn promoted(&self, router: &Report) -> Self {
+        router.claim_of(Term {
+            origin: self.term.origin.clone(),
+            number: self.term.number.saturating_add(1),
+            promoted: router.router.clone(),
+            resumed: 0,
+        })
+    }
+
+    /// The claim of `router` when it returns to the role. It stays the same if the followers need not notice anything.
+    #[must_use]
+    pub fn resumed(&self, router: &Report, has_all_records: bool) -> Self {
+        let is_same = has_all_records && (&self.router, &self.address) == (&router.router, &router.address);
+        if is_same {
+            return self.clone();
+        }
+        router.claim_of(Term {
+            resumed: self.term.resumed.saturating_add(1),
+            ..self.term.clone()
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    /// The router is the coordinator, and no other router has a session there.
+    Alone,
+    Coordinator,
+    Follower,
+    /// The router has no coordinator, or does not reach it.
+    #[serde(other)]
+    Stranded,
+}
+
+/// What a router says of itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The value of `--cluster`.
+    pub cluster: String,
+    pub router: String,
+    pub name: String,
+    pub address: Option<String>,
+    pub claim: Option<Claim>,
+    pub standing: Standing,
+    /// See [`is_established`](super::is_established).
+    pub is_established: bool,
+    /// Whether `servers` come from a cluster's records, and not from the router's configuration.
+    pub has_records: bool,
+    pub servers: BTreeSet<String>,
+    /// The admin addresses of the other routers.
+    pub routers: BTreeSet<String>,
+}
+
+impl Report {
+    pub const fn is_coordinator(&self) -> bool {
+        matches!(self.standing, Standing::Alone | Standing::Coordinator)
+    }
+
+    pub fn is_in_touch(&self) -> bool {
+        self.standing != Standing::Stranded
+    }
+
+    pub(super) fn shares_servers(&self, other: &Self) -> bool {
+        !self.servers.is_disjoint(&other.servers)
+    }
+
+    pub(super) fn is_at_address_of(&self, claim: &Claim) -> bool {
+        self.address.is_some() && self.address == claim.address
+    }
+
+    pub(super) fn claim_of(&self, term: Term) -> Claim {
+        Claim {
+            term,
+            router: self.router.clone(),
+            name: self.name.clone(),
+            address: self.address.clone(),
+        }
+    }
+}
+
+/// The item on the servers. It can be old, so it only raises a term or names routers to ask.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Post {
+    pub claim: Claim,
+    pub routers: BTreeSet<String>,
+}
+
+/// What a changed `--coordinator` demands. An unchanged value demands nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// It has become `own`.
+    Lead,
+    /// It has become the address of one router.
+    Follow,
+}
+
+impl Order {
+    /// `before` is the value of the last start, if the state directory has it. `named` has the addresses in `now`.
+    pub fn of(before: Option<&str>, now: &str, named: &[String]) -> Option<Self> {
+        match named {
+            _ if before.is_none_or(|before| before == now) => None,
+            [] => Some(Self::Lead),
+            [_] => Some(Self::Follow),
+            _ => None,
+        }
+    }
+}
+
+/// What a router knows of itself.
+#[derive(Debug, Clone)]
+pub struct Own {
+    pub report: Report,
+    /// Whether `--coordinator` is `own`.
+    pub may_found: bool,
+    pub order: Option<Order>,
+    /// The claim under which the store in the state directory was last served. A copy of the directory has it too.
+    pub held: Option<Claim>,
+    /// The address to which the router sends its requests for the coordinator.
+    pub via: Option<String>,
+}
+
+impl Own {
+    /// Whether the role is this router's, unless the router of `claim` turns out to be running.
+    pub fn may_inherit(&self, claim: &Claim) -> bool {
+        claim.router == self.report.router
+            || self.held.as_ref() == Some(claim)
+            || self.report.is_at_address_of(claim)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Answer {
+    /// The address that was asked, and whether `--coordinator` names it.
+    pub via: String,
+    pub is_named: bool,
+    pub report: Report,
+}
+
+/// What one round of questions has found so far.
+#[derive(Debug, Clone, Default)]
+pub struct Heard {
+    /// The answers of the other routers with the same `--cluster`.
+    pub answers: Vec<Answer>,
+    /// The addresses of routers that have no part in the role: those of earlier releases, and of other clusters. The
+    /// value is whether `--coordinator` names the address.
+    pub without_role: Vec<(String, bool)>,
+    pub posted: Vec<Claim>,
+    /// Whether all who were asked have answered, or have had their time.
+    pub is_complete: bool,
+}
+
+impl Heard {
+    /// The answers of the routers that follow `claim`, and reach its coordinator or are it.
+    pub fn in_touch_with<'h>(&'h self, claim: &'h Claim) -> impl Iterator<Item = &'h Answer> {
+        let answers = self.answers.iter();
+        answers.filter(move |it| it.report.claim.as_ref() == Some(claim) && it.report.is_in_touch())
+    }
+
+    /// The answer of the coordinator of `claim`. An address that the operator has named may be the only one that works.
+    pub(super) fn of_coordinator<'h>(&'h self, claim: &'h Claim) -> Option<&'h Answer> {
+        let answers = self.in_touch_with(claim).filter(|it| it.report.is_coordinator());
+        answers.max_by_key(|it| it.is_named)
+    }
+}

@@ -1,0 +1,68 @@
+//! Decides how a router gets the role on an operator's order.
+
+use std::collections::BTreeSet;
+
+use coordination::records::View;
+use coordination::records::internal::FeatureLevel;
+use coordination::store::Snapshot;
+
+use super::facts::{Heard, Report};
+use super::step::witnesses;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Promotion {
+    Unchanged,
+    /// The coordinator at this address closes its store, and sends it.
+    HandOver(String),
+    /// The router starts from the newest records that it reaches.
+    TakeOver,
+    /// Nobody in reach has any records.
+    Found,
+}
+
+/// A router that could not follow a new coordinator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Its name or address.
+    EarlierRelease(String),
+    /// The name of its cluster, which shares the coordinator.
+    OtherCluster(String),
+}
+
+/// How the router becomes the coordinator. It has already taken the [`step`](super::step()) that `heard` demands.
+pub fn promotion(me: &Report, heard: &Heard) -> (Promotion, Option<Obstacle>) {
+    if me.is_coordinator() {
+        return (Promotion::Unchanged, None);
+    }
+    let claim = me.claim.as_ref();
+    // An address that only the servers name may be anybody's by now.
+    let mut members =
+        (heard.without_role.iter()).filter(|(via, is_named)| *is_named || me.routers.contains(via));
+    let obstacle = members
+        .next()
+        .map(|(via, _)| Obstacle::EarlierRelease(via.clone()));
+    let has_records = || me.has_records || witnesses(me, claim, heard).any(|it| it.report.has_records);
+    match claim.and_then(|claim| heard.of_coordinator(claim)) {
+        // The coordinator knows exactly which routers run.
+        Some(coordinator) => (Promotion::HandOver(coordinator.via.clone()), None),
+        None if claim.is_some() || has_records() => (Promotion::TakeOver, obstacle),
+        None => (Promotion::Found, obstacle),
+    }
+}
+
+/// Why a coordinator must keep the role. `all` has the records of all clusters, and `prefix` is that of its own.
+pub fn hand_over_obstacle(all: &Snapshot, prefix: &str) -> Option<Obstacle> {
+    let name_of = |key: &str| Some(key.split('/').nth(2)?.to_owned());
+    let clusters = BTreeSet::from_iter(all.records.iter().filter_map(|record| name_of(&record.key)));
+    clusters.into_iter().find_map(|cluster| {
+        let (of_cluster, mut found) = (format!("/hearth/{cluster}/"), all.clone());
+        found.records.retain(|record| record.key.starts_with(&of_cluster));
+        let view = View::read(&of_cluster, &found).ok()?;
+        let mut running = view.routers().filter(|router| view.is_alive(router));
+        if of_cluster != prefix {
+            return running.next().map(|_| Obstacle::OtherCluster(cluster));
+        }
+        let earlier = running.find(|router| FeatureLevel::of(router) < FeatureLevel::ROLES)?;
+        Some(Obstacle::EarlierRelease(earlier.name.clone()))
+    })
+}

@@ -1,0 +1,113 @@
+//! What the commands say about a coordinator that is one of the routers.
+
+use admin_api::coordinator::{Coordinator, How, Promotion};
+
+use crate::text::paragraph;
+
+/// What a promotion would do, or why it must not happen.
+pub(crate) fn plan(plan: &Promotion) -> Result<String, String> {
+    let (name, former) = (
+        &plan.name,
+        plan.former.as_ref().map_or("The coordinator", |it| &it.name),
+    );
+    let mut facts = match plan.how {
+        How::Unchanged => return Ok(paragraph("", &format!("{name} is the coordinator already."))),
+        How::HandOver => {
+            return Ok(paragraph(
+                "",
+                &format!("{former} hands the coordinator's role over to {name}."),
+            ));
+        }
+        How::TakeOver => paragraph(
+            "",
+            &format!(
+                "{former} is unreachable. {name} takes over, with the newest records of the routers that it reaches."
+            ),
+        ),
+        _ => {
+            return Err(format!(
+                "{name} reaches no router that has a cluster's records, so it would found a second cluster. Promote a router that has served, or repair the network of this one"
+            ));
+        }
+    };
+    if !plan.unreachable.is_empty() {
+        facts += &paragraph("No answer from: ", &plan.unreachable.join(", "));
+    }
+    if !plan.still_following.is_empty() {
+        let routers = plan.still_following.join(", ");
+        let warning =
+            format!("{routers} can still reach the coordinator, so the fault may be the network of {name}.");
+        facts += &paragraph("Warning: ", &warning);
+    }
+    let warning = "If the former coordinator still runs, and reaches no router or server of this side, it keeps serving. Its clients can then read stale values until the partition ends, so stop it or keep clients away from it.";
+    Ok(facts + &paragraph("Warning: ", warning))
+}
+
+pub(crate) fn done(promotion: &Promotion) -> String {
+    let term = promotion.coordinator.as_ref().map_or(0, |it| it.term);
+    let text = format!(
+        "{} is the coordinator, in term {term}. The other routers follow without a restart.",
+        promotion.name
+    );
+    paragraph("", &text)
+}
+
+/// A note if the coordinator runs on the machine of one of these servers, each given by its name and address.
+pub(crate) fn on_machine_of<'s>(
+    coordinator: &Coordinator,
+    mut servers: impl Iterator<Item = (&'s str, &'s str)>,
+) -> Option<String> {
+    let host = |address: &str| match address.rsplit_once("]:") {
+        Some((ipv6, _)) => ipv6.to_owned(),
+        None => address
+            .split([':', '/'])
+            .next()
+            .unwrap_or_default()
+            .to_lowercase(),
+    };
+    let hosts = Vec::from_iter(
+        coordinator
+            .address
+            .iter()
+            .chain([&coordinator.name])
+            .map(|it| host(it)),
+    );
+    let (server, _) = servers.find(|(_, address)| {
+        let own = host(address);
+        // A server may have the full name of the machine whose short name the router has.
+        hosts
+            .iter()
+            .any(|it| *it == own || own.strip_prefix(it).is_some_and(|rest| rest.starts_with('.')))
+    })?;
+    Some(format!(
+        "the coordinator, {}, runs on the machine of {server}. Before you switch off that machine, run `hearth promote` at a router on another one",
+        coordinator.name
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use admin_api::build;
+
+    use super::{Coordinator, on_machine_of};
+
+    #[test]
+    fn the_coordinators_machine_is_known_by_its_address_or_its_name() {
+        let coordinator = build!(Coordinator {
+            name: "web1:9311".to_owned(),
+            address: Some("10.0.0.1:9311".to_owned()),
+        });
+        for (address, is_there) in [
+            ("10.0.0.1:11211", true),
+            ("10.0.0.1:11211:ascii:tls", true),
+            ("WEB1:11211", true),
+            ("web1.example.com:11211", true),
+            ("10.0.0.11:11211", false),
+            ("web10:11211", false),
+            ("[::1]:11211", false),
+        ] {
+            let note = on_machine_of(&coordinator, [("a", address)].into_iter());
+            assert_eq!(note.is_some(), is_there, "{address}");
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! The coordinator as a role that moves between routers. [`control::internal::role`] has the rules, and this module
+//! carries them out.
+//!
+//! The rest of the router sees one store of records, wherever that is served:
+//!
+//! ```text
+//! control loop, ledger ─▶ store ─▶ seat ─▶ this router's own store, or the coordinator's admin port
+//!                                   ▲
+//!     other routers ◀─▶ network ─▶ rounds ─▶ moves: follow, resume, found, promote, hand over
+//!     servers ◀─▶ ledger ◀─▶ state ─┘          └─▶ file
+//! ```
+
+mod known;
+mod seal;
+
+mod file;
+mod network;
+
+mod state;
+
+mod moves;
+mod store;
+
+mod rounds;
+
+pub(crate) use file::forget;
+#[cfg(test)]
+pub(crate) use network::Unanswered;
+pub(crate) use network::{Http, Network};
+pub(crate) use rounds::Force;
+pub(crate) use state::{Role, Setup};

@@ -1,0 +1,358 @@
+//! What a router knows about the role, and how the rest of the router adds to it and reads it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use admin_api::build;
+use admin_api::coordinator as api;
+use control::internal::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Report, Standing};
+use coordination::internal::{TableFile, Term};
+use coordination::records::{PoolRecord, View, fingerprint};
+use coordination::store::Store;
+use host::disk::Disk;
+use invalidation::internal::Bulletin;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use servers::clock;
+use service::admin::Token;
+use tokio::sync::{Notify, watch};
+
+use super::file::Saved;
+use super::network::Network;
+use super::seal::Seal;
+
+/// How long an item, a hint or a rival counts after it was last seen. All are renewed each second.
+pub(super) const NEWS_LAST: Duration = Duration::from_secs(4);
+
+pub(crate) struct Setup {
+    pub cluster: String,
+    pub prefix: String,
+    /// The router's id, name and admin address.
+    pub router: String,
+    pub name: String,
+    pub address: Option<String>,
+    /// The addresses in `--coordinator`. `own` has none.
+    pub named: Vec<String>,
+    pub token: Option<Token>,
+    pub network: Arc<dyn Network>,
+    pub disk: Disk,
+    pub folder: Option<PathBuf>,
+}
+
+impl Setup {
+    pub(super) fn option(&self) -> String {
+        match self.named.is_empty() {
+            true => "own".to_owned(),
+            false => format!("http://{}", self.named.join(",")),
+        }
+    }
+}
+
+/// Where the requests for the coordinator go.
+#[derive(Clone)]
+pub(super) enum Seat {
+    /// They wait, because the router is finding that out.
+    Pending,
+    Vacant,
+    /// The second field is the digest of the term.
+    Here(Arc<coordination::own::Own>, String),
+    There(Arc<dyn Store>),
+}
+
+/// The outcome of the last request to another router's store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contact {
+    Untried,
+    Works,
+    Fails,
+}
+
+/// A request to be asked, from a router whose term may differ.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Hint {
+    pub address: String,
+    pub term: Option<String>,
+}
+
+pub(super) struct State {
+    pub saved: Saved,
+    pub order: Option<Order>,
+    pub contact: Contact,
+    /// Whether the first round of questions is under way.
+    pub is_starting: bool,
+    /// Whether the next round asks everybody, so that all learn of a new term.
+    pub has_news: bool,
+    /// Whether the coordinator in `--coordinator` has no term, since the last failure to reach it.
+    pub names_one_without_role: bool,
+    /// Why the last round has found no coordinator.
+    pub vacancy: String,
+    pub held: Holdings,
+    servers: BTreeSet<String>,
+    pub hints: BTreeMap<String, (Option<String>, Instant)>,
+    /// The item of each server.
+    pub posts: BTreeMap<String, (Post, Instant)>,
+    pub has_polled: bool,
+    pub rival: Option<(String, Instant)>,
+}
+
+pub(crate) struct Role {
+    pub(super) setup: Setup,
+    pub(super) seal: Seal,
+    pub(super) table_file: TableFile,
+    pub(super) state: Mutex<State>,
+    pub(super) seat: watch::Sender<Seat>,
+    /// Locked while the role moves. It has what the file holds.
+    pub(super) turn: tokio::sync::Mutex<Option<Saved>>,
+    pub(super) wake: Notify,
+}
+
+impl fmt::Debug for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Role")
+    }
+}
+
+pub(super) fn digest(claim: &Claim) -> String {
+    fingerprint(&claim.term)
+}
+
+pub(super) fn described(claim: &Claim) -> api::Coordinator {
+    build!(api::Coordinator {
+        cluster_id: claim.term.origin.id.clone(),
+        term: claim.term.number,
+        router: claim.router.clone(),
+        name: claim.name.clone(),
+        address: claim.address.clone(),
+    })
+}
+
+impl Role {
+    /// Reads the state directory. A follower can use its coordinator at once. A router that may have the role must first
+    /// [ask the others](Self::run).
+    pub(crate) fn open(setup: Setup) -> Arc<Self> {
+        let (option, folder) = (setup.option(), setup.folder.as_deref());
+        let written = folder.and_then(|folder| Saved::load(setup.disk.files(), folder));
+        let earlier = written.clone().filter(|saved| saved.cluster == setup.cluster);
+        let order = Order::of(
+            earlier.as_ref().map(|saved| &*saved.option),
+            &option,
+            &setup.named,
+        );
+        let mut saved = earlier.unwrap_or_else(|| Saved::new(&setup.cluster, &option));
+        if saved.option == "own" && option != "own" && saved.routers.all().is_empty() {
+            // A cluster of one router dissolves.
+            saved = Saved::new(&setup.cluster, &option);
+        }
+        saved.routers.doubt(clock::unix().as_secs());
+        let table_file = TableFile::new(&setup.disk, folder);
+        // Earlier releases keep a store without a claim.
+        let has_store =
+            saved.held.is_some() || saved.claim.is_none() && setup.named.is_empty() && order.is_none();
+        let mut held = Holdings::default();
+        if let Some(table) = has_store.then(|| table_file.read()).flatten() {
+            held.read_in = saved.held.as_ref().map(|claim| claim.term.clone());
+            (held.snapshot, held.table) = (table.read(&setup.prefix), Some(table));
+        }
+        let role = Self {
+            seal: Seal(setup.token.clone()),
+            table_file,
+            state: Mutex::new(State {
+                saved,
+                order,
+                contact: Contact::Untried,
+                is_starting: true,
+                has_news: false,
+                names_one_without_role: false,
+                vacancy: String::new(),
+                held,
+                servers: BTreeSet::new(),
+                hints: BTreeMap::new(),
+                posts: BTreeMap::new(),
+                has_polled: false,
+                rival: None,
+            }),
+            seat: watch::Sender::new(Seat::Pending),
+            turn: tokio::sync::Mutex::new(written),
+            wake: Notify::new(),
+            setup,
+        };
+        let own = role.own();
+        match (&own.report.claim, &role.setup.named[..]) {
+            (Some(claim), _) if own.may_inherit(claim) => role.state.lock().saved.via = None,
+            (Some(claim), _) => role.send_to(own.via.as_deref(), Some(claim)),
+            (None, [address]) => role.send_to(Some(address), None),
+            (None, _) => {}
+        }
+        Arc::new(role)
+    }
+
+    pub(super) fn seat(&self) -> Seat {
+        self.seat.borrow().clone()
+    }
+
+    /// Sends the requests for the coordinator to another router from now on.
+    pub(super) fn send_to(&self, via: Option<&str>, claim: Option<&Claim>) {
+        let via = via.filter(|via| Some(*via) != self.setup.address.as_deref());
+        let store = via.map(|via| self.setup.network.store(via, claim.map(digest)));
+        self.state.lock().contact = Contact::Untried;
+        self.seat.send_replace(store.map_or(Seat::Vacant, Seat::There));
+    }
+
+    fn report_of(&self, state: &State) -> Report {
+        let standing = match (&*self.seat.borrow(), state.contact) {
+            (Seat::Here(..), _) if state.saved.routers.has_running() => Standing::Coordinator,
+            (Seat::Here(..), _) => Standing::Alone,
+            (Seat::There(_), Contact::Works) => Standing::Follower,
+            _ => Standing::Stranded,
+        };
+        let (setup, claim) = (&self.setup, state.saved.claim.clone());
+        let unix_ms = u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX);
+        Report {
+            cluster: setup.cluster.clone(),
+            router: setup.router.clone(),
+            name: setup.name.clone(),
+            address: setup.address.clone(),
+            is_established: role::is_established(claim.as_ref(), standing, unix_ms),
+            claim,
+            standing,
+            has_records: !state.held.followed.is_empty(),
+            servers: state.servers.clone(),
+            routers: state.saved.routers.all(),
+        }
+    }
+
+    pub(super) fn own(&self) -> Own {
+        let state = self.state.lock();
+        Own {
+            report: self.report_of(&state),
+            may_found: self.setup.named.is_empty(),
+            order: state.order,
+            held: state.saved.held.clone(),
+            via: state.saved.via.clone(),
+        }
+    }
+
+    /// The answer to `GET /coordinator`.
+    pub(crate) fn answer(&self, hint: Option<&str>) -> api::Role {
+        let report = self.own().report;
+        let term = report.claim.as_ref().map(digest);
+        if let Some(hint) = hint.and_then(|hint| self.seal.open::<Hint>(hint))
+            && (hint.term != term || !report.is_in_touch())
+        {
+            let (hints, now) = (&mut self.state.lock().hints, clock::now());
+            hints.retain(|_, (_, at)| now < *at + NEWS_LAST);
+            let before =
+                (hints.len() < ADDRESSES_MAX).then(|| hints.insert(hint.address, (hint.term.clone(), now)));
+            // Only news begin a round at once, or two routers would keep each other busy.
+            if before.is_some_and(|before| before.is_none_or(|(term, _)| term != hint.term)) {
+                self.wake.notify_one();
+            }
+        }
+        build!(api::Role {
+            signed: self.seal.close(&report).unwrap_or_default(),
+            coordinator: report.claim.as_ref().map(described),
+            is_coordinator: report.is_coordinator(),
+            reaches_coordinator: report.is_in_touch(),
+            routers: report.routers.into_iter().collect(),
+            router: report.router,
+            name: report.name,
+            address: report.address,
+        })
+    }
+
+    pub(crate) fn coordinator(&self) -> Option<api::Coordinator> {
+        self.state.lock().saved.claim.as_ref().map(described)
+    }
+
+    /// The admin address of the coordinator, if that is another router.
+    pub(crate) fn coordinating_router(&self) -> Option<String> {
+        let saved = &self.state.lock().saved;
+        match (&saved.claim, &self.setup.named[..]) {
+            (None, [address]) => Some(address.clone()),
+            _ => saved.via.clone(),
+        }
+    }
+
+    /// The name of another coordinator whose routers use the same servers.
+    pub(crate) fn rival(&self) -> Option<String> {
+        let (name, seen) = self.state.lock().rival.clone()?;
+        (clock::now() < seen + NEWS_LAST).then_some(name)
+    }
+
+    /// Whether the router is still looking for its coordinator for the first time.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.state.lock().is_starting
+    }
+
+    pub(crate) fn note_servers(&self, addresses: BTreeSet<String>) {
+        self.state.lock().servers = addresses.into_iter().take(ADDRESSES_MAX).collect();
+    }
+
+    pub(crate) fn note_followed(&self, followed: BTreeMap<String, PoolRecord>, line: Option<Term>) {
+        let held = &mut self.state.lock().held;
+        (held.followed, held.line) = (followed, line);
+    }
+
+    pub(crate) fn note_routers(&self, view: &View) {
+        let mut listed = BTreeMap::new();
+        for router in view.routers() {
+            let address = router.addresses.admin.map(|address| address.to_string());
+            if let Some(address) = address.filter(|address| Some(address) != self.setup.address.as_ref()) {
+                *listed.entry(address).or_default() |= view.is_alive(router);
+            }
+        }
+        (self.state.lock().saved.routers).update(&listed, clock::unix().as_secs());
+    }
+}
+
+/// The coordinator keeps the item on the servers. A follower needs it only while it lacks the coordinator.
+impl Bulletin for Role {
+    fn edition(&self) -> Option<u64> {
+        let state = self.state.lock();
+        let is_following = matches!(*self.seat.borrow(), Seat::There(_)) && state.contact == Contact::Works;
+        let term = state.saved.claim.as_ref().map(|claim| &claim.term);
+        let edition = term.map_or(0, |term| {
+            term.origin.unix_ms ^ term.number << 48 ^ term.resumed << 32
+        });
+        (!is_following).then_some(edition)
+    }
+
+    fn exchange(&self, server: &str, found: Option<&str>) -> Option<String> {
+        let found = found.and_then(|found| self.seal.open::<Post>(found));
+        let (mut state, now) = (self.state.lock(), clock::now());
+        let me = self.report_of(&state);
+        let is_ours = |post: &Post| {
+            me.claim
+                .as_ref()
+                .is_some_and(|mine| mine.is_of_cluster(&post.claim))
+        };
+        state.posts.retain(|_, (_, at)| now < *at + NEWS_LAST);
+        let before = state.posts.remove(server).map(|(post, _)| post);
+        if let Some(found) = &found {
+            if before.as_ref().is_some_and(is_ours) && !is_ours(found) {
+                // Only a running router replaces the item.
+                state.rival = Some((found.claim.name.clone(), now));
+            }
+            if before.as_ref() != Some(found)
+                && (state.is_starting || me.claim.as_ref() != Some(&found.claim))
+            {
+                self.wake.notify_one();
+            }
+            state.posts.insert(server.to_owned(), (found.clone(), now));
+        }
+        // A starting router may still give way, and a follower writes only when it has failed to reach the coordinator.
+        let may_write = me.is_coordinator() || !state.is_starting && state.contact != Contact::Untried;
+        drop(state);
+        self.seal
+            .close(&role::post(&me, found.as_ref()).filter(|_| may_write)?)
+    }
+
+    fn note_all_polled(&self) {
+        if !std::mem::replace(&mut self.state.lock().has_polled, true) {
+            self.wake.notify_one();
+        }
+    }
+}

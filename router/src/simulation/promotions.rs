@@ -1,0 +1,274 @@
+//! What happens to the coordinator's machine, each time with and without the rule that keeps the items.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::coordinator::How;
+use host::simulation::{Dice, DiskImage, Link};
+use tokio::time::sleep;
+
+use super::operator::Operator;
+use super::plan::{Cluster, Coordinator, Plan, Process, Way};
+use super::script::{SECOND, cluster, in_edited_cluster};
+use super::story::two_coordinators;
+use super::talk::Talk;
+use super::world::World;
+
+const KEYS: usize = 30;
+const FIRST: Process = Process::Router(0);
+
+fn three(copies: usize) -> Cluster {
+    Cluster {
+        coordinator: Coordinator::FirstRouter,
+        router_dead_after: 5 * SECOND,
+        ..cluster(3, copies)
+    }
+}
+
+/// The results of `script` with all rules, and without `rule`.
+fn with_and_without<T: 'static>(
+    rule: &str,
+    cluster: Cluster,
+    script: impl AsyncFn(Rc<World>) -> T + Copy + 'static,
+) -> [T; 2] {
+    [None, Some(rule.to_owned())].map(|without| in_edited_cluster(without, (cluster, |_| {}), script))
+}
+
+fn operator(world: &Rc<World>) -> Operator {
+    let plan = Plan {
+        cluster: world.cluster,
+        events: Vec::new(),
+        ..Plan::draw(0)
+    };
+    Operator::new(world, &plan)
+}
+
+async fn remove_server(world: &Rc<World>, router: usize, server: usize) {
+    let list = world.list(Some(server));
+    operator(world)
+        .request(router, list, Way::ApiWithForce, Duration::ZERO, Dice(0))
+        .await;
+    sleep(20 * SECOND).await;
+}
+
+/// Gives each key these flags.
+async fn store(world: &World, router: usize, flags: u32) {
+    let mut talk = Talk::with(world, router).await;
+    for key in 0..KEYS {
+        talk.ask(&format!("ms k{key} 1 F{flags}~x~"), 1).await;
+    }
+}
+
+/// How many keys have these flags.
+async fn count(world: &World, router: usize, flags: u32) -> usize {
+    let (mut talk, mut found) = (Talk::with(world, router).await, 0);
+    for key in 0..KEYS {
+        found += usize::from(talk.ask(&format!("mg k{key} f~"), 1).await.0 == [format!("HD f{flags}")]);
+    }
+    found
+}
+
+/// Separates `side` from all other processes, or joins it again.
+fn partition(world: &World, side: &[Process], link: Link) {
+    for other in world
+        .processes()
+        .into_iter()
+        .filter(|other| !side.contains(other))
+    {
+        for process in side {
+            world.machine(*process).set_link(world.machine(other), link);
+            world.machine(other).set_link(world.machine(*process), link);
+        }
+    }
+}
+
+fn restart_with(world: &World, process: Process, disk: DiskImage) {
+    world.machine(process).kill();
+    world.machine(process).set_disk_image(disk);
+    world.start(process, None);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_reinstalled_coordinator_takes_the_records_of_the_others() {
+    let script = async |world: Rc<World>| {
+        remove_server(&world, 1, 2).await;
+        store(&world, 1, 1).await;
+        world.machine(FIRST).kill();
+        sleep(15 * SECOND).await;
+        restart_with(&world, FIRST, DiskImage::default());
+        sleep(SECOND).await;
+        let at_once = count(&world, 0, 1).await;
+        sleep(20 * SECOND).await;
+        (
+            at_once,
+            count(&world, 1, 1).await,
+            two_coordinators(&world).is_none(),
+        )
+    };
+    let [with, without] = with_and_without("TermsAreFollowed", three(1), script);
+    assert_eq!(with, (KEYS, KEYS, true));
+    assert!(!without.2);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_new_router_does_not_overrule_the_others_at_a_store_that_has_lost_its_data() {
+    let script = async |world: Rc<World>| {
+        remove_server(&world, 1, 2).await;
+        store(&world, 1, 1).await;
+        world.machine(Process::Coordinator).kill();
+        world.machine(FIRST).kill();
+        sleep(15 * SECOND).await;
+        // The router that has the records is the last to reach the store.
+        let reach = |link| {
+            world
+                .machine(Process::Router(1))
+                .set_link(world.machine(Process::Coordinator), link)
+        };
+        reach(Link::Refuses);
+        restart_with(&world, Process::Coordinator, DiskImage::default());
+        restart_with(&world, FIRST, DiskImage::default());
+        sleep(10 * SECOND).await;
+        reach(Link::Open);
+        sleep(20 * SECOND).await;
+        count(&world, 0, 1).await
+    };
+    let [with, without] = with_and_without("EmptyDisksWait", cluster(2, 1), script);
+    assert!(with == KEYS && without < KEYS, "{with} {without}");
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_former_coordinator_that_boots_after_a_takeover_follows_before_it_serves() {
+    let script = async |world: Rc<World>| {
+        store(&world, 1, 1).await;
+        world.machine(FIRST).kill();
+        sleep(8 * SECOND).await;
+        assert_eq!(operator(&world).promote(1, true).await, Some(How::TakeOver));
+        remove_server(&world, 1, 0).await;
+        store(&world, 1, 2).await;
+        world.start(FIRST, None);
+        sleep(SECOND / 10).await;
+        (count(&world, 0, 2).await, two_coordinators(&world).is_none())
+    };
+    let [with, without] = with_and_without("TermsAreFollowed", three(1), script);
+    assert_eq!((with, without.1), ((KEYS, true), false));
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_coordinator_steps_down_within_five_seconds_of_reaching_a_router_or_a_server() {
+    let servers = [0, 1, 2].map(Process::Server);
+    for reached in [&servers[..], &[Process::Router(2)]].map(<[Process]>::to_vec) {
+        let found = in_edited_cluster(None, (three(2), |_| {}), async move |world: Rc<World>| {
+            store(&world, 1, 1).await;
+            partition(&world, &[FIRST], Link::Holds);
+            sleep(8 * SECOND).await;
+            assert_eq!(operator(&world).promote(1, true).await, Some(How::TakeOver));
+            sleep(30 * SECOND).await;
+            assert!(two_coordinators(&world).is_some());
+            for other in reached {
+                world.machine(FIRST).set_link(world.machine(other), Link::Open);
+                world.machine(other).set_link(world.machine(FIRST), Link::Open);
+            }
+            sleep(5 * SECOND).await;
+            assert_eq!(two_coordinators(&world), None);
+            partition(&world, &[FIRST], Link::Open);
+            sleep(10 * SECOND).await;
+            count(&world, 0, 1).await
+        });
+        assert_eq!(found, KEYS, "a partition without a resize costs no item");
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn two_promotions_that_both_resize_end_with_one_coordinator_and_no_stale_value() {
+    let script = async |world: Rc<World>| {
+        store(&world, 1, 1).await;
+        world.machine(FIRST).kill();
+        let side = [Process::Router(1), Process::Server(0)];
+        partition(&world, &side, Link::Refuses);
+        sleep(8 * SECOND).await;
+        for (router, servers) in [(1, 0..1), (2, 1..3)] {
+            assert_eq!(operator(&world).promote(router, true).await, Some(How::TakeOver));
+            let list = world.list(None)[servers].to_vec();
+            operator(&world)
+                .request(router, list, Way::ApiWithForce, Duration::ZERO, Dice(0))
+                .await;
+        }
+        sleep(40 * SECOND).await;
+        // Whichever side wins, the other one has replaced half of its values.
+        for (router, flags) in [(1, 2), (2, 2)] {
+            store(&world, router, flags).await;
+        }
+        let mut talks = [Talk::with(&world, 1).await, Talk::with(&world, 2).await];
+        for key in 0..KEYS {
+            talks[key % 2].ask(&format!("ms k{key} 1 F3~x~"), 1).await;
+        }
+        partition(&world, &side, Link::Open);
+        sleep(15 * SECOND).await;
+        assert_eq!(two_coordinators(&world), None);
+        count(&world, 1, 2).await + count(&world, 2, 2).await
+    };
+    let [with, without] = with_and_without("LosingLinesAreCleaned", three(1), script);
+    assert!(with == 0 && without > 0, "{with} {without}");
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_router_that_has_missed_a_resize_takes_over_with_the_newest_records() {
+    let script = async |world: Rc<World>| {
+        world.machine(Process::Router(1)).kill();
+        remove_server(&world, 0, 2).await;
+        store(&world, 0, 1).await;
+        world.machine(FIRST).kill();
+        world.start(Process::Router(1), None);
+        sleep(8 * SECOND).await;
+        assert_eq!(operator(&world).promote(1, true).await, Some(How::TakeOver));
+        sleep(10 * SECOND).await;
+        count(&world, 1, 1).await
+    };
+    let [with, without] = with_and_without("TakeoversCollectRecords", three(1), script);
+    assert!(with == KEYS && without < KEYS, "{with} {without}");
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_copy_of_any_routers_directory_joins_as_a_further_router() {
+    let script = async |world: Rc<World>| {
+        for original in [0, 1] {
+            let image = world.machine(Process::Router(original)).disk_image();
+            restart_with(&world, Process::Router(2), image);
+            sleep(20 * SECOND).await;
+        }
+        remove_server(&world, 0, 2).await;
+        let running = (0..3).filter_map(|router| world.running(router));
+        let are_well = running.filter(|it| it.servers().len() == 2 && it.shared.twin.lock().is_none());
+        (
+            are_well.count(),
+            two_coordinators(&world).is_none(),
+            world.keeper(),
+        )
+    };
+    let [with, without] = with_and_without("CopiesGetNewIds", three(1), script);
+    assert_eq!(with, (3, true, Some(FIRST)));
+    assert!(without.0 < 3, "{without:?}");
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_router_that_starts_without_its_coordinator_lets_gets_wait() {
+    let script = async |world: Rc<World>| {
+        store(&world, 1, 1).await;
+        world.machine(FIRST).cut_power();
+        sleep(8 * SECOND).await;
+        world.machine(Process::Router(1)).kill();
+        world.start(Process::Router(1), None);
+        sleep(SECOND / 10).await;
+        count(&world, 1, 1).await
+    };
+    let [with, without] = with_and_without("StartingRoutersWait", three(2), script);
+    assert!(with == KEYS && without < KEYS, "{with} {without}");
+}
