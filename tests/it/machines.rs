@@ -16,7 +16,7 @@ use tests::{
 };
 
 use crate::operator::hearth;
-use crate::operator_mistakes::{PATIENCE, nodes, router};
+use crate::operator_mistakes::{PATIENCE, change, nodes, router};
 use crate::production::status_says;
 use crate::rejoining_servers::{KEYS, read, write};
 
@@ -105,7 +105,7 @@ fn has_all_keys(router: &Process, value: &str) {
 #[test]
 #[ignore = "slow"]
 fn the_coordinator_hands_over_and_its_machine_is_retired() {
-    let (_site, [mut first, second, third]) = Site::start();
+    let (_site, [mut first, mut second, third]) = Site::start();
     let said = succeeds(&third, "remove n0 --dry-run");
     assert!(
         said.contains("runs on the machine of n0") && said.contains("hearth promote"),
@@ -118,6 +118,15 @@ fn the_coordinator_hands_over_and_its_machine_is_retired() {
     first.wait(PATIENCE);
     succeeds(&third, "remove n0 --yes");
     status_says(&third, 0, "2 routers");
+
+    // A coordinator that has stopped in order is no lost router for its successor.
+    second.signal(rustix::process::Signal::TERM);
+    second.wait(PATIENCE);
+    succeeds(&third, "promote --yes");
+    assert_eq!(
+        change(&third)["cluster"]["routers"].as_array().map(Vec::len),
+        Some(1)
+    );
     has_all_keys(&third, "kept");
 }
 

@@ -11,7 +11,7 @@ use admin_api::coordinator as api;
 use control::internal::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Report, Standing};
 use coordination::internal::{TableFile, Term};
 use coordination::records::{PoolRecord, View, fingerprint};
-use coordination::store::Store;
+use coordination::store::{Revision, Store};
 use host::disk::Disk;
 use invalidation::internal::Bulletin;
 use parking_lot::Mutex;
@@ -107,6 +107,8 @@ pub(crate) struct Role {
     /// Locked while the role moves. It has what the file holds.
     pub(super) turn: tokio::sync::Mutex<Option<Saved>>,
     pub(super) wake: Notify,
+    /// The highest revision that a follower has read in full.
+    pub(super) read_by_follower: watch::Sender<Revision>,
 }
 
 impl fmt::Debug for Role {
@@ -177,6 +179,7 @@ impl Role {
             seat: watch::Sender::new(Seat::Pending),
             turn: tokio::sync::Mutex::new(written),
             wake: Notify::new(),
+            read_by_follower: watch::Sender::new(0),
             setup,
         };
         let own = role.own();

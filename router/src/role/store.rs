@@ -13,6 +13,8 @@ use super::state::{Contact, Role, Seat};
 const MOVE_MAX: Duration = Duration::from_secs(1);
 /// How long the router's own requests wait until it has asked the others, and has got their records.
 const START_MAX: Duration = Duration::from_secs(4);
+/// How long a stopping coordinator waits for a follower to read its last records.
+const LAST_READ_MAX: Duration = Duration::from_millis(500);
 
 enum Caller {
     Own,
@@ -36,6 +38,18 @@ impl Role {
     pub(crate) fn served(self: &Arc<Self>, term: Option<String>) -> Arc<dyn Store> {
         let (role, caller) = (Arc::clone(self), Caller::Follower(term));
         Arc::new(Moving { role, caller })
+    }
+
+    /// Lets a follower read that this router has deregistered, if it is the coordinator. The next coordinator would
+    /// otherwise wait for it as for a lost router.
+    pub(crate) async fn await_last_read(&self) {
+        let has_followers = self.state.lock().saved.routers.has_running();
+        if let (Seat::Here(own, _), true) = (self.seat(), has_followers)
+            && let Ok(last) = own.read(&self.setup.prefix).await
+        {
+            let mut read = self.read_by_follower.subscribe();
+            let _ = timeout(LAST_READ_MAX, read.wait_for(|read| *read >= last.revision)).await;
+        }
     }
 
     fn note_contact(&self, contact: Contact) {
@@ -166,6 +180,11 @@ impl Store for Moving {
     }
 
     async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError> {
+        if matches!(self.caller, Caller::Follower(_)) && prefix == self.role.setup.prefix {
+            self.role
+                .read_by_follower
+                .send_modify(|read| *read = since.max(*read));
+        }
         let outcome = self
             .once(|store| async move { store.watch(prefix, since).await })
             .await;

@@ -141,6 +141,9 @@ impl Driver {
         // If deregistering fails, the other routers wait for `--router-dead-after` before they continue without
         // this one.
         let _ = timeout(LEAVE_MAX, link::leave(&*store, &settings.prefix, &settings.id)).await;
+        if let Some(role) = &shared.role {
+            role.await_last_read().await;
+        }
     }
 
     /// Runs one iteration of the control loop: decides on the next step and executes it. Returns when to run
