@@ -269,7 +269,7 @@ fn status_shows_a_leaving_server_and_its_failure_at_once() {
     store(router, "k");
     assert_eq!(hearth(router, "remove n1 --yes --within 1ms").0, 1);
     eventually(PATIENCE, "the server is shown", || match status(&fleet) {
-        (0, text) if text.contains("n1 leaving") && text.contains("copying items") => Ok(()),
+        (0, text) if text.contains("n1 leaving") && text.contains("migrating items") => Ok(()),
         (_, text) => Err(text),
     });
     fleet.kill_server(1);

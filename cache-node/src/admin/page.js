@@ -15,7 +15,7 @@ const drawStatus = (status) => {
   const [tone, word] = status.is_stopping ? ["warn", "Stopping"] : !status.is_accepting ? ["bad", "Too many clients"]
     : fallOfHitRate() ? ["warn", fallOfHitRate()[0]] : ["good", "Ready"];
   showState(tone, word, name);
-  sayWhy(status.miss_sentence);
+  sayWhy(status.miss_sentence, status.uptime_seconds);
   const items = (number) => `${amount(number)} ${number === 1 ? "item" : "items"}`;
   const flash = status.flash ? `; ${items(status.flash.items)} on flash` : "";
   put("memory-note", `of ${amount(status.memory_limit_bytes, "bytes")}, ${items(status.items)}${flash}`);

@@ -43,6 +43,8 @@ pub struct Server {
     pub leaves: bool,
     /// Why it did not answer.
     pub error: Option<String>,
+    /// Whether that error is a timeout, so that the server may still run.
+    pub has_timed_out: bool,
     /// Whether it has restarted or was flushed, and still counts as a full copy.
     pub restart_unnoticed: bool,
     pub items: Option<u64>,

@@ -38,6 +38,10 @@ pub struct AtServer {
     /// The requests that had to wait in the router, and those that were never sent for lack of time.
     pub queued: u64,
     pub late: u64,
+    /// The requests that failed at once, because the server was marked down.
+    pub while_down: u64,
+    /// How often it was marked down. A sum has the highest count of one router.
+    pub outages: u64,
     /// In both directions.
     pub bytes: u64,
 }
@@ -66,6 +70,11 @@ impl AtServer {
     pub const fn is_overloaded(&self) -> bool {
         self.replies > 0 && self.queued > 0 && is_many(self.late, self.requests)
     }
+
+    /// Whether the failures are those of one outage, and not of a server that goes down again and again.
+    const fn had_one_outage(&self) -> bool {
+        self.outages == 1 || self.outages == 0 && self.while_down > 0
+    }
 }
 
 impl Recent {
@@ -87,13 +96,16 @@ impl Recent {
                 add(&mut sum.failed, server.failed);
                 add(&mut sum.queued, server.queued);
                 add(&mut sum.late, server.late);
+                add(&mut sum.while_down, server.while_down);
+                sum.outages = sum.outages.max(server.outages);
                 add(&mut sum.bytes, server.bytes);
             }
         }
         all
     }
 
-    /// The problems. Failed requests are left out if `is_down` holds for the server that causes most of them.
+    /// The problems. Failed requests are left out if the server that causes most of them `is_down`, which is a problem
+    /// of its own, or has just recovered.
     pub fn findings(&self, is_down: impl Fn(&str) -> bool) -> Vec<Finding> {
         let mut found = Vec::from_iter(self.overloaded_servers());
         if found.is_empty() {
@@ -151,17 +163,23 @@ impl Recent {
         let failed = self.failed.values().copied().fold(0, u64::saturating_add);
         let (error, _) = self.failed.iter().max_by_key(|(_, count)| **count)?;
         let worst = self.servers.iter().max_by_key(|(_, server)| server.failed);
-        if !is_many(failed, self.requests) || worst.is_some_and(|(name, _)| is_down(name)) {
+        if !is_many(failed, self.requests)
+            || worst.is_some_and(|(name, server)| is_down(name) || server.had_one_outage())
+        {
             return None;
         }
         let share = percent(failed, self.requests);
-        let place = worst.map_or_else(String::new, |(name, _)| format!(", at the server {name}"));
+        let why = match worst {
+            Some((name, server)) if server.outages > 1 => {
+                format!("because the server {name} goes down again and again")
+            }
+            Some((name, _)) => format!("most with the error \"{error}\", at the server {name}"),
+            None => format!("most with the error \"{error}\""),
+        };
         Some(Finding {
             code: "requests_fail",
             title: format!("{share} % of the requests fail"),
-            what: format!(
-                "{share} % of the requests have failed in the last {SECONDS} s, most with the error \"{error}\"{place}."
-            ),
+            what: format!("{share} % of the requests have failed in the last {SECONDS} s, {why}."),
             cure: match error.as_str() {
                 "timeout" | "late" | "busy" => {
                     "Check the server's machine and network. If all servers are late, give the router more --threads, or raise --server-timeout."
@@ -188,7 +206,7 @@ mod tests {
             failed,
             queued,
             late: failed.min(queued),
-            bytes: 0,
+            ..AtServer::default()
         };
         Recent {
             requests,
@@ -210,6 +228,16 @@ mod tests {
             (failing(1000, 1000, 950), "", &["requests_fail"]),
         ] {
             assert_eq!(codes(&recent, down), expected, "{recent:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_has_recovered_is_no_problem_but_one_that_flaps_is() {
+        for (outages, expected) in [(0, &[][..]), (1, &[]), (2, &["requests_fail"])] {
+            let mut recent = failing(1000, 300, 0);
+            let server = recent.servers.get_mut("a").unwrap();
+            (server.while_down, server.outages) = (300, outages);
+            assert_eq!(codes(&Recent::sum([&recent, &recent]), ""), expected, "{outages}");
         }
     }
 

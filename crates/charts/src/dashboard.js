@@ -7,7 +7,7 @@
      eventsPath  where the events with their prices come from, if they have any
    follow(program, update) calls `update` every two seconds, shows the age of its data, and warns while `program` is unreachable
    showState(tone, words, name) shows the headline, unless the data is stale
-   sayWhy(sentence) shows the sentence about the main reason for the misses of the last minute
+   sayWhy(sentence, uptime) shows the sentence about the main reason for the misses of the last minute, or since the start
    fallOfHitRate() returns a headline and its meaning if the hit rate is far below its usual level
 
    The page's address says what is shown: `#range=day`, or `#from=…&to=…` in Unix seconds. */
@@ -152,7 +152,10 @@ const showWhy = (start, sentence, otherwise) => {
   byId("why").dataset.said = said;
   byId("why").replaceChildren(...(sentence ? [start, make("b", reason), rest] : [make("span", otherwise, "dim")]));
 };
-const sayWhy = (sentence) => { if (!addressed().span) showWhy("In the last minute, ", sentence, "No read has missed in the last minute."); };
+const sayWhy = (sentence, uptime) => {
+  const period = uptime < 60 ? `the last ${Math.max(1, uptime)} s` : "the last minute";
+  if (!addressed().span) showWhy(`In ${period}, `, sentence, `No read has missed in ${period}.`);
+};
 
 /* A hit rate of fewer reads is chance. */
 const READS_MIN = 50;

@@ -125,8 +125,8 @@ impl Losses {
             .map_or_else(|| "some".to_owned(), |items| format!("up to {}", count(items)));
         (!self.left.is_empty()).then(|| {
             format!(
-                "the copying ended early, and {items} items were left on their old servers. The new list is in use, and clients miss \
-                 each of these keys once. --migration-timeout, `hearth confirm --cold` or a later change can end the copying"
+                "the migration ended early, and {items} items were left on their old servers. The new list is in use, and clients miss \
+                 each of these keys once. --migration-timeout, `hearth confirm --cold` or a later change can end a migration"
             )
         })
     }
@@ -183,7 +183,7 @@ impl Bar {
         match change.phase {
             _ if !change.delays.is_empty() => "waiting".to_owned(),
             Phase::Pull if change.on_demand.is_some() => "waiting for reads".to_owned(),
-            Phase::Pull => "copying items".to_owned(),
+            Phase::Pull => "migrating items".to_owned(),
             _ if self.is_copied || self.done > 0.0 => "finishing".to_owned(),
             Phase::Fence if behind > 0 => format!("switching {}", several(behind, "router")),
             Phase::Fence => "switching".to_owned(),
@@ -261,7 +261,7 @@ mod tests {
             json!({"phase": "pull"}),
             json!({"phase": "cleaning"}),
             json!({"phase": "steady", "uninformed": true}),
-            json!({"phase": "steady", "delays": [{"why": "c does not answer"}]}),
+            json!({"phase": "steady", "delays": [{"why": "c is down"}]}),
             json!({"phase": "steady", "cluster": {"wanted": {"main": {}}}}),
             json!({"phase": "steady", "cluster": {"trouble": "no coordinator"}}),
         ] {
@@ -292,9 +292,9 @@ mod tests {
         assert_eq!(
             lines([0.0, 0.5, 1.0].map(|copied| json!({"phase": "pull", "copied": copied, "left_s": 170}))),
             [
-                "0 %  copying items",
-                "50 %  copying items, 2 min 50 s left",
-                "99 %  copying items"
+                "0 %  migrating items",
+                "50 %  migrating items, 2 min 50 s left",
+                "99 %  migrating items"
             ]
         );
     }
@@ -323,11 +323,11 @@ mod tests {
                 answer("pull", 0.25, "b"),
             ]),
             [
-                "50 %  copying items",
-                "50 %  copying items",
+                "50 %  migrating items",
+                "50 %  migrating items",
                 "99 %  finishing",
                 "99 %  finishing",
-                "25 %  copying items"
+                "25 %  migrating items"
             ]
         );
     }

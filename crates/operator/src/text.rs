@@ -156,6 +156,14 @@ pub(crate) fn millis(seconds: f64) -> String {
     format!("{millis:.decimals$} ms")
 }
 
+/// The time that the rates of routers with these uptimes cover: "the last minute", or less if all have just started.
+pub(crate) fn rate_period(uptimes_seconds: impl Iterator<Item = u64>) -> String {
+    match uptimes_seconds.max() {
+        Some(seconds @ ..60) => format!("the last {} s", seconds.max(1)),
+        _ => "the last minute".to_owned(),
+    }
+}
+
 /// `45 s`, `2 min 20 s`, `12 min`, `1 h 30 min`, `2 days`. Below ten of a unit, the next smaller one follows.
 pub(crate) fn time(seconds: u64) -> String {
     let (unit, name, smaller, smaller_name) = match seconds {

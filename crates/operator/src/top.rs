@@ -2,7 +2,7 @@
 
 use admin_api::keys::{Cluster, Share as Row, Traffic};
 
-use crate::text::{WIDTH, bytes, count, percent, printable, several, table_within};
+use crate::text::{WIDTH, bytes, count, percent, printable, rate_period, several, table_within};
 
 /// The columns for the figures of a row. The rest is for its key, in all tables alike, so that their numbers line up.
 const FIGURE_COLUMNS: usize = 36;
@@ -74,7 +74,9 @@ pub(crate) fn text(cluster: &Cluster, rows: usize, width: usize) -> String {
         all => format!("only {counted} of {all} routers"),
     };
     let requests = count(whole(*requests_per_second));
-    let mut out = format!("{requests} requests/s at {routers} in the last minute\n");
+    let uptimes = cluster.routers.iter().filter(|router| router.missing.is_none());
+    let period = rate_period(uptimes.filter_map(|router| router.more.get("uptime_seconds")?.as_u64()));
+    let mut out = format!("{requests} requests/s at {routers} in {period}\n");
     if keys.is_empty() {
         out += "No key is requested often.\n";
     } else if cluster.are_keys_masked {

@@ -227,7 +227,10 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
     let servers = staying.chain(leaving).map(|(mut server, used)| async move {
         let Some(used) = used else { return server };
         match probe(shared, &used).await {
-            Err(error) => server.error = Some(error.to_string()),
+            Err(error) => {
+                server.has_timed_out = error.kind() == std::io::ErrorKind::TimedOut;
+                server.error = Some(error.to_string());
+            }
             Ok(contents) => {
                 server.restart_unnoticed = is_newer_than_known(shared, view, &server.address, &contents.run);
                 server.items = contents.memory.map(|_| contents.items);

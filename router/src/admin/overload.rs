@@ -27,6 +27,12 @@ fn reading(registry: &Registry) -> Recent {
             failed: sum(|counters| counters.errors.total()),
             queued: sum(|counters| counters.queued.get()),
             late: sum(|counters| counters.errors.get(UpstreamError::Late)),
+            while_down: sum(|counters| counters.errors.get(UpstreamError::Tko)),
+            outages: connections
+                .iter()
+                .map(|one| one.counters.tkos.get())
+                .max()
+                .unwrap_or(0),
             bytes: sum(|counters| counters.bytes_read.get() + counters.bytes_written.get()),
         });
         (name, server)
@@ -84,6 +90,8 @@ impl Readings {
             subtract(&mut server.failed, old.failed);
             subtract(&mut server.queued, old.queued);
             subtract(&mut server.late, old.late);
+            subtract(&mut server.while_down, old.while_down);
+            subtract(&mut server.outages, old.outages);
             subtract(&mut server.bytes, old.bytes);
             server.failed > 0
         });

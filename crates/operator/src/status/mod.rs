@@ -74,7 +74,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     };
     out.extend(versions::summary(cluster).map(|summary| paragraph("Version   ", &summary)));
     let rate = hit_rate(cluster).map_or_else(|| "no gets".to_owned(), percent);
-    out += &format!("Hit rate  {rate} in the last minute\n");
+    out += &format!("Hit rate  {rate} in {}\n", overview::period(cluster));
     out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
         let copies = match change.copies.get(&pool.name) {
@@ -334,7 +334,7 @@ mod tests {
         assert!(
             problems == 0
                 && screen.contains("b joins, a leaves")
-                && screen.contains("40 % copying items, 9 s left"),
+                && screen.contains("40 % migrating items, 9 s left"),
             "{screen}"
         );
     }
@@ -358,6 +358,28 @@ mod tests {
             "{screen}"
         );
         assert_eq!(look("settle", Some("refused")).0, 0);
+    }
+
+    #[test]
+    fn a_server_that_may_only_be_paused_is_not_to_be_started_again() {
+        for has_timed_out in [false, true] {
+            let mut cluster = healthy();
+            cluster["pools"][0]["servers"][0] =
+                json!({"name": "a", "error": "why", "has_timed_out": has_timed_out});
+            let (_, screen) = status(cluster);
+            assert_eq!(screen.contains("paused"), has_timed_out, "{screen}");
+            assert_eq!(screen.contains("Start it again"), !has_timed_out, "{screen}");
+        }
+    }
+
+    #[test]
+    fn rates_name_the_time_that_they_cover() {
+        for (uptime, period) in [(3, "in the last 3 s"), (60, "in the last minute")] {
+            let mut cluster = healthy();
+            cluster["routers"][1]["report"]["uptime_seconds"] = json!(uptime);
+            let (_, screen) = status(cluster);
+            assert!(screen.contains(period), "{screen}");
+        }
     }
 
     #[test]

@@ -6,6 +6,8 @@ use admin_api::overload::Recent;
 use miss_reason::ByReason;
 use miss_reason::internal::{Causes, add_causes, sentence};
 
+use crate::text::rate_period;
+
 /// For this long after its start, a router may still be learning the state of the cluster.
 const STARTING_SECONDS: u64 = 15;
 
@@ -23,6 +25,11 @@ pub(crate) fn hit_rate_at<'r>(reports: impl Iterator<Item = &'r Report>) -> Opti
 /// The hit rate of all clients.
 pub(crate) fn hit_rate(cluster: &Overview) -> Option<f64> {
     hit_rate_at(cluster.reports().map(|(_, report)| report))
+}
+
+/// The time that the rates of the cluster cover.
+pub(super) fn period(cluster: &Overview) -> String {
+    rate_period(cluster.reports().map(|(_, report)| report.uptime_seconds))
 }
 
 /// The sentence about the main reason for the misses of all clients. `None` without misses.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::change::{Change, Copies, Phase};
 use admin_api::checks::{Contact, Overview, Report, Server};
 
-use super::overview::Cluster as _;
+use super::overview::{Cluster as _, period};
 use super::problem::{Problem, problem};
 use super::router_problems::of_router;
 use super::{regions, slow, unwritten};
@@ -170,11 +170,32 @@ fn of_silent_server(server: &Server, why: &str, change: &Change, is_alone: bool)
         lists.old.iter().all(|old| old.address != *address)
             && lists.new.iter().any(|new| new.address == *address)
     });
+    let first = match server.has_timed_out {
+        true => {
+            "It may be paused, overloaded or unreachable. Check its process, its machine and the network before you restart it, because it may still have its items."
+        }
+        false if server.leaves => "Start it again, so that its items are migrated.",
+        false => "Start it again.",
+    };
     let (kind, cure) = match (server.leaves, is_new) {
-        (true, _) => ("leaving ", "Start it again, so that its items are migrated. To go on without them, run `hearth confirm --cold`.".to_owned()),
-        (_, true) => ("new ", "Start it again. To return to the former servers, run `hearth abort`.".to_owned()),
-        _ if is_alone => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT`.")),
-        _ => ("", format!("Start it again. If it is lost, run `hearth replace {name}=HOST:PORT` or `hearth remove {name}`.")),
+        (true, _) => (
+            "leaving ",
+            format!("{first} To go on without them, run `hearth confirm --cold`."),
+        ),
+        (_, true) => (
+            "new ",
+            format!("{first} To return to the former servers, run `hearth abort`."),
+        ),
+        _ if is_alone => (
+            "",
+            format!("{first} If it is lost, run `hearth replace {name}=HOST:PORT`."),
+        ),
+        _ => (
+            "",
+            format!(
+                "{first} If it is lost, run `hearth replace {name}=HOST:PORT` or `hearth remove {name}`."
+            ),
+        ),
     };
     problem(
         "server_silent",
@@ -217,8 +238,9 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
     let failed = sum(|report| report.errors_per_second) / sum(|report| report.requests_per_second);
     if failed > FAILED_SHARE_MAX {
         notes.insert(format!(
-            "{} of the requests failed in the last minute.",
-            percent(failed.min(1.0))
+            "{} of the requests failed in {}.",
+            percent(failed.min(1.0)),
+            period(cluster)
         ));
     }
     for (_, report) in cluster.reports() {

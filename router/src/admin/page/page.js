@@ -236,7 +236,7 @@ const SAMPLES_MIN = 5;
 const drawCluster = (cluster) => {
   const [tone, scope] = scopeOf(cluster), { coordinator, routers, traffic } = cluster;
   put("scope", scope);
-  sayWhy(cluster.miss_sentence);
+  sayWhy(cluster.miss_sentence, Math.max(...routers.map((router) => router.uptime_seconds ?? 0)));
   byId("scope").className = tone;
   byId("cluster").hidden = !coordinator;
   put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}. Rates are those of the last minute` : "");
