@@ -74,38 +74,58 @@ fn a_crash_is_logged_once_with_its_error_and_its_loss_even_without_an_admin_addr
         assert_eq!(restart["message"], "a restarted empty");
         let done = work_until(&router, "deletes_done");
         assert!(done["pending_deletes"].as_u64() > Some(0), "{done}");
+        assert!(up["pending_deletes"].as_u64() > Some(0), "{up}");
         assert_eq!(events(&router, "server_down").len(), 1, "{}", router.stderr());
     }
 }
 
 #[test]
 #[ignore = "waits for timeouts, and for the hit rate"]
-fn a_stall_is_logged_with_its_cause_and_its_cost() {
-    let server = node();
-    let list = format!("a={}", server.addr());
-    let args = ["--log-format", "json", "--sharded", &list];
-    let router = Process::start(Program::Router, &[&args[..], &DEFAULT_TIMEOUTS].concat());
-    settle(&router);
+fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_restart_of_the_router() {
+    let (server, state) = (node(), tempfile::tempdir().expect("a directory"));
+    let (list, state) = (format!("a={}", server.addr()), state.path().display().to_string());
+    let args = ["--log-format", "json", "--sharded", &list, "--state", &state];
+    let start = || Process::start(Program::Router, &[&args[..], &DEFAULT_TIMEOUTS].concat());
+    let mut first = start();
+    settle(&first);
     eventually(PATIENCE, "the server is in use", || {
-        let reply = Client::connect(router.addr())
+        let reply = Client::connect(first.addr())
             .try_set("k0", 0, b"v")
             .expect("a reply");
         (reply == "STORED").then_some(()).ok_or(reply)
     });
     server.freeze();
-    let down = work_until(&router, "server_down");
+    let down = work_until(&first, "server_down");
     assert!(down["cause"].to_string().contains("time"), "{down}");
+    let (status, screen) = hearth(&first, "status");
+    assert!(status == 1 && screen.contains("paused"), "{screen}");
+    first.signal(Signal::TERM);
+    assert!(first.wait(PATIENCE).success());
+    let so_far = events(&first, "server_still_down")
+        .pop()
+        .expect("a line at the stop");
+    // The silence lasts 2 s before the server is marked down, and `status` has waited as long.
+    assert!(so_far["seconds"].as_u64() >= Some(3), "{so_far}");
+
+    let second = start();
+    work_until(&second, "server_still_down");
     server.signal(Signal::CONT);
+    let up = work_until(&second, "server_up");
+    assert!(
+        up["seconds"].as_u64() > so_far["seconds"].as_u64(),
+        "{up} {so_far}"
+    );
+    let (status, screen) = hearth(&second, "status");
+    assert_eq!(status, 0, "{screen}");
     eventually(PATIENCE, "the outage has a cost", || {
-        work_until(&router, "cost");
-        let is_it =
-            |cost: &Value| cost["message"].to_string().contains(" down") && cost["hits_lost"].is_u64();
-        events(&router, "cost")
-            .iter()
-            .any(is_it)
-            .then_some(())
-            .ok_or_else(|| router.stderr())
+        work_until(&second, "cost");
+        let is_it = |cost: &Value| {
+            cost["message"].to_string().contains("a is down") && cost["hits_lost"].as_u64() > Some(0)
+        };
+        let is_logged = events(&second, "cost").iter().any(is_it);
+        is_logged.then_some(()).ok_or_else(|| second.stderr())
     });
+    assert!(events(&second, "server_down").is_empty(), "{}", second.stderr());
 }
 
 #[test]

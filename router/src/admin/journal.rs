@@ -2,7 +2,7 @@
 //!
 //! It runs with or without an admin address, and reads only the router's own state until something happens.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,12 +30,18 @@ const PERIOD: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Without an outage, pending deletes are worth a line only if they have lasted this long.
 const BACKLOG_MIN: Duration = Duration::from_secs(3);
+/// The failed requests of an outage count from the start of its silence, if that is at most this many periods ago.
+const PERIODS_KEPT: usize = 16;
+/// The `event` of an outage that goes on when the router stops or starts.
+const STILL_DOWN: &str = "server_still_down";
 
 /// What the router knows of one server at one moment. The counts are those since its start.
 #[derive(Debug, Clone, Copy)]
 struct Facts {
     state: ServerState,
     times_down: u64,
+    /// If it was just marked down, how long ago its silence began.
+    silent_for: Duration,
     failed_requests: u64,
     timeouts: u64,
     pending: u64,
@@ -55,6 +61,7 @@ enum News {
     Up {
         seconds: u64,
         failed_requests: u64,
+        deletes: u64,
     },
     Restarted,
     DeletesDone {
@@ -64,41 +71,80 @@ enum News {
     },
 }
 
-/// When a state began, and the facts just before.
-type Since = (Instant, Facts);
+/// A state that lasts.
+#[derive(Debug, Clone, Copy)]
+struct Span {
+    noticed: Instant,
+    /// How long it had lasted by then.
+    earlier: Duration,
+    /// The facts just before its start.
+    before: Facts,
+    /// The most deletes that were pending at once. Some can be those of the router's last run.
+    most_pending: u64,
+}
+
+impl Span {
+    fn length(&self, now: Instant) -> Duration {
+        self.earlier + (now - self.noticed)
+    }
+
+    fn deletes(&self, facts: Facts) -> u64 {
+        (facts.enqueued.saturating_sub(self.before.enqueued)).max(self.most_pending)
+    }
+
+    const fn failed_requests(&self, facts: Facts) -> u64 {
+        facts.failed_requests.saturating_sub(self.before.failed_requests)
+    }
+}
 
 /// Turns the facts of one server into news. It does no I/O.
 struct Story {
-    last: Facts,
-    down: Option<Since>,
+    /// The facts of the last periods, newest first. It is never empty.
+    seen: VecDeque<(Instant, Facts)>,
+    down: Option<Span>,
     /// The pending deletes, and whether an outage is among their causes.
-    backlog: Option<(Since, bool)>,
+    backlog: Option<(Span, bool)>,
+}
+
+impl Facts {
+    const AT_START: Self = Self {
+        state: ServerState::New,
+        times_down: 0,
+        silent_for: Duration::ZERO,
+        failed_requests: 0,
+        timeouts: 0,
+        pending: 0,
+        has_backlog: false,
+        enqueued: 0,
+        discarded: 0,
+        started_unix: None,
+    };
 }
 
 impl Story {
-    const fn new() -> Self {
-        let last = Facts {
-            state: ServerState::New,
-            times_down: 0,
-            failed_requests: 0,
-            timeouts: 0,
-            pending: 0,
-            has_backlog: false,
-            enqueued: 0,
-            discarded: 0,
-            started_unix: None,
-        };
+    fn new(facts: Facts, now: Instant) -> Self {
         Self {
-            last,
+            seen: [(now, facts)].into(),
             down: None,
             backlog: None,
         }
     }
 
+    /// A span that began `earlier` than `now`.
+    fn span(&self, now: Instant, earlier: Duration) -> Span {
+        let place = self.seen.iter().position(|(at, _)| now - *at >= earlier);
+        Span {
+            noticed: now,
+            earlier,
+            before: self.seen[place.unwrap_or(self.seen.len() - 1)].1,
+            most_pending: 0,
+        }
+    }
+
     fn observe(&mut self, facts: Facts, now: Instant) -> Vec<News> {
-        let (last, mut news) = (std::mem::replace(&mut self.last, facts), Vec::new());
+        let (last, mut news) = (self.seen[0].1, Vec::new());
         if self.down.is_none() && (is_down(facts.state) || facts.times_down > last.times_down) {
-            self.down = Some((now, last));
+            self.down = Some(self.span(now, facts.silent_for));
             let has_timed_out = match facts.state {
                 ServerState::SoftTko => true,
                 ServerState::HardTko => false,
@@ -106,42 +152,90 @@ impl Story {
             };
             news.push(News::Down { has_timed_out });
         }
-        let is_outage = self.down.is_some();
-        if facts.has_backlog || is_outage && facts.enqueued > last.enqueued {
-            self.backlog.get_or_insert(((now, last), false)).1 |= is_outage;
+        if facts.has_backlog || self.down.is_some() && facts.enqueued > last.enqueued {
+            let span = self.down.unwrap_or_else(|| self.span(now, Duration::ZERO));
+            let (span, after_outage) = self.backlog.get_or_insert((span, false));
+            span.most_pending = span.most_pending.max(facts.pending);
+            *after_outage |= self.down.is_some();
         }
-        if let Some((at, before)) = self.down.take_if(|_| !is_down(facts.state)) {
+        if let Some(span) = self.down.take_if(|_| !is_down(facts.state)) {
             news.push(News::Up {
-                seconds: (now - at).as_secs(),
-                failed_requests: facts.failed_requests.saturating_sub(before.failed_requests),
+                seconds: span.length(now).as_secs(),
+                failed_requests: span.failed_requests(facts),
+                deletes: self.backlog.map_or(0, |(backlog, _)| backlog.deletes(facts)),
             });
         }
         if (last.started_unix.zip(facts.started_unix)).is_some_and(|(one, two)| !is_same_start(one, two)) {
             news.push(News::Restarted);
         }
-        if let Some(((at, before), after_outage)) = self
+        if let Some((span, after_outage)) = self
             .backlog
             .take_if(|_| !facts.has_backlog && !is_down(facts.state))
-            && (after_outage || now - at >= BACKLOG_MIN)
+            && (after_outage || span.length(now) >= BACKLOG_MIN)
         {
             news.push(News::DeletesDone {
-                seconds: (now - at).as_secs(),
-                deletes: facts.enqueued.saturating_sub(before.enqueued),
-                discarded: facts.discarded.saturating_sub(before.discarded),
+                seconds: span.length(now).as_secs(),
+                deletes: span.deletes(facts),
+                discarded: facts.discarded.saturating_sub(span.before.discarded),
             });
         }
+        self.seen.truncate(PERIODS_KEPT - 1);
+        self.seen.push_front((now, facts));
         news
     }
 }
 
-fn facts(shared: &Shared, server: &Server, pending: Option<&PendingStatus>) -> Facts {
+/// The stories by the name and the address of their servers. When the router stops, it logs the outages that go on,
+/// because the next run does not know their failed requests.
+struct Stories(Arc<Shared>, HashMap<(String, Address), (Arc<Server>, Story)>);
+
+impl Drop for Stories {
+    fn drop(&mut self) {
+        for (server, story) in self.1.values() {
+            let Some(span) = story.down else { continue };
+            let (at, last) = story.seen[0];
+            let failed_requests = failed_requests(&self.0, server).max(last.failed_requests);
+            let line = EventLine {
+                seconds: Some(span.length(at).as_secs()),
+                failed_requests: Some(span.failed_requests(Facts {
+                    failed_requests,
+                    ..last
+                })),
+                pending_deletes: Some(last.pending),
+                ..EventLine::new(
+                    STILL_DOWN,
+                    format!("{} is still down as the router stops", server.name),
+                )
+            };
+            line.at(server).log(Tone::Bad);
+        }
+    }
+}
+
+fn has_replied(shared: &Shared, server: &str) -> bool {
+    let counted = shared.registry.connections_to(server);
+    counted.iter().any(|one| one.counters.replied() > 0)
+}
+
+fn failed_requests(shared: &Shared, server: &Server) -> u64 {
+    let counted = shared.registry.connections_to(&server.name);
+    counted.iter().map(|one| one.counters.errors.total()).sum()
+}
+
+/// `last_look` is the time of the facts before, in microseconds.
+fn facts(shared: &Shared, server: &Server, pending: Option<&PendingStatus>, last_look: u64) -> Facts {
+    let silent_since = shared.registry.silent_since(&server.name, last_look);
     let counted = shared.registry.connections_to(&server.name);
     let sum = |of: fn(&ServerCounters) -> u64| counted.iter().map(|one| of(&one.counters)).sum();
     let totals = pending.map(|pending| pending.totals).unwrap_or_default();
     Facts {
-        state: shared.registry.state(&server.name),
+        state: match shared.registry.still_down.lock().contains_key(&server.name) {
+            true => ServerState::HardTko,
+            false => shared.registry.state(&server.name),
+        },
+        silent_for: Duration::from_micros(silent_since.map_or(0, |at| clock::micros().saturating_sub(at))),
         times_down: sum(|counters| counters.tkos.get()),
-        failed_requests: sum(|counters| counters.errors.total()),
+        failed_requests: failed_requests(shared, server),
         timeouts: sum(|counters| counters.errors.get(UpstreamError::Timeout)),
         pending: pending.map_or(0, |pending| pending.depth),
         has_backlog: pending.is_some_and(|pending| pending.depth > 0 || pending.everything),
@@ -151,16 +245,15 @@ fn facts(shared: &Shared, server: &Server, pending: Option<&PendingStatus>) -> F
     }
 }
 
-/// Why connections to a server fail. The workers only count their errors, so this opens one more.
-async fn connection_error(shared: &Shared, server: &Server) -> String {
+/// Why connections to a server fail, unless it answers now. The workers only count their errors, so this opens one more.
+async fn probe_error(shared: &Shared, server: &Server) -> Option<String> {
     match timeout(PROBE_TIMEOUT, probe(shared, server)).await {
-        Ok(Err(error)) => error.to_string(),
-        Ok(Ok(_)) => "connections were refused or closed".to_owned(),
-        Err(_silent) => "connections time out".to_owned(),
+        Ok(answer) => answer.err().map(|error| error.to_string()),
+        Err(_silent) => Some("connections time out".to_owned()),
     }
 }
 
-async fn log(shared: &Shared, server: &Server, news: News, facts: Facts) {
+async fn log(shared: &Shared, server: &Server, news: News) {
     let name = &server.name;
     let (tone, line) = match news {
         News::Down { has_timed_out } => {
@@ -176,7 +269,13 @@ async fn log(shared: &Shared, server: &Server, news: News, facts: Facts) {
                     "soft",
                     format!("requests timed out after {:?}", server.server_timeout),
                 ),
-                false => ("hard", connection_error(shared, server).await),
+                false => {
+                    let error = probe_error(shared, server).await;
+                    (
+                        "hard",
+                        error.unwrap_or_else(|| "connections were refused or closed".to_owned()),
+                    )
+                }
             };
             let line = EventLine {
                 kind: Some(kind),
@@ -188,11 +287,12 @@ async fn log(shared: &Shared, server: &Server, news: News, facts: Facts) {
         News::Up {
             seconds,
             failed_requests,
+            deletes,
         } => {
             let line = EventLine {
                 seconds: Some(seconds),
                 failed_requests: Some(failed_requests),
-                pending_deletes: Some(facts.pending),
+                pending_deletes: Some(deletes),
                 ..EventLine::new(SERVER_UP, format!("{name} is up again"))
             };
             (Tone::Good, line)
@@ -235,43 +335,92 @@ fn leaving(shared: &Shared, config: &Config) -> Vec<Arc<Server>> {
     leaving.filter_map(|(_, server)| server).collect()
 }
 
+/// Asks the servers that were down at the end of the router's last run. The workers know nothing of them before their
+/// first requests. Returns those that are still down, with their errors.
+async fn ask_still_down<'s>(
+    shared: &Shared,
+    servers: &BTreeMap<&String, &'s Arc<Server>>,
+) -> Vec<(&'s Server, String)> {
+    let names = Vec::from_iter(shared.registry.still_down.lock().keys().cloned());
+    let asked = names.into_iter().map(|name| {
+        let server = servers.get(&name).copied();
+        async move {
+            let down = match server {
+                // A slow server can fail the probe, and still answer the workers.
+                Some(server) if !has_replied(shared, &name) => {
+                    probe_error(shared, server).await.map(|error| (&**server, error))
+                }
+                _ => None,
+            };
+            if down.is_none() {
+                shared.registry.still_down.lock().remove(&name);
+            }
+            down
+        }
+    });
+    join_all(Vec::from_iter(asked))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
 /// Runs until the runtime stops.
 pub(crate) async fn write(shared: Arc<Shared>) {
-    let mut stories: HashMap<(String, Address), Story> = HashMap::new();
-    // The workers count by name, so a replacement inherits the counts of its predecessor. They are no news.
-    let mut is_first = true;
+    let (mut stories, mut last_look) = (Stories(Arc::clone(&shared), HashMap::new()), None);
     loop {
         shared.next_beat(PERIOD).await;
-        let (config, pending, now) = (shared.config.load_full(), shared.pending(), clock::now());
-        let pending = HashMap::<_, _>::from_iter(pending.iter().map(|status| (&status.server, status)));
+        let config = shared.config.load_full();
         let (leaving, listed) = (
             leaving(&shared, &config),
             config.servers().map(|(_, server)| server),
         );
         let servers = BTreeMap::from_iter(leaving.iter().chain(listed).map(|server| (&server.name, server)));
-        let (mut before, mut lines) = (std::mem::take(&mut stories), Vec::new());
+        let began = shared.registry.still_down.lock().clone();
+        let down_for =
+            |name: &String| Some(clock::unix().saturating_sub(Duration::from_secs(*began.get(name)?)));
+        let still_down = ask_still_down(&shared, &servers).await;
+        for (server, error) in still_down.into_iter().filter(|_| last_look.is_none()) {
+            let line = EventLine {
+                cause: Some(error),
+                seconds: down_for(&server.name).map(|time| time.as_secs()),
+                ..EventLine::new(STILL_DOWN, format!("{} is still down", server.name))
+            };
+            line.at(server).log(Tone::Bad);
+        }
+        let (pending, now, look) = (shared.pending(), clock::now(), clock::micros());
+        let pending = HashMap::<_, _>::from_iter(pending.iter().map(|status| (&status.server, status)));
+        let (mut before, mut lines) = (std::mem::take(&mut stories.1), Vec::new());
         for (name, server) in servers {
             let (key, facts) = (
                 (name.clone(), server.address.clone()),
-                facts(&shared, server, pending.get(name).copied()),
+                facts(
+                    &shared,
+                    server,
+                    pending.get(name).copied(),
+                    last_look.unwrap_or(0),
+                ),
             );
-            let mut story = before.remove(&key).unwrap_or_else(|| match is_first {
-                true => Story::new(),
-                false => Story {
-                    last: facts,
-                    ..Story::new()
-                },
-            });
+            let mut story = match (before.remove(&key), last_look) {
+                (Some((_, story)), _) => story,
+                // The workers count by name, so a replacement inherits the counts of its predecessor. They are no news.
+                (None, Some(_)) => Story::new(facts, now),
+                (None, None) => {
+                    let story = Story::new(Facts::AT_START, now);
+                    let down = down_for(name).map(|time| story.span(now, time));
+                    Story { down, ..story }
+                }
+            };
             let news = story.observe(facts, now);
-            stories.insert(key, story);
+            stories.1.insert(key, (Arc::clone(server), story));
             let shared = &shared;
             lines.extend((!news.is_empty()).then_some(async move {
                 for news in news {
-                    log(shared, server, news, facts).await;
+                    log(shared, server, news).await;
                 }
             }));
         }
         join_all(lines).await;
-        is_first = false;
+        last_look = Some(look);
     }
 }

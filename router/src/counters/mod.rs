@@ -265,6 +265,8 @@ pub(crate) struct ServerCounters {
     pub state: Counter,
     /// When the server was last marked down, in the worker's microseconds.
     pub down_at: Counter,
+    /// Since when the server had owed a reply at that time.
+    pub silent_since: Counter,
     pub latency: ByFamily,
     pub large_keys: LargeKeys,
     registry: Weak<Registry>,
@@ -336,6 +338,9 @@ pub(crate) struct Registry {
     pub by_prefix: Arc<Mutex<Prefixes>>,
     /// It is set if the router has an admin server, which finds the reasons.
     pub misses: OnceLock<MissLog>,
+    /// The servers that were down when the router's last run ended, and have not answered since. Each has the Unix
+    /// time at which its outage began.
+    pub still_down: Mutex<BTreeMap<String, u64>>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
     /// The errors and failures of the connections that were forgotten.
     former: ServerCounters,
@@ -530,6 +535,14 @@ impl Registry {
     /// The counters of each worker connection to one server.
     pub(crate) fn connections_to(&self, name: &str) -> Vec<ConnectionCounters> {
         self.destinations.lock().get(name).cloned().unwrap_or_default()
+    }
+
+    /// When the silence began for which a worker has marked a server down since `after`, in microseconds.
+    pub(crate) fn silent_since(&self, name: &str, after: u64) -> Option<u64> {
+        let destinations = self.destinations.lock();
+        let all = destinations.get(name)?.iter().map(|counted| &counted.counters);
+        let marked = all.filter(|counters| counters.tkos.get() > 0 && counters.down_at.get() >= after);
+        marked.map(|counters| counters.silent_since.get()).min()
     }
 
     /// Returns a server's combined state over all workers. The server is down if any worker has marked it

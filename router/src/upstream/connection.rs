@@ -573,8 +573,10 @@ impl ServerConnection {
     pub(super) fn changed(&mut self, change: Change, now: Micros) {
         let Change::Down(kind) = change else { return };
         debug!(server = %self.destination.name, address = %self.destination.address, kind = kind.name(), "a connection has marked its server down");
-        self.counters.tkos.add(1);
+        let silent_since = self.flight.head_sent_at().map_or(now, |_| self.silent_since());
+        self.counters.silent_since.set(silent_since.0);
         self.counters.down_at.set(now.0);
+        self.counters.tkos.add(1);
         self.pause(now);
     }
 

@@ -158,7 +158,7 @@ impl ServerConnection {
         self.silent_since().after(self.destination.server_timeout) <= now
     }
 
-    fn silent_since(&self) -> Micros {
+    pub(super) fn silent_since(&self) -> Micros {
         (self.flight.head_sent_at()).map_or(self.progress_at, |sent| sent.max(self.progress_at))
     }
 

@@ -70,6 +70,11 @@ impl Cause {
     }
 }
 
+/// What follows a server's name in the events of its outages. The next run finds them in the history by these words.
+pub(super) const DOWN: &str = "is down";
+pub(super) const BLIP: &str = "was down for a moment";
+pub(super) const UP: &str = "is up again";
+
 #[derive(Default)]
 struct Events(Vec<Event>);
 
@@ -131,11 +136,9 @@ pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event>
             continue;
         };
         let (tone, what, cause): (_, _, fn(String) -> Cause) = match (old.is_down, server.is_down) {
-            (false, true) => (Tone::Bad, "is down", Cause::Down),
-            (true, false) => (Tone::Good, "is up again", Cause::Up),
-            (false, false) if server.failures > old.failures => {
-                (Tone::Bad, "was down for a moment", Cause::Blip)
-            }
+            (false, true) => (Tone::Bad, DOWN, Cause::Down),
+            (true, false) => (Tone::Good, UP, Cause::Up),
+            (false, false) if server.failures > old.failures => (Tone::Bad, BLIP, Cause::Blip),
             _ => continue,
         };
         events.add(tone, format!("{name} {what}"), cause(name.clone()));

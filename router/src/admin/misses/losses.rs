@@ -13,7 +13,7 @@ use service::history::{History, MarkId, Tone};
 
 use super::events::{Cause, Event, listed};
 use super::judge::{Keys, Loss, REFILL_SECONDS};
-use super::past::LOST_SECONDS;
+use super::past::{LOST_SECONDS, OpenOutage};
 use super::places::Rings;
 use super::witness::{Change, Signs};
 use crate::admin::event_line::EventLine;
@@ -60,6 +60,8 @@ pub(super) struct Scene<'s> {
     pub now_unix: u64,
     pub servers: &'s [Arc<Server>],
     pub rings: &'s Rings,
+    /// When the silence began for which a server was just marked down.
+    pub silent_since: &'s dyn Fn(&str) -> Option<Tick>,
     /// The signs of all servers together, from before this round.
     pub signs: Signs,
     /// The events that were marked with a cost.
@@ -134,6 +136,8 @@ struct Outage {
     mark: MarkId,
     began: Tick,
     ended: Option<Tick>,
+    /// Whether it began before the router's start, so that no key has a note from before it.
+    is_inherited: bool,
 }
 
 #[derive(Default)]
@@ -172,6 +176,27 @@ impl Losses {
         let outages = Vec::from_iter(servers.iter().filter_map(|server| self.outages.get(server)));
         let lasts = outages.len() == servers.len() && outages.iter().all(|outage| outage.ended.is_none());
         Some((outages.iter().max_by_key(|outage| outage.began)?.mark, lasts))
+    }
+
+    /// Takes over an outage of the router's last run.
+    pub(super) fn inherit(&mut self, scene: &mut Scene<'_>, open: &OpenOutage) {
+        let about = about_servers(&[&open.server]);
+        scene.opened.push((open.mark, EventKind::Outage, about));
+        if let Some(server) = scene.address(&open.server).filter(|_| open.ended_unix.is_none()) {
+            let outage = Outage {
+                mark: open.mark,
+                began: scene.now,
+                ended: None,
+                is_inherited: true,
+            };
+            self.outages.insert(server.clone(), outage);
+        }
+    }
+
+    /// Whether one of these servers has been down since before the router's start, or was until a moment ago.
+    pub(super) fn has_inherited_outage(&self, servers: &[Address]) -> bool {
+        let mut outages = servers.iter().filter_map(|server| self.outages.get(server));
+        outages.any(|outage| outage.is_inherited)
     }
 
     pub(super) fn is_server_down(&self) -> bool {
@@ -213,13 +238,15 @@ impl Losses {
             match (cause, server) {
                 (cause @ (Cause::Down(_) | Cause::Blip(_)), Some(server)) => {
                     let about = about_servers(cause.server().as_slice());
-                    let mark = scene.mark(now, tone, text, (EventKind::Outage, about));
+                    let at = cause.server().and_then(scene.silent_since).unwrap_or(now);
+                    let mark = scene.mark(at, tone, text, (EventKind::Outage, about));
                     self.outages.insert(
                         server.clone(),
                         Outage {
                             mark,
                             began: now,
                             ended: None,
+                            is_inherited: false,
                         },
                     );
                     if matches!(cause, Cause::Blip(_)) {

@@ -70,6 +70,8 @@ struct Counts {
 
 /// What a round begins with.
 pub(super) struct Taken {
+    /// In microseconds.
+    at: u64,
     counts: Counts,
     misses: Vec<Miss>,
     flushes: Vec<Tick>,
@@ -102,8 +104,12 @@ pub(super) struct Explainer<'e> {
     last_weights: (BTreeMap<(String, Reason), f64>, Causes),
     /// The lost hits that the router's last run has logged, for the restarts that this run has taken over.
     logged_costs: BTreeMap<MarkId, u64>,
+    /// For how many seconds the outages that this run has taken over had lasted before it.
+    earlier_seconds: BTreeMap<MarkId, u32>,
     /// The sampled misses of rounds without a visit, or in which one has failed.
     deferred: Vec<Miss>,
+    /// When the round before began, in microseconds. The events of a round have happened since.
+    watched_at: u64,
     schedule: Schedule,
     grown: Tick,
     /// How often the router has distrusted each server, and when it last had a reason to empty it.
@@ -131,7 +137,9 @@ impl<'e> Explainer<'e> {
             settled: (0, now()),
             last_weights: Default::default(),
             logged_costs: BTreeMap::new(),
+            earlier_seconds: BTreeMap::new(),
             deferred: Vec::new(),
+            watched_at: 0,
             schedule: Schedule::default(),
             grown: now(),
             distrust: HashMap::new(),
@@ -160,6 +168,7 @@ impl<'e> Explainer<'e> {
             misses: registry.sum(|worker| worker.get_misses.get()),
         };
         Taken {
+            at: clock::micros(),
             counts,
             misses,
             flushes,
@@ -174,6 +183,7 @@ impl<'e> Explainer<'e> {
         let servers = Vec::from_iter(by_address.into_values().cloned());
         let has_events = !news.events.is_empty();
         let before = std::mem::replace(&mut self.rings, places::rings(config));
+        self.inherit_outages(&servers);
         self.mark(&servers, |losses, scene| {
             losses.of_router(scene, news.events, &before, &news.warm);
             let cut_short = shared.change.progress.borrow().cut_short.clone();
@@ -188,6 +198,7 @@ impl<'e> Explainer<'e> {
                 );
             }
         });
+        self.watched_at = taken.at;
         let routers = self.routers();
         let has_peers = routers > 1;
         let is_active = taken.counts != self.counts || !taken.misses.is_empty() || has_peers;
@@ -239,6 +250,17 @@ impl<'e> Explainer<'e> {
         visits
     }
 
+    /// Goes on counting for the outages that the router's last run has left open.
+    fn inherit_outages(&mut self, servers: &[Arc<Server>]) {
+        for outage in std::mem::take(&mut self.past.outages) {
+            self.mark(servers, |losses, scene| losses.inherit(scene, &outage));
+            self.prices.set_usual(outage.mark, self.past.usual_share);
+            let until = outage.ended_unix.unwrap_or_else(|| clock::unix().as_secs());
+            let seconds = u32::try_from(until.saturating_sub(outage.began_unix)).unwrap_or(u32::MAX);
+            self.earlier_seconds.insert(outage.mark, seconds);
+        }
+    }
+
     /// Whether the misses should wait for another round, because a busy server has not answered the visit in time.
     fn lacks_evidence(&self, misses: &[Miss], places: &[Place]) -> bool {
         let is_late = |server: &Address| {
@@ -284,6 +306,8 @@ impl<'e> Explainer<'e> {
     /// Lets `work` mark events, and opens their accounts.
     fn mark(&mut self, servers: &[Arc<Server>], work: impl FnOnce(&mut Losses, &mut Scene<'_>)) {
         let signs = servers.iter().map(|server| self.servers.signs(&server.address));
+        let (registry, after) = (&self.shared.registry, self.watched_at);
+        let silent_since = |name: &str| registry.silent_since(name, after).map(Tick::from_micros);
         let mut history = self.history.lock();
         let mut scene = Scene {
             history: &mut history,
@@ -291,6 +315,7 @@ impl<'e> Explainer<'e> {
             now_unix: clock::unix().as_secs(),
             servers,
             rings: &self.rings,
+            silent_since: &silent_since,
             signs: signs.reduce(Signs::and).unwrap_or_default(),
             opened: Vec::new(),
         };
@@ -357,11 +382,15 @@ impl<'e> Explainer<'e> {
         });
         // One worker can still count a server as down that has answered another.
         let outage = self.losses.outage(&place.servers);
+        let mut signs = signs.reduce(Signs::and).unwrap_or_default();
+        if self.losses.has_inherited_outage(&place.servers) {
+            signs.had_items = Some(now());
+        }
         let case = Case {
             miss,
             place,
             finding: finding.unwrap_or(Finding::Nothing),
-            signs: signs.reduce(Signs::and).unwrap_or_default(),
+            signs,
             outage: outage.map(|(mark, lasts)| (mark, lasts && answered().next().is_none())),
             losses: &self.losses.all,
         };
@@ -447,8 +476,10 @@ impl<'e> Explainer<'e> {
         let normal = normal.filter(|_| !self.losses.lasts(mark));
         // The first result stays, because the two clocks round differently each time.
         let was_open = cost.normal_after_seconds.is_none();
+        let earlier = self.earlier_seconds.get(&mark).filter(|_| cost.hits_lost > 0);
+        let earlier = earlier.copied().unwrap_or(0);
         cost.normal_after_seconds =
-            normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(0, lasted)));
+            normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(earlier, lasted)));
         let kind = EventKind::named(cost.kind());
         let is_news = was_open && self.logged_costs.get(&mark) != Some(&cost.hits_lost);
         if let Some(seconds) = cost.normal_after_seconds.filter(|_| is_news) {

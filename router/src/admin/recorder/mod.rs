@@ -46,8 +46,9 @@ const FORECAST_SECONDS: u64 = 30;
 const FEW_ROUTERS: usize = 20;
 /// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
-/// The first save comes this early, so that the next start knows of the servers also after a crash.
-const FIRST_SAVE_SECONDS: u64 = 11;
+/// A new event, such as the router's start, shortens that time to this. The next start thus knows of the servers and
+/// their outages also after a crash.
+const EVENT_SAVE_SECONDS: u64 = 11;
 
 /// A server's memory statistics.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -101,7 +102,13 @@ impl Recorder {
             None
         });
         let mut history = loaded.flatten().unwrap_or_default();
-        let past = Past::of(&history);
+        let config = shared.config.load_full();
+        let servers = config.servers().map(|(_, server)| server.name.as_str());
+        let past = Past::of(&history, servers, clock::unix().as_secs());
+        let lasting = past.outages.iter().filter(|outage| outage.ended_unix.is_none());
+        *shared.registry.still_down.lock() = lasting
+            .map(|outage| (outage.server.clone(), outage.began_unix))
+            .collect();
         history.mark(clock::unix().as_secs(), Tone::Plain, "The router was started");
         let recorder = Arc::new(Self {
             folder,
@@ -238,15 +245,21 @@ impl Drop for SavedAtEnd {
 async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     let SavedAtEnd(recorder) = &recorder;
     let mut before = Before::default();
-    let mut save_at = clock::unix().as_secs() + FIRST_SAVE_SECONDS;
+    let (mut saved_at, mut saved_mark) = (clock::unix().as_secs(), None);
     loop {
         let now = clock::unix().as_secs();
         if recorder.history.lock().is_due(now) {
             recorder.sample(&shared, now, &mut before);
             shared.registry.by_prefix.lock().learn();
         }
-        if now >= save_at {
-            save_at = now + SAVE_SECONDS;
+        let mark = recorder.history.lock().mark_ids().last();
+        let pause = if mark == saved_mark {
+            SAVE_SECONDS
+        } else {
+            EVENT_SAVE_SECONDS
+        };
+        if now >= saved_at + pause {
+            (saved_at, saved_mark) = (now, mark);
             // This thread also renews the router's session, so it must not wait for a disk.
             let recorder = Arc::clone(recorder);
             let _is_stopping = spawn_blocking(move || recorder.save()).await;

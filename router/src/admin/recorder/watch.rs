@@ -124,7 +124,8 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
     let server = |name: &String| {
         let counted = shared.registry.connections_to(name);
         let server = ServerSnapshot {
-            is_down: is_down(shared.registry.state(name)),
+            is_down: is_down(shared.registry.state(name))
+                || shared.registry.still_down.lock().contains_key(name),
             failures: counted.iter().map(|counted| counted.counters.tkos.get()).sum(),
         };
         (name.clone(), server)
