@@ -73,7 +73,7 @@ async fn speak_for(server: SocketAddr, gossip_config: &GossipConfig, joined: &mu
             false => {
                 silent += 1;
                 if silent == SILENT_MAX {
-                    warn!(%server, "the server does not answer: it leaves the cluster until it answers again");
+                    warn!(%server, "the server is down: it leaves the cluster until it is up again");
                     if let Some(membership) = joined.take() {
                         membership.end().await;
                     }

@@ -3,7 +3,7 @@ let seed = 5;
 const noise = () => (seed = (seed * 16807) % 2147483647) / 2147483647 - .5;
 const line = (level, spread, dip = () => 0) => times.map((_, i) => level + spread * noise() + dip(i));
 const dip = (i) => (i < 120 ? 0 : i < 124 ? null : -.02 * Math.exp((120 - i) / 25));
-const marks = [{ at: now - 2400, text: "cache2 does not answer", tone: "bad" }, { at: now - 2350, text: "cache2 answers again", tone: "good" }, { at: now - 600, text: "cache4 joined" }];
+const marks = [{ at: now - 2400, text: "cache2 is down", tone: "bad" }, { at: now - 2350, text: "cache2 is up again", tone: "good" }, { at: now - 600, text: "cache4 joined" }];
 const box = (id) => document.getElementById(id);
 const all = { times, clock: true, group: "all", marks };
 chart(box("hits"), { ...all, label: "Hit rate in the last hour", unit: "percent", spans: [{ from: now - 900, to: now - 600, text: "Servers change" }],

@@ -84,7 +84,7 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         ("lines", serde_json::json!(4)),
         (
             "marks",
-            serde_json::json!(["cache2 does not answer", "cache2 answers again", "cache4 joined"]),
+            serde_json::json!(["cache2 is down", "cache2 is up again", "cache4 joined"]),
         ),
         ("without", serde_json::json!([3, "false", false])),
         ("after_new_figures", serde_json::json!(3)),

@@ -123,7 +123,7 @@ pub(crate) fn holders(found: &Inspection) -> Vec<&str> {
 /// Where a key was before its delete.
 fn whereabouts(found: &Inspection) -> String {
     let silent = found.copies.iter().filter(|copy| copy.error.is_some());
-    let silent = String::from_iter(silent.map(|copy| format!(" {} did not answer.", copy.server)));
+    let silent = String::from_iter(silent.map(|copy| format!(" {} is down.", copy.server)));
     match holders(found).join(", ") {
         names if !names.is_empty() => format!(" It was found at {names}.{silent}"),
         _ if !silent.is_empty() => silent,

@@ -8,7 +8,7 @@ use crate::text::{WIDTH, bytes, paragraph, printable, shortened, table, time};
 
 fn row(place: &Place) -> [String; 7] {
     let state = match (&place.item, &place.error) {
-        (_, Some(_)) => "no answer",
+        (_, Some(_)) => "down",
         (Some(_), None) if !place.readable => "blocked",
         (Some(_), None) => "hit",
         (None, None) => "miss",
@@ -60,7 +60,7 @@ pub(crate) fn text(inspection: &Inspection) -> String {
         notes.extend(
             copy.error
                 .as_ref()
-                .map(|why| format!("{server} does not answer at {}: {why}", copy.address)),
+                .map(|why| format!("{server} is down at {}: {why}", copy.address)),
         );
         if copy.key != inspection.key {
             notes.push(format!("{server} gets this key as {}", copy.key));
@@ -77,7 +77,7 @@ pub(crate) fn text(inspection: &Inspection) -> String {
         match BTreeSet::from_iter(readable.map(|item| (&item.checksum, item.flags))).len() {
             0 => Some("Clients get a miss.".to_owned()),
             1 => None,
-            _ => Some("The copies DIFFER. A write may be under way: look again.".to_owned()),
+            _ => Some("The replicas DIFFER. A write may be under way: look again.".to_owned()),
         },
     );
     out.extend(notes.iter().map(|note| paragraph("", note)));

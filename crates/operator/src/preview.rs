@@ -56,7 +56,7 @@ pub(crate) fn cold_text(preview: &Preview) -> String {
     text(&preview)
         + &paragraph(
             "Warning: ",
-            "The items are not copied. Each key that moves is missed once.",
+            "The items are not migrated. Each key that moves is missed once.",
         )
 }
 
@@ -106,7 +106,7 @@ fn of_pool(pool: &Pool) -> String {
     );
     out += "\n";
     let moves = match pool.moved_share {
-        Some(share) if pool.copies > 1 => format!("{} of the keys get a new copy.", percent(share)),
+        Some(share) if pool.copies > 1 => format!("{} of the keys get a new replica.", percent(share)),
         Some(share) => format!("{} of the keys move.", percent(share)),
         None => "the routes do not show which keys move.".to_owned(),
     };
@@ -193,11 +193,11 @@ fn lacks(pool: &Pool) -> impl Iterator<Item = String> {
         ),
         (
             Lack::MetaCommands,
-            "Items cannot be copied from NAMES, because that needs memcached 1.6.10. Each key that moves from there is missed once.",
+            "Items cannot be migrated from NAMES, because that needs memcached 1.6.10. Each key that moves from there is missed once.",
         ),
         (
             Lack::Claims,
-            "Items cannot be copied to NAMES, because that needs memcached 1.6.10 without -C. Each key that moves there is missed once.",
+            "Items cannot be migrated to NAMES, because that needs memcached 1.6.10 without -C. Each key that moves there is missed once.",
         ),
     ];
     texts.into_iter().filter_map(|(lack, text)| {
@@ -211,12 +211,12 @@ fn warning(pool: &Pool, server: &Server) -> Option<String> {
     let name = &server.name;
     match (&server.error, server.change) {
         (Some(_), Role::Leaves) if pool.copies <= 1 => Some(format!(
-            "{name} at {} does not answer. Each of its keys is missed once.",
+            "{name} at {} is down. Each of its keys is missed once.",
             server.address
         )),
-        (Some(why), _) => Some(format!("{name} at {} does not answer: {why}", server.address)),
+        (Some(why), _) => Some(format!("{name} at {} is down: {why}", server.address)),
         (None, _) if server.is_proxy => Some(format!(
-            "{name} is a proxy, so no items are copied: each moved key is missed once. It must not lead back to these routers."
+            "{name} is a proxy, so no items are migrated: each moved key is missed once. It must not lead back to these routers."
         )),
         (None, Role::Joins) if server.foreign_items > 0 => Some(format!(
             "{name} holds {} that may be old or another application's. {} will be deleted.",

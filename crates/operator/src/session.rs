@@ -114,7 +114,7 @@ impl Session {
                 ));
             }
             RequestError::Io { source, .. } => {
-                return Failure::Unavailable(format!("the router at {address} does not answer: {source}"));
+                return Failure::Unavailable(format!("the router at {address} is unreachable: {source}"));
             }
             RequestError::Token(why) => return Failure::Input(why.to_string()),
             RequestError::Status { status, body, .. } => (status, body),

@@ -126,7 +126,7 @@ impl Observed {
         let mut stats = Stats(connection.stats().await.map_err(|error| match error.to_string() {
             why if why.contains("unauthenticated") => format!("{name} asks for a login. Add --login FILE"),
             why => format!(
-                "{name} does not answer `stats`: {why}. If it uses TLS, add --tls-ca FILE. If it is a proxy, name \
+                "`stats` failed at {name}: {why}. If it uses TLS, add --tls-ca FILE. If it is a proxy, name \
                  the servers behind it instead"
             ),
         })?);

@@ -165,8 +165,7 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counte
         matching,
         complete: matches!(outcome, Ok(true)),
         error: match &outcome {
-            Err(InspectError::Unreachable(why)) =>
-                Some(format!("it does not answer at {}: {why}", server.address)),
+            Err(InspectError::Unreachable(why)) => Some(format!("it is down at {}: {why}", server.address)),
             _ => None,
         },
         is_emptied: lacks_lists && may_empty,

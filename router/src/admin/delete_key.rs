@@ -36,7 +36,7 @@ pub(super) async fn delete(State(admin): State<Admin>, body: Posted) -> Answer {
     let outcome = match admin.why_unready() {
         Some(why) => Err(why.to_owned()),
         None => (timeout(PATIENCE, carry_out(&admin, &key)).await)
-            .unwrap_or_else(|_elapsed| Err("a server does not answer".to_owned())),
+            .unwrap_or_else(|_elapsed| Err("a server has timed out".to_owned())),
     };
     outcome.map_err(|why| {
         let why = format!("the delete is not confirmed: {why}. Look at `hearth status`, and try again when the key's servers answer");

@@ -177,7 +177,7 @@ fn notes(admin: &Admin, latest: &Latest, pool: &str) -> Vec<String> {
         )),
         None if shared.cluster.is_some() => None,
         None if shared.invalidations.are_durable() => Some(
-            "the router's configuration still has the former servers. Write the new list there, because an edit of that list or POST /reload puts it in force"
+            "the router keeps the new servers, also after a restart. Its configuration still has the former list, and only an edit of that list or POST /reload puts it in force again"
                 .to_owned(),
         ),
         None => Some("the router has no --state: after a restart, it uses the servers of its configuration".to_owned()),

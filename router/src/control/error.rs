@@ -44,7 +44,7 @@ pub(crate) enum ChangeError {
         "pool {0} cannot change yet, because the routers have not all switched to the same release and routes: see `hearth status`"
     )]
     AwaitsRecord(String),
-    #[error("some threads do not answer")]
+    #[error("some threads have timed out")]
     ThreadsStuck,
     #[error("the router is ending")]
     Ending,

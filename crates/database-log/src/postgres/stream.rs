@@ -70,7 +70,7 @@ pub(super) async fn keep_reading(
             }
             _ = tick.tick() => {
                 if permit.is_some() && received_at.elapsed() > SILENCE_MAX {
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the database does not answer"));
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the database is unreachable"));
                 }
                 extend(seen, confirmer.measure().await?);
                 true

@@ -108,7 +108,7 @@ impl Link {
                 () = work.notified() => {}
                 () = sleep_until(tick_at.min(heard_at + patience).into()) => {
                     if clock::now() >= heard_at + patience {
-                        return Err(io::Error::new(io::ErrorKind::TimedOut, "it does not answer"));
+                        return Err(io::Error::new(io::ErrorKind::TimedOut, "it is unreachable"));
                     }
                     tick_at = clock::now() + TICK;
                     self.tick(router, &std::mem::take(&mut tally), failures)?;

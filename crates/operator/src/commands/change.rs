@@ -265,7 +265,7 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
         let silent = preview::joining(&preview).find_map(|server| {
             let (name, address, why) = (&server.name, &server.address, server.error.as_ref()?);
             Some(format!(
-                "{name} does not answer at {address}: {why}. Nothing was changed. Start the server first, or add :ascii:tls if it uses TLS"
+                "{name} is unreachable at {address}: {why}. Nothing was changed. Start the server first, or add :ascii:tls if it uses TLS"
             ))
         });
         match silent {
@@ -340,7 +340,7 @@ pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Fai
     if !change.is_over() || !strangers.is_empty() {
         let mut effect = String::from(match args.cold {
             _ if change.is_over() => "",
-            true => "The items that are not copied yet will be lost. ",
+            true => "The items that are not migrated yet will be lost. ",
             false => "The items on servers which are new to the pool will be deleted. ",
         });
         if !strangers.is_empty() {

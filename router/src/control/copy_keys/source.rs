@@ -169,7 +169,7 @@ impl Source {
             Err(InspectError::Unreachable(error)) if invalidation::is_outdated(&error) => Outcome::Outdated,
             Err(error) => {
                 debug!(server = name, %error, "an attempt to copy has failed");
-                Outcome::Failed(format!("{name} does not answer at {}", self.server.address))
+                Outcome::Failed(format!("{name} is down at {}", self.server.address))
             }
         }
     }
@@ -499,7 +499,7 @@ impl Source {
                         *owner = None;
                         self.miss(
                             count,
-                            format!("{} does not answer at {}", server.name, server.address),
+                            format!("{} is down at {}", server.name, server.address),
                             &mut all,
                         );
                     }
@@ -594,7 +594,7 @@ pub(crate) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Out
         match source.copy_keys(&keys).await {
             Ok(()) => is_any_read = true,
             Err(Missed::Closed | Missed::TooSlow | Missed::Contested(_)) => {}
-            Err(Missed::NewOwner) => return Outcome::Failed("the server does not answer".to_owned()),
+            Err(Missed::NewOwner) => return Outcome::Failed("the server is down".to_owned()),
         }
     }
     match is_any_read {

@@ -142,7 +142,7 @@ impl InStepRoute {
         .await;
         match self.saves && pending.iter().any(Reply::failed) {
             true => Err(Reply::server_error(
-                "a server that joins or leaves does not answer: try again",
+                "a server that joins or leaves is unavailable: try again",
             )),
             false => Ok(replies),
         }

@@ -194,7 +194,7 @@ impl TransitionRoute {
         {
             // The server's own failure would count as a pending delete, although the new owner was not tried.
             return Err(Reply::server_error(
-                "the server that had the key does not answer: try again",
+                "the server that had the key is unavailable: try again",
             ));
         }
         Ok(reply.is_hit())
