@@ -86,15 +86,16 @@ const fn has_exptime(op: Op) -> bool {
 
 impl Route for ModifyExptimeRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        if !has_exptime(cx.request.op) {
+        // A limit also holds for the item that the flag `N` creates.
+        let is_limit = matches!(self.change, Change::Min(_));
+        if !(has_exptime(cx.request.op) || is_limit && cx.request.asks_for_lease()) {
             return Step::Forward(&self.target);
         }
         let now = unix();
-        let request = cx.request.owned();
-        Step::Rewrite(
-            Rc::new(request.with_exptime(|exptime| self.change.of(exptime, now))),
-            &self.target,
-        )
+        let change = |exptime| self.change.of(exptime, now);
+        let request = cx.request.owned().with_exptime(change);
+        let limited = is_limit.then(|| request.with_vivify(change)).flatten();
+        Step::Rewrite(Rc::new(limited.unwrap_or(request)), &self.target)
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

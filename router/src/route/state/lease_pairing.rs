@@ -168,11 +168,14 @@ mod tests {
     #[test]
     fn who_won_a_lease_from_the_second_child_stores_there() {
         let tree = tree(ROUTE);
-        let story = tree.play("mg k v c N30~", &[("a", &["timeout"]), ("b", &["VA 0 c7 W~~"])]);
+        let story = tree.play(
+            "mg k v c N30~",
+            &[("a", &["timeout"]), ("b", &["EN~", "VA 0 c7 W~~"])],
+        );
         let token = format!("c{MARK}");
         assert_eq!(
             story,
-            format!("a: mg k v c N30~\nb: mg k v c N30~\n=> VA 0 {token} W~~")
+            format!("a: mg k v c N30~\nb: mg k v c~\nb: mg k v c N30~\n=> VA 0 {token} W~~")
         );
         let store = format!("ms k 1 C{MARK} T60~x~");
         assert_eq!(

@@ -78,6 +78,17 @@ impl OwnedRequest {
         .unwrap_or_else(|| self.clone())
     }
 
+    /// Returns the same meta command with another time to live for the item that its flag `N` creates. `None` without `N`.
+    pub(crate) fn with_vivify(&self, change: impl Fn(Exptime) -> Exptime) -> Option<Self> {
+        let vivify = self.read(|single| match single {
+            KeyRequest::MetaGet(get) => get.vivify,
+            KeyRequest::MetaSet(set) => set.vivify,
+            KeyRequest::MetaArith(arith) => arith.vivify,
+            _ => None,
+        });
+        self.with_meta_flag(b'N', change(vivify??).0)
+    }
+
     /// Returns the same `cas` or meta command with the cas unique that it compares set to `cas`.
     pub(crate) fn with_cas_compared(&self, cas: u64) -> Option<Self> {
         let classic = |single: KeyRequest<'_>| match single {
@@ -131,7 +142,7 @@ impl OwnedRequest {
         self.without_meta_flags(b"C")
     }
 
-    fn without_meta_flags(&self, letters: &[u8]) -> Option<Self> {
+    pub(crate) fn without_meta_flags(&self, letters: &[u8]) -> Option<Self> {
         self.with_flags(|flags| {
             let kept = flags.iter().filter(|flag| !letters.contains(&flag.letter));
             Vec::from_iter(kept.map(|flag| [&[flag.letter], flag.arg].concat())).join(&b' ')

@@ -67,5 +67,9 @@ mod tests {
             tree.play("delete k~", &[("a", &["timeout"]), ("b", &["NOT_FOUND~"])]),
             "a: delete k~\nb: delete k~\n=> NOT_FOUND~"
         );
+        for (request, replies) in [("mg k N0~", &["EN~", "HD W~"][..]), ("ma k N600~", &["HD~"])] {
+            let story = tree.play(request, &[("a", &["tko", "tko"]), ("b", replies)]);
+            assert!(story.contains(&format!("b: {} k N10~", &request[..2])), "{story}");
+        }
     }
 }

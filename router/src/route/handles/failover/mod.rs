@@ -39,7 +39,7 @@ pub(crate) use exptime::build as build_with_exptime;
 use gutters::{Gutters, tagged};
 use limit::{Bucket, FailoverLimit};
 use policy::{OrderSettings, Policy, PolicySettings};
-use writes::Repeat;
+use writes::{Repeat, only_reads};
 
 /// How many children the failover routes of this process have had.
 static CHILDREN_SO_FAR: AtomicUsize = AtomicUsize::new(0);
@@ -261,9 +261,9 @@ impl FailoverRoute {
     }
 
     /// Whether the fast path applies: try the children in list order and return the last reply.
-    fn is_simple(&self, op: Op) -> bool {
+    fn is_simple(&self, request: &RequestRef<'_>) -> bool {
         let settings = &self.settings;
-        settings.policy.is_in_order() && !settings.tag && settings.limit.is_none() && op.is_get()
+        settings.policy.is_in_order() && !settings.tag && settings.limit.is_none() && only_reads(request)
     }
 
     /// The failure domain of the server to which a child would send the request.
@@ -454,7 +454,7 @@ impl Route for FailoverRoute {
                 false => Step::Accept,
             };
         }
-        if !self.is_simple(cx.request.op) {
+        if !self.is_simple(cx.request) {
             return Step::Task;
         }
         match self.children.get(cx.tried) {

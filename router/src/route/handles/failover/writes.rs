@@ -8,6 +8,8 @@
 //! | may have reached a child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
 //! | fails, or may not fail over | the gutters delete the key all the same, because a pending delete can stand for the write |
 //!
+//! An `mg` with `N` that misses at a gutter makes a placeholder there, so its key is recorded like that of a write.
+//!
 //! The client gets its reply after these deletes. A child that is down gets a pending delete. If a delete at a gutter
 //! is neither done nor saved, the write fails.
 
@@ -29,7 +31,7 @@ use crate::route::engine::{TaskContext, Tried};
 use crate::route::pool::held::is_done;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{Op, OwnedRequest};
+use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
 /// How long a write to a failover child waits for its key to be recorded on disk.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
@@ -39,6 +41,17 @@ const NOT_CLEARED: Reply = Reply::Failed {
     error: UpstreamError::NotSpooled,
     gets: FailureReply::Error,
 };
+
+/// The reply to an `mg` with `N` that is not sent to a gutter, because a later write might leave its placeholder there.
+const NO_PLACEHOLDER: Reply = Reply::Failed {
+    error: UpstreamError::NotSpooled,
+    gets: FailureReply::Miss,
+};
+
+/// Whether `request` is a get that creates no item.
+pub(super) fn only_reads(request: &RequestRef<'_>) -> bool {
+    request.op.is_get() && !request.asks_for_lease()
+}
 
 /// Whether the failure `reply` of a write has already queued a pending delete of the key for that child.
 ///
@@ -172,8 +185,18 @@ impl FailoverRoute {
         cx: &TaskContext,
     ) -> Reply {
         // A delete with a cas unique waits too, or it would overtake the write that it compares with.
-        if child == 0 || request.op.is_get() || request.op == Op::Delete && !request.has_condition() {
+        if child == 0 || only_reads(&asked.into()) || request.op == Op::Delete && !request.has_condition() {
             return cx.ask(&self.children[child], asked).await;
+        }
+        let version = || self.versions.of(&request.key, &cx.worker().flushes);
+        let version_before = version();
+        // A hit creates nothing. Its key must not be recorded, because the child may be a replica that has to keep it.
+        if request.op.is_get()
+            && let Some(plain) = asked.without_meta_flags(b"N").map(Rc::new)
+            && let found = cx.ask(&self.children[child], &plain).await
+            && !found.is_miss()
+        {
+            return found;
         }
         let waker = cx.remote_waker();
         let mut write = cx
@@ -186,7 +209,12 @@ impl FailoverRoute {
             }
             None => false,
         };
-        if !self.is_marked(cx).await {
+        let is_marked = self.is_marked(cx).await;
+        // A write that has begun during these waits may have cleared the gutter already.
+        if request.op.is_get() && !(is_recorded && is_marked && version() == version_before) {
+            return NO_PLACEHOLDER;
+        }
+        if !is_marked {
             return NOT_CLEARED;
         }
         let reply = cx.ask(&self.children[child], asked).await;
@@ -315,7 +343,7 @@ impl FailoverRoute {
             .unwrap_or_else(|| Reply::nothing(&request))
     }
 
-    /// Waits until the other routers know that the gutters may hstale values. Returns false if they may not.
+    /// Waits until the other routers know that the gutters may hold stale values. Returns false if they may not.
     async fn is_marked(&self, cx: &TaskContext) -> bool {
         match &self.gutters.mark {
             Some(mark) if !host::without(host::Rule::FailoversAreMarked) => {
@@ -531,6 +559,23 @@ mod tests {
             tree.play(SET, &[("a", &["tko"]), ("b", &["STORED~"])]);
             let story = tree.play("delete k~", &[("a", &["DELETED~", peek]), ("b", &[gutter])]);
             assert!(story.ends_with(&format!("=> {reply}")), "{story}");
+        }
+    }
+
+    #[test]
+    fn a_write_deletes_the_placeholder_that_a_get_has_made_in_a_gutter() {
+        for settings in ["", r#", "failover_tag": true"#] {
+            let children = r#""children": ["PoolRoute|A", "PoolRoute|B"]"#;
+            let tree = tree(&format!(r#"{{"type": "FailoverRoute", {children}{settings}}}"#));
+            tree.play("mg k N30~", &[("a", &["tko"]), ("b", &["HD~"])]);
+            assert_eq!(
+                tree.play(SET, &[("a", &["STORED~"])]),
+                format!("a: {SET}\n=> STORED~")
+            );
+            let story = tree.play("mg k N30~", &[("a", &["tko"]), ("b", &["EN~", "HD W~"])]);
+            assert!(story.ends_with("=> HD W~"), "{story}");
+            let story = tree.play(SET, &[("a", &["STORED~"]), ("b", &["DELETED~"])]);
+            assert_eq!(story, format!("a: {SET}\nb: delete k~\n=> STORED~"));
         }
     }
 
