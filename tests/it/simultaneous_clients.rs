@@ -72,6 +72,7 @@ fn clients_that_leave_or_read_late_disturb_no_other() {
     let (_node, router, mut clients) = start();
     let value = "x".repeat(1_000_000);
     clients[0].set("large", &value);
+    clients[0].set("small", "x");
     router.freeze();
     let mut staying = Vec::new();
     for (number, mut client) in clients.into_iter().enumerate() {
@@ -79,10 +80,11 @@ fn clients_that_leave_or_read_late_disturb_no_other() {
         match number % 7 {
             0 => drop(client),
             1 => client.send(request),
+            // The freeze can last long enough to count as a pause. The router then refuses the writes of closed clients.
             2 => {
-                client.send(request);
+                client.send("get small\r\n");
                 client.finish_sending();
-                staying.push((client, reply, number));
+                staying.push((client, "VALUE small 0 1\r\nx\r\nEND\r\n".to_owned(), number));
             }
             // The replies are more than the socket takes at once.
             3 if number < 14 => {
