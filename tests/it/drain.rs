@@ -1,7 +1,10 @@
 //! On SIGTERM, a program replies to the requests it has received, accepts no new connections and exits with
 //! code 0.
 
-use std::{net::TcpStream, time::Duration};
+use std::{
+    net::TcpStream,
+    time::{Duration, Instant},
+};
 
 use rustix::process::Signal;
 use tests::{
@@ -71,6 +74,28 @@ fn a_cache_node_answers_requests_sent_before_the_signal() {
 fn a_router_answers_requests_sent_before_the_signal() {
     let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
     what_was_asked_is_answered(cluster.router.as_mut().expect("a router"));
+}
+
+#[test]
+fn a_router_that_stops_lets_a_client_release_its_lock() {
+    let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &["-t", "1"]);
+    let (mut holder, mut idle) = (cluster.client(), cluster.client());
+    let mut router = cluster.router.take().expect("a router");
+    idle.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
+    idle.exchange("delete lock\r\n", "DELETED\r\n");
+    let began = Instant::now();
+    holder.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
+    router.signal(Signal::TERM);
+    idle.expect_closed();
+    let is_saved = holder.try_set("session", 0, b"v").is_ok();
+    let is_released =
+        is_saved && holder.try_send(b"delete lock\r\n").is_ok() && holder.try_expect(b"DELETED\r\n").is_ok();
+    // The router waits only for a second, and a busy machine can need longer.
+    assert!(is_released || began.elapsed() >= Duration::from_secs(1));
+    assert_eq!(router.wait(EXIT_DEADLINE).code(), Some(0));
+    if is_released {
+        cluster.server_client(0).exchange("get lock\r\n", "END\r\n");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::task::Context;
 
 use bytes::{Buf, BytesMut};
 use protocol::RequestDecoder;
+use servers::clock::Micros;
 use tracing::debug;
 
 use super::SCRATCH_BYTES;
@@ -324,13 +325,28 @@ impl Core {
         }
     }
 
-    /// Stops reading from all clients. Each is closed once it has its replies.
-    pub(super) fn close_gently(&mut self, scratch: &mut [u8]) {
-        let all: Vec<_> = self.sessions.clients.iter().map(|(id, _)| id).collect();
-        for id in all {
+    /// Stops reading from `clients`, for a worker that began to stop at `since`. Each is closed once it has its replies.
+    /// Returns those that are still served, because they hold a lock.
+    pub(super) fn close_gently(
+        &mut self,
+        clients: Vec<ClientId>,
+        since: Micros,
+        scratch: &mut [u8],
+    ) -> Vec<ClientId> {
+        let is_holder = |core: &Self, id| {
+            (core.sessions.clients.get(id)).map(|client| core.awaits_release(client, since))
+        };
+        let mut holders = Vec::new();
+        for id in clients {
             // Read from the client once more before closing it, so that the requests it has already sent get
             // replies.
-            self.client_ready(id.index(), scratch);
+            if is_holder(self, id) == Some(false) {
+                self.client_ready(id.index(), scratch);
+            }
+            if is_holder(self, id) == Some(true) {
+                holders.push(id);
+                continue;
+            }
             if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.closing = true;
                 if client.relay().is_some_and(|relay| relay.is_endless) {
@@ -339,6 +355,7 @@ impl Core {
             }
             self.sessions.mark(id);
         }
+        holders
     }
 }
 

@@ -1,7 +1,7 @@
 //! The state that the workers share with each other, and that no other thread reads.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
@@ -22,6 +22,8 @@ pub(crate) struct Common {
     pub(super) writes: Arc<Tables>,
     /// When the last pause ended that a worker has noticed, in the microseconds of the process.
     pub(super) resumed_at_us: AtomicU64,
+    /// Whether a client has ever deleted a key that it had just added.
+    pub(super) has_seen_lock: AtomicBool,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
     pub background: OnceLock<Handle>,
 }
@@ -36,6 +38,7 @@ impl Common {
             reloads: Arc::default(),
             writes: Arc::default(),
             resumed_at_us: AtomicU64::new(0),
+            has_seen_lock: AtomicBool::new(false),
             background: OnceLock::new(),
         })
     }

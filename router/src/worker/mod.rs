@@ -18,6 +18,7 @@ mod core;
 mod dispatch;
 mod downloads;
 pub(crate) mod listener;
+mod locks;
 mod panics;
 mod pauses;
 mod request_sink;
@@ -52,6 +53,7 @@ use crate::net::timer::Timer;
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
+use crate::wire::ids::ClientId;
 use crate::wire::request::Op;
 use crate::worker::dispatch::admin_gets;
 use common::Common;
@@ -124,6 +126,8 @@ pub(crate) struct Worker {
     scratch: Vec<u8>,
     readers: Readers,
     draining: bool,
+    /// The clients that a draining worker still serves because they hold a lock, and when it began to drain.
+    lock_holders: Option<(Vec<ClientId>, Micros)>,
 }
 
 /// Lets other threads send control messages to a worker.
@@ -218,6 +222,7 @@ impl Worker {
             scratch: vec![0; SCRATCH_BYTES],
             readers: Readers::default(),
             draining: false,
+            lock_holders: None,
         };
         listener_waker.queue();
         Ok((worker, worker_handle))
@@ -288,6 +293,9 @@ impl Worker {
             }
         }
         self.readers.serve(&mut self.core, &mut self.scratch);
+        if let Some(holders) = self.lock_holders.take() {
+            self.close_gently(holders);
+        }
         self.on_time();
         self.core.end_iteration();
         self.core.finish_reload();
@@ -304,6 +312,12 @@ impl Worker {
             return Poll::Ready(());
         }
         Poll::Pending
+    }
+
+    #[cold]
+    fn close_gently(&mut self, (clients, since): (Vec<ClientId>, Micros)) {
+        let holders = self.core.close_gently(clients, since, &mut self.scratch);
+        self.lock_holders = (!holders.is_empty()).then_some((holders, since));
     }
 
     fn time(&self) -> Micros {
@@ -361,7 +375,8 @@ impl Worker {
                     self.unix = None;
                     self.tls = None;
                     self.core.clean_up.hurry(self.core.now);
-                    self.core.close_gently(&mut self.scratch);
+                    let all = self.core.sessions.clients.iter().map(|(id, _)| id).collect();
+                    self.close_gently((all, self.core.now));
                 }
                 Control::Server(name, order) => self.core.order(&name, order),
                 Control::Route(op, key, requester) => {

@@ -46,6 +46,9 @@ impl Core {
             at_us: self.now_us(),
         };
         let prefix = &request.key[..request.key.len() - bare.len()];
+        if matches!(request.op, Op::Add | Op::Delete) {
+            self.note_lock(id, request.op, arrival.key);
+        }
         let (ticket, stage) = self.common.writes.open.begin(arrival, prefix);
         // The ticket comes first. A worker that has overtaken this one in a pause has then noticed that pause.
         if self.is_catching_up() && self.was_left_in_pause(id, request.op, (to, quiet)) {

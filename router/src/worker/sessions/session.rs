@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
+use servers::clock::Micros;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -115,6 +116,8 @@ pub(crate) struct Client {
     pub expected_bytes: usize,
     /// The hash of the key whose store the router has dropped last, unless a get of the client was shed since.
     pub dropped_store: Cell<Option<u64>>,
+    /// The hash of a key that the client has added and not deleted yet, and the time of that `add`.
+    pub lock: Option<(u64, Micros)>,
 }
 
 impl Client {
@@ -150,6 +153,7 @@ impl Client {
             multiplexes: false,
             expected_bytes: 0,
             dropped_store: Cell::new(None),
+            lock: None,
         }
     }
 
