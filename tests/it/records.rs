@@ -446,13 +446,41 @@ fn stored(name: &str) -> TempDir {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("stored/router")
         .join(name);
-    for file in fs::read_dir(stored)
-        .expect("a stored folder")
-        .map(|file| file.expect("a file"))
-    {
-        fs::copy(file.path(), folder.path().join(file.file_name())).expect("a copy");
-    }
+    copy_folder(&stored, folder.path());
     folder
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a folder");
+    for entry in fs::read_dir(from).expect("a stored folder") {
+        let entry = entry.expect("a file");
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        match from.is_dir() {
+            true => copy_folder(&from, &to),
+            false => drop(fs::copy(from, to).expect("a copy")),
+        }
+    }
+}
+
+#[test]
+fn the_servers_pending_deletes_and_events_of_the_last_release_outlive_an_upgrade() {
+    let folder = stored("release-7d4a15b");
+    let state = folder.path().display().to_string();
+    let servers = "a=127.0.0.1:26001,b=127.0.0.1:26002";
+    let router = router(&["--sharded", servers, "--state", &state]);
+    uses(&router, &["a", "b", "c"]);
+    let read = |path| serde_json::from_str::<Value>(&scrape::get(router.admin(), path).1).expect("JSON");
+    let pending = read("/invalidations");
+    let mut servers = pending["servers"].as_array().expect("a list").iter();
+    assert!(
+        servers.any(|server| server["server"] == "c" && server["pending"] == 26),
+        "{pending}"
+    );
+    let joined = &read("/misses")["events"][1];
+    assert_eq!(
+        (&joined["text"], &joined["price"]["kind"]),
+        (&json!("c joined"), &json!("warm_change"))
+    );
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn results_of_earlier_builds_open_with_the_figures_of_their_own_summary() {
             .filter(|word| word.starts_with(|first: char| first.is_ascii_digit()));
         Vec::from_iter(words.map(|word| word.trim_end_matches(['.', ',']).to_owned()))
     };
-    for name in ["run-c6fb93d", "run-7a253d9", "run-7a253d9-sample"] {
+    for name in ["run-c6fb93d", "run-7a253d9", "run-7a253d9-sample", "run-7d4a15b"] {
         let (stored, folder) = (
             Path::new(env!("CARGO_MANIFEST_DIR")).join("stored").join(name),
             folder(),
