@@ -30,6 +30,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(60);
 const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
 const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
+/// The heading of the options that several commands of `loadtest` end with.
+const SHARED_GROUP: &str = "TLS and login:";
 /// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.
 const OF_OTHER_PROGRAMS: [&str; 7] = [
     "--auto-compaction-retention",
@@ -90,6 +92,33 @@ fn commands_below(parent: &str) -> Vec<String> {
         .collect()
 }
 
+/// The help of a subcommand, without what its page has already: the summary from the list of commands, `--help`, and
+/// the groups of options in `printed`. That map has their words, and the command that has each.
+fn without_repeats(command: &str, printed: &mut BTreeMap<String, String>) -> String {
+    let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let summaries = words(&help(command.rsplit_once(' ').map_or("", |(parent, _)| parent)));
+    let help = help(command).replace("  -h, --help\n          Print help", "  -h, --help Print help");
+    let help = Vec::from_iter(help.lines().filter(|line| !line.starts_with("  -h, --help"))).join("\n");
+    let (summary, rest) = help.split_once("\n\n").expect("a summary");
+    let help = if summaries.contains(&words(summary)) {
+        rest
+    } else {
+        &help
+    };
+    let help = help
+        .trim_end()
+        .trim_end_matches("Options:")
+        .trim_end()
+        .replace("\n\n\n", "\n\n");
+    match help.split_once(SHARED_GROUP) {
+        Some((own, group)) => match printed.entry(words(group)).or_insert_with(|| command.to_owned()) {
+            first if first == command => help,
+            first => format!("{own}{SHARED_GROUP} as for `{first}`"),
+        },
+        None => help,
+    }
+}
+
 #[test]
 fn the_pages_of_options_are_the_help_texts() {
     let page = |name: &str, help: &str| format!("# Options of {name}\n\n{WRITTEN}\n\n```text\n{help}```\n");
@@ -97,8 +126,10 @@ fn the_pages_of_options_are_the_help_texts() {
         assert_page(server, &page(server, &help(server)));
     }
     let mut text = page("loadtest", &help(""));
+    let mut printed = BTreeMap::new();
     for command in commands_below("") {
-        let _ = write!(text, "\n## {command}\n\n```text\n{}```\n", help(&command));
+        let help = without_repeats(&command, &mut printed);
+        let _ = write!(text, "\n## {command}\n\n```text\n{help}\n```\n");
     }
     assert_page("loadtest", &text);
 }
