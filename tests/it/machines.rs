@@ -63,6 +63,8 @@ impl Site {
             &coordinator,
             "-t",
             "1",
+            "-p",
+            "0",
         ];
         eventually(PATIENCE, "the router starts on its port", || {
             Process::try_start(Program::Router, &args)

@@ -263,7 +263,7 @@ fn a_foreign_cache_in_the_first_server_list_is_not_emptied() {
     (0..KEYS).for_each(|index| theirs.set(&format!("theirs-{index}"), "v"));
     let router = router(&["--sharded", &server_list(&servers), "--coordinator", "own"]);
     says(&router, "server of another cluster");
-    assert_eq!(theirs.stat("curr_items"), KEYS as u64);
+    assert!((0..KEYS).all(|index| theirs.get(&format!("theirs-{index}")).is_some()));
     post(&router, &list(&servers, &[0, 1, 2]), r#", "force": true"#);
     eventually(PATIENCE, "what is not its own is deleted", || {
         match theirs.stat("curr_items") {

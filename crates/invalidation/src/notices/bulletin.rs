@@ -11,6 +11,8 @@ use servers::plain::Connection;
 use crate::notices::shared_item::{self, Checked, Checker, Item};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The item vanishes from a server that the cluster has left. On the others, the next look stores it again.
+const TTL_SECONDS: i64 = 24 * 3600;
 
 /// The owner of the item.
 pub trait Bulletin: Debug + Send + Sync {
@@ -65,7 +67,7 @@ impl BulletinCopy {
         let found = self.item.as_ref();
         if let Some(value) = bulletin.exchange(server, found.map(|item| item.value.as_str())) {
             // If another router writes first, the next look shows its value.
-            shared_item::replace(connection, key, found, &value, Exptime(0)).await?;
+            shared_item::replace(connection, key, found, &value, Exptime(TTL_SECONDS)).await?;
         }
         Ok(())
     }
