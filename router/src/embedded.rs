@@ -105,20 +105,7 @@ where
     }
     match startup::start(line, Signals::Obey) {
         Ok(mut running) => {
-            let mut ready = "ready".to_owned();
-            if let Some(tcp) = running.addr {
-                ready.push_str(&format!(" tcp={tcp}"));
-            }
-            if let Some(tls) = running.tls_addr {
-                ready.push_str(&format!(" tls={tls}"));
-            }
-            if let Some(unix) = &running.unix {
-                ready.push_str(&format!(" unix={}", unix.display()));
-            }
-            if let Some(admin) = running.admin_addr {
-                ready.push_str(&format!(" admin={admin}"));
-            }
-            let _ = service::print(&(ready + "\n"));
+            let _ = service::print(&(ready_line(&running) + "\n"));
             match running.wait() {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(error) => {
@@ -129,6 +116,24 @@ where
         }
         Err(error) => refuse(&error.to_string()),
     }
+}
+
+/// The line that scripts wait for, with the addresses of the router.
+fn ready_line(running: &Running) -> String {
+    let mut ready = "ready".to_owned();
+    if let Some(tcp) = running.addr {
+        ready.push_str(&format!(" tcp={tcp}"));
+    }
+    if let Some(tls) = running.tls_addr {
+        ready.push_str(&format!(" tls={tls}"));
+    }
+    if let Some(unix) = &running.unix {
+        ready.push_str(&format!(" unix={}", unix.display()));
+    }
+    if let Some(admin) = running.admin_addr {
+        ready.push_str(&format!(" admin={admin}"));
+    }
+    ready
 }
 
 fn answer(text: &str) -> ExitCode {
@@ -194,4 +199,73 @@ fn log_to_stderr(format: log::Format) -> Result<(), String> {
     // kept.
     let _ = tracing_subscriber::registry().with(lines).with(filter).try_init();
     Ok(())
+}
+
+/// The router as a part of `hearth serve`. These items may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use std::ffi::OsString;
+
+    pub use crate::args::Host;
+    use crate::args::{CommandLine, Options, hints};
+    use crate::startup;
+    use crate::startup::running::{Running, Signals};
+
+    /// A valid command line.
+    #[derive(Debug)]
+    pub struct Line(CommandLine);
+
+    impl Line {
+        /// `args` are the words after the program's name.
+        pub fn read(args: &[OsString]) -> Result<Self, String> {
+            let args = std::iter::once("router".into()).chain(args.iter().cloned());
+            CommandLine::read(args)
+                .map(Self)
+                .map_err(|error| hints::explain(&error))
+        }
+
+        pub const fn options(&self) -> &Options {
+            &self.0.options
+        }
+
+        pub const fn options_mut(&mut self) -> &mut Options {
+            &mut self.0.options
+        }
+
+        /// Starts the log of the whole process.
+        pub fn log_to_stderr(&self) -> Result<(), String> {
+            super::log_to_stderr(self.0.log_format)
+        }
+
+        /// Checks the configuration, and the files that the options name.
+        pub fn check(&self) -> Result<(), String> {
+            (startup::configuration(&self.0.options).map(drop)).map_err(|error| error.to_string())
+        }
+
+        /// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.
+        pub fn start(mut self, host: Host) -> Result<Started, String> {
+            self.0.host = Some(host);
+            (startup::start(self.0, Signals::Obey).map(Started)).map_err(|error| error.to_string())
+        }
+    }
+
+    /// A running router.
+    pub struct Started(Running);
+
+    impl Started {
+        pub fn ready_line(&self) -> String {
+            super::ready_line(&self.0)
+        }
+
+        /// Returns a function that drains and stops the router.
+        pub fn stopper(&self) -> Box<dyn FnOnce() + Send> {
+            let stop = self.0.stop.clone();
+            Box::new(move || stop.leave())
+        }
+
+        /// Waits until the router has stopped.
+        pub fn wait(mut self) -> Result<(), String> {
+            self.0.wait().map_err(|error| error.to_string())
+        }
+    }
 }

@@ -64,6 +64,8 @@ pub(crate) struct Settings {
     pub started: Instant,
     /// The option names and values that `get __mcrouter__.options` returns.
     pub options: Vec<(String, String)>,
+    /// Set if the router is a part of `hearth serve`.
+    pub member: Option<tokio::sync::watch::Receiver<admin_api::member::Member>>,
 }
 
 impl Settings {
@@ -79,6 +81,8 @@ impl Settings {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
                 has_default_tko: line.has_default_tko,
                 first_probe_after: line.first_probe_after,
+                // The servers of members close a connection only when they stop.
+                reconnects: line.host.is_some(),
                 max_inflight: options.max_inflight.max(1),
                 window_max_bytes: (client_memory / 8)
                     .clamp(1 << 20, 8 << 20)
@@ -118,6 +122,7 @@ impl Settings {
             tls,
             started: clock::now(),
             options: shown_options(options, threads),
+            member: line.host.as_ref().map(|host| host.member.clone()),
         }
     }
 }

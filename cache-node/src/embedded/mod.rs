@@ -31,6 +31,8 @@ mod announcer;
 mod check;
 mod default_admin;
 mod detach;
+#[doc(hidden)]
+pub mod internal;
 mod privileges;
 mod resources;
 

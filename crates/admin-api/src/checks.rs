@@ -137,6 +137,9 @@ pub struct Report {
     /// How many reads of the database are allowed at a time, while it is slow.
     pub miss_limit: Option<u64>,
     pub change: Change,
+    /// Set if the router is a part of `hearth serve`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<crate::member::Member>,
     #[serde(flatten)]
     pub more: crate::More,
 }

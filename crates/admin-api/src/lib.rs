@@ -7,6 +7,7 @@
 pub mod coordinator;
 pub mod key_text;
 pub mod keys;
+pub mod member;
 pub mod misses;
 pub mod overload;
 pub mod pending;

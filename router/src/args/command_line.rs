@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use service::logins::without_login;
 
 use super::log::Format;
+use super::member::Host;
 use super::{LOG_FORMAT, NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
 
 /// All options of a router.
@@ -22,6 +23,7 @@ pub(crate) struct CommandLine {
     pub has_default_timeout: bool,
     pub has_default_tko: bool,
     pub log_format: Format,
+    pub host: Option<Host>,
 }
 
 impl From<Options> for CommandLine {
@@ -32,6 +34,7 @@ impl From<Options> for CommandLine {
             has_default_timeout: false,
             has_default_tko: false,
             log_format: Format::default(),
+            host: None,
             options,
         }
     }
@@ -88,6 +91,7 @@ impl CommandLine {
             has_default_timeout: is_default("server_timeout"),
             has_default_tko: is_default("timeouts_until_tko"),
             log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
+            host: None,
         })
     }
 }

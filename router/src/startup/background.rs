@@ -23,7 +23,9 @@ use crate::worker::common::Common;
 
 /// The background thread's inputs.
 pub(crate) struct Background {
-    pub admin: Option<std::net::TcpListener>,
+    pub admin: Vec<std::net::TcpListener>,
+    /// The paths that `hearth serve` adds to the admin port.
+    pub host_routes: axum::Router,
     /// Access control for the admin port.
     pub access: Access,
     /// The TCP addresses at which clients connect, without TLS and with it.
@@ -72,7 +74,7 @@ impl Background {
         }
         let regions = host::spawn(send_to_regions(Arc::clone(&self.shared), self.stop.clone()));
         host::spawn(journal::write(Arc::clone(&self.shared)));
-        if let Some(listener) = self.admin {
+        if !self.admin.is_empty() {
             let stop = self.stop.clone();
             let admin = Admin {
                 shared: Arc::clone(&self.shared),
@@ -87,13 +89,15 @@ impl Background {
                 true => (self.store_routes).route_layer(from_fn(service::admin::internal::private)),
                 false => self.store_routes,
             };
-            let routes = admin::router(admin).merge(store);
-            let served = service::admin::serve(listener, routes, self.access);
-            tokio::spawn(async move {
-                if let Err(error) = served.await {
-                    warn!(%error, "cannot open the admin address");
-                }
-            });
+            let routes = admin::router(admin).merge(store).merge(self.host_routes);
+            for listener in self.admin {
+                let served = service::admin::serve(listener, routes.clone(), self.access.clone());
+                tokio::spawn(async move {
+                    if let Err(error) = served.await {
+                        warn!(%error, "cannot open the admin address");
+                    }
+                });
+            }
         }
         host::spawn(compare_lists(Arc::clone(&self.shared)));
         host::spawn(sample_rates(Arc::clone(&self.shared)));

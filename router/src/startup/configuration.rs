@@ -149,7 +149,10 @@ pub(super) fn find(
     let (origin, config, refused) = usable(options, disk, named, |source| {
         Config::check_with_names(&source.clone().into(), &settings.defaults, live, names, 1)
     })?;
-    config.log_ignored();
+    // The configuration of a member lists only its own server, which is too few for its replicas.
+    if settings.member.is_none() {
+        config.log_ignored();
+    }
     names.want(&config.queries);
     let file = origin.file.as_ref();
     let now = clock::unix().as_secs();

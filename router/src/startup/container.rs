@@ -30,14 +30,16 @@ fn pending_bytes(asked_bytes: u64, free_bytes: u64) -> u64 {
 }
 
 /// Lowers the defaults of `--client-memory` and `--spool-limit`. Returns a closure that logs a warning if the router
-/// still does not fit, so that the warning does not precede a startup error.
-pub(super) fn fit_memory(options: &mut Options) -> impl FnOnce() + use<> {
+/// still does not fit, so that the warning does not precede a startup error. The rest of the process needs
+/// `other_bytes`.
+pub(super) fn fit_memory(options: &mut Options, other_bytes: u64) -> impl FnOnce() + use<> {
     let limit = service::cgroup::memory_limit_bytes().unwrap_or(u64::MAX);
     let nodes = options.embedded.map_or(0, |count| count as u64);
     let items = options
         .embedded_memory
         .saturating_mul(nodes)
-        .saturating_mul(1 << 20);
+        .saturating_mul(1 << 20)
+        .saturating_add(other_bytes);
     let clients = client_bytes(options.client_memory as u64, limit.saturating_sub(items));
     options.client_memory = usize::try_from(clients).unwrap_or(usize::MAX);
     let pending = pending_bytes(options.spool_limit as u64, limit.saturating_sub(items));

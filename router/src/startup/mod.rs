@@ -39,13 +39,14 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 /// Starts the router with all its threads. The router is accepting clients when this returns.
 pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, StartError> {
     let warn_of_file_limit = sockets::raise_file_limit(&mut line.options);
-    let warn_of_memory_limit = container::fit_memory(&mut line.options);
+    let other_bytes = line.host.as_ref().map_or(0, |host| host.other_bytes);
+    let warn_of_memory_limit = container::fit_memory(&mut line.options, other_bytes);
     line.options.notes.iter().for_each(|note| info!("{note}"));
     let threads = workers::count(&line.options);
     let nodes = embedded_nodes(&line.options)?;
     let disk = Disk::start().map_err(StartError::Thread)?;
     let checked = Checked::new(&line, threads, &nodes, &disk)?;
-    let options = line.options;
+    let (options, around) = (line.options, line.host);
     own_address::check(&options, &checked.config)?;
 
     let access = Access {
@@ -56,7 +57,10 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
     // the old router drains.
     let patience = leave_of_predecessor(&options, &access)?;
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host = match &around {
+        Some(around) => around.member.borrow().name.clone(),
+        None => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+    };
     let home = addresses::home(&options, &checked.config, &host);
     let ledger = takeover::patiently(patience, || {
         ledger::open(&options, &checked.settings.tls, &disk, &home)
@@ -64,6 +68,8 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
     let bind = |addr: &str| takeover::patiently(patience, || sockets::bind_admin(addr));
     let admin = options.admin.as_deref().map(bind).transpose()?;
     let admin_addr = admin.as_ref().and_then(|listener| listener.local_addr().ok());
+    let local_admin = around.as_ref().and_then(|around| around.local_admin);
+    let local_admin = local_admin.map(|addr| bind(&addr.to_string())).transpose()?;
 
     let name = format!(
         "{host}:{}",
@@ -105,7 +111,8 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
         driver,
         file,
         store_routes,
-        admin,
+        admin: admin.into_iter().chain(local_admin).collect(),
+        host_routes: around.map(|around| around.routes).unwrap_or_default(),
         access,
         listeners: [sockets.addr, sockets.tls_addr],
         shared,

@@ -57,6 +57,8 @@ const SILENT_PART: usize = 4;
 const UNSENT_KEPT_BYTES: usize = 256 * 1024;
 /// Maximum connect timeout for a probe.
 const PROBE_CONNECT_MAX: Duration = Duration::from_millis(400);
+/// A younger connection is not opened again without a request, so that a server which closes each one causes no loop.
+const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 /// The largest value accepted from a server, which is memcached's maximum `-I`.
 pub(super) const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 
@@ -157,6 +159,7 @@ pub(crate) struct ServerConnection {
     pub(super) unanswered: BytesMut,
     /// A second connection, which shows whether the first one was dropped.
     pub(super) rival: Option<Opening<(Socket, NamedConnection)>>,
+    reconnects: bool,
     max_inflight: usize,
     waiting_max_bytes: usize,
     /// How many connections all workers have to the server.
@@ -246,6 +249,7 @@ impl ServerConnection {
             counted_silence: None,
             excused_silence: None,
             unanswered: BytesMut::new(),
+            reconnects: limits.reconnects,
             max_inflight: (limits.max_inflight / lanes).max(1),
             waiting_max_bytes: limits.waiting_max_bytes,
             peers: limits.threads * lanes,
@@ -529,6 +533,11 @@ impl ServerConnection {
             debug!(server = %self.destination.name, "idle connection closed by the server");
             self.reset(ConnectionState::Idle);
             self.counters.state.set(ServerState::Closed as u64);
+            // A machine that shuts down refuses connections for a moment, which marks its server down. Once it is off,
+            // the next request would wait for the whole connect timeout.
+            if self.reconnects && !self.retired && self.connected_at.after(RECONNECT_AFTER) <= now {
+                self.connect(now);
+            }
         } else {
             self.broke(UpstreamError::Closed, now);
         }
@@ -738,6 +747,8 @@ pub(crate) struct UpstreamConfig {
     /// Whether that number is the default, and not a given one.
     pub has_default_tko: bool,
     pub first_probe_after: Duration,
+    /// Whether a connection that its server closes is opened again at once, and not for the next request.
+    pub reconnects: bool,
     pub max_inflight: usize,
     /// The widest window of a worker for one server.
     pub window_max_bytes: usize,

@@ -168,6 +168,10 @@ impl Driver {
     fn unwritten_lists(&self, before: &BTreeMap<String, Unwritten>) -> BTreeMap<String, Unwritten> {
         let entries = |servers: &[Server]| Vec::from_iter(servers.iter().map(entry)).join(",");
         let mut found = BTreeMap::new();
+        // The configuration of a member lists only its own server.
+        if self.shared.settings.member.is_some() {
+            return found;
+        }
         for (pool, written) in self.own.written.iter().filter(|(_, pool)| !pool.is_discovered) {
             let record = self.seen.followed.get(pool);
             let Some(record) =

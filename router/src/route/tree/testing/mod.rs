@@ -60,6 +60,7 @@ impl Recording {
         let mut servers = Arena::new();
         let mut destinations: Vec<(ServerId, Arc<Server>)> = Vec::new();
         let limits = UpstreamConfig {
+            reconnects: false,
             timeouts_until_tko: 3,
             has_default_tko: false,
             first_probe_after: std::time::Duration::ZERO,

@@ -1,0 +1,115 @@
+//! The server as a part of `hearth serve`. These items may change in any release.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use super::resources;
+use crate::config::{Additions, Config, Detach, Invocation, parse_with_additions};
+use crate::net::{self, StartError};
+use crate::node::Node;
+
+/// A valid command line.
+#[derive(Debug)]
+pub struct Line {
+    pub config: Config,
+    additions: Additions,
+    ignored: Vec<String>,
+}
+
+/// What a start does with the items of `--persist` and `--flash`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SavedItems {
+    Serve,
+    Flush,
+}
+
+impl Line {
+    /// `args` are the words after the program's name. Options that act on the whole process are refused.
+    pub fn read(args: &[OsString]) -> Result<Self, String> {
+        let mut additions = Additions::default();
+        let args = std::iter::once("cache-node".into()).chain(args.iter().cloned());
+        let invocation = parse_with_additions(args, &mut additions).map_err(|error| error.to_string())?;
+        let Invocation::Run {
+            config,
+            detach,
+            ignored,
+        } = invocation
+        else {
+            return Err("an option prints an answer, and starts no server".to_owned());
+        };
+        let of_process = [
+            ("-d", detach != Detach::No),
+            ("-u", config.user.is_some()),
+            ("-P", config.pid_file.is_some()),
+            ("-k", config.lock_memory),
+            ("-r", config.core_dumps),
+        ];
+        match of_process.into_iter().find(|(_, is_given)| *is_given) {
+            Some((option, _)) => Err(format!(
+                "{option} would act on the whole process: leave it to the service manager"
+            )),
+            None => Ok(Self {
+                config: *config,
+                additions,
+                ignored,
+            }),
+        }
+    }
+
+    /// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
+    pub fn start(self, saved: SavedItems) -> Result<Started, StartError> {
+        if !self.ignored.is_empty() {
+            warn!(
+                flags = self.ignored.join(", "),
+                "these memcached options have no effect in Hearth"
+            );
+        }
+        resources::check_container(&self.config);
+        let bound = net::bind(self.config, self.additions, || Ok(()))?;
+        let node = Arc::clone(&bound.node);
+        if saved == SavedItems::Flush {
+            let now = node.store.seconds(node.now());
+            node.store.flush(now, now);
+        }
+        let (stop, stopped) = oneshot::channel::<()>();
+        let serve = move || {
+            let stop = || async { drop(stopped.await) };
+            Ok(net::serve(bound, |_| {}, stop, std::future::pending)?.save()?)
+        };
+        let thread = std::thread::Builder::new().name("cache-node".to_owned());
+        let thread = (thread.spawn(serve)).map_err(|error| StartError::system("start a thread", error))?;
+        Ok(Started { node, stop, thread })
+    }
+}
+
+/// A running server.
+pub struct Started {
+    node: Arc<Node>,
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<Result<(), StartError>>,
+}
+
+impl Started {
+    /// Reads the certificates and the users again.
+    pub fn reload(&self) -> Result<(), String> {
+        self.node.reload().map_err(|error| error.to_string())
+    }
+
+    /// Whether the server has stopped by itself.
+    pub fn has_ended(&self) -> bool {
+        self.thread.is_finished()
+    }
+
+    /// Answers the open requests, and saves the items.
+    pub fn stop(self) -> Result<(), String> {
+        drop(self.stop);
+        match self.thread.join() {
+            Ok(ended) => ended.map_err(|error| error.to_string()),
+            Err(_panic) => Err("the server stopped because of an internal error".to_owned()),
+        }
+    }
+}
