@@ -58,7 +58,7 @@ pub struct Target {
     /// Admin address of any router of the cluster [default: 127.0.0.1:9311]
     #[arg(long, env = "HEARTH_ROUTER", value_name = "HOST:PORT")]
     pub(crate) router: Option<String>,
-    /// File with the admin token of the router
+    /// File with the admin token of the router [default: /etc/hearth/admin-token, for a router on this machine]
     #[arg(
         long,
         env = "HEARTH_ADMIN_TOKEN_FILE",
@@ -100,7 +100,7 @@ pub(crate) struct Change {
 /// The arguments of `hearth add`.
 #[derive(Debug, clap::Args)]
 pub struct Add {
-    /// The new servers. With a zone: NAME=HOST:PORT@ZONE
+    /// The new servers. With a zone: NAME=HOST:PORT@ZONE. For a machine that runs `hearth serve`: NAME
     #[arg(value_name = "NAME=HOST:PORT", required = true)]
     pub(crate) servers: Vec<String>,
     /// The pool that gets them [default: the only pool, or main]
@@ -129,7 +129,7 @@ pub struct Remove {
 /// The arguments of `hearth replace`.
 #[derive(Debug, clap::Args)]
 pub struct Replace {
-    /// The name of a server, and its new address
+    /// The name of a server, and its new address. For a machine that runs `hearth serve`: NAME
     #[arg(value_name = "NAME=HOST:PORT", required = true)]
     pub(crate) servers: Vec<String>,
     #[command(flatten)]
@@ -211,6 +211,18 @@ pub struct Delete {
     /// Do not ask
     #[arg(short, long)]
     pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
+/// Found the cluster of the machines that run `hearth serve`. Do this once
+#[derive(Debug, clap::Parser)]
+#[command(name = "init")]
+pub struct Init {
+    /// Also if a machine of --join is missing or has a problem. If that machine has a cluster, there will be two, and
+    /// clients read stale values
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) target: Target,
 }

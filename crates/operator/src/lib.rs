@@ -26,8 +26,8 @@ pub use commands::run;
 /// Items that only Hearth's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::args::Promote;
-    pub use crate::commands::run_promote;
+    pub use crate::args::{Init, Promote};
+    pub use crate::commands::{init, run_promote};
 
     /// The field `problems` of `hearth status --json`.
     #[must_use]

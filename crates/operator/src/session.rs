@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use admin_api::refusal::{Code, Refusal};
@@ -17,6 +19,8 @@ use crate::text::{paragraph, printable_json};
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The router that a command asks if none is named.
 const USUAL_ROUTER: &str = "127.0.0.1:9311";
+/// The token that a command sends to a router on this machine if none is named. The manual puts it there.
+const USUAL_TOKEN: &str = "/etc/hearth/admin-token";
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// Why a command failed, by what the user can do next.
@@ -65,13 +69,32 @@ impl Session {
             return Err(Failure::Input(why.to_owned()));
         }
         let token = target.admin_token.as_deref().map(Token::new).transpose();
+        let is_local = address
+            .parse::<SocketAddr>()
+            .is_ok_and(|address| address.ip().is_loopback());
+        let usual = || {
+            is_local
+                .then(|| Token::new(Path::new(USUAL_TOKEN)).ok())
+                .flatten()
+        };
         Ok(Self {
             address: address.to_owned(),
             is_named: named.is_some(),
-            token: token.map_err(|why| Failure::Input(why.to_string()))?,
+            token: token
+                .map_err(|why| Failure::Input(why.to_string()))?
+                .or_else(usual),
             is_json: target.json,
             has_bar: Cell::new(false),
         })
+    }
+
+    /// The same session with another router of the cluster.
+    pub(crate) fn at(&self, address: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            is_named: true,
+            ..self.clone()
+        }
     }
 
     pub(crate) fn get(&self, path: &str) -> Result<Value, Failure> {

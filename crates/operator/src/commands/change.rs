@@ -11,6 +11,7 @@ use host::clock;
 use serde_json::{Value, json};
 use service::internal::looks_like_server;
 
+use super::members::Members;
 use crate::progress::{Bar, Goal, Losses, Verdict, Watch, steps};
 use crate::session::{Failure, Session, pause, read};
 use crate::text::{count, paragraph, sentence};
@@ -30,9 +31,11 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 const USE_BLANKS: &str = "separate servers with blanks here, not with commas";
 
 pub(super) fn add(session: &Session, args: &args::Add) -> Result<(), Failure> {
-    let body = json!({"servers": args.servers, "pool": args.pool, "weight": args.weight});
     expect_a_server_in_each(&args.servers)?;
-    edit(session, "/servers/add", body, &args.change, Vec::new())
+    let members = Members::of(session)?;
+    let servers = members.with_addresses(&args.servers)?;
+    let body = json!({"servers": servers, "pool": args.pool, "weight": args.weight});
+    edit(session, "/servers/add", body, &args.change, &members, Vec::new())
 }
 
 /// Refuses a list with commas, `NAME HOST:PORT` and `NAME:HOST:PORT`. The router would misread the address.
@@ -93,14 +96,10 @@ pub(super) fn remove(session: &Session, args: &args::Remove) -> Result<(), Failu
     if let Some(name) = &args.lost_router {
         return remove_router(session, name, &args.change);
     }
-    let body = json!({"servers": args.servers});
-    edit(
-        session,
-        "/servers/remove",
-        body,
-        &args.change,
-        args.servers.clone(),
-    )
+    let members = Members::of(session)?;
+    let servers = members.server_names(&args.servers);
+    let body = json!({"servers": servers});
+    edit(session, "/servers/remove", body, &args.change, &members, servers)
     // A name may contain a comma, so the router decides first.
     .map_err(|failure| match failure {
         Failure::Input(why) if args.servers.iter().any(|name| name.contains(',')) && why.contains("unknown server") => {
@@ -112,11 +111,14 @@ pub(super) fn remove(session: &Session, args: &args::Remove) -> Result<(), Failu
 
 pub(super) fn replace(session: &Session, args: &args::Replace) -> Result<(), Failure> {
     expect_a_server_in_each(&args.servers)?;
+    let members = Members::of(session)?;
+    let body = json!({"servers": members.with_addresses(&args.servers)?});
     edit(
         session,
         "/servers/replace",
-        json!({"servers": args.servers}),
+        body,
         &args.change,
+        &members,
         Vec::new(),
     )
 }
@@ -127,6 +129,7 @@ fn edit(
     path: &str,
     mut body: Value,
     args: &args::Change,
+    members: &Members,
     absent: Vec<String>,
 ) -> Result<(), Failure> {
     body["dry_run"] = json!(true);
@@ -135,16 +138,19 @@ fn edit(
         body["how"] = json!("cold");
     }
     let shown = |preview: &Preview| {
-        if args.cold {
+        let text = if args.cold {
             preview::cold_text(preview)
         } else {
             preview::text(preview)
-        }
+        };
+        text + &members.retirement(preview).facts()
     };
     if args.dry_run {
         let answer = session.post(path, &body)?;
         let (preview, change) = (read(&answer)?, read(&session.get("/change")?)?);
-        let note = coordinator_note(&change, &preview).map(|note| paragraph("Note: ", &sentence(&note)));
+        let note =
+            coordinator_note(&change, &preview).filter(|_| members.retirement(&preview).successor.is_none());
+        let note = note.map(|note| paragraph("Note: ", &sentence(&note)));
         let text = shown(&preview) + &note.unwrap_or_default();
         session.result(&answer, &(text + "This was a dry run. Nothing was changed.\n"));
         return Ok(());
@@ -157,6 +163,7 @@ fn edit(
         // The servers have gone on evicting while the question was open.
         at_start = read(&session.post(path, &body)?)?;
     }
+    members.retirement(&preview).begin(session)?;
     (body["dry_run"], body["force"]) = (json!(false), json!(preview::empties_a_server(&preview)));
     let accepted: Topology = read(&session.post(path, &body)?)?;
     let named = Vec::from_iter(

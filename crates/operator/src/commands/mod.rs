@@ -1,7 +1,9 @@
 //! Carries out the commands: asks the router, and prints what the modules below make of its answers.
 
 mod change;
+mod init;
 mod keys;
+mod members;
 mod promote;
 mod watch;
 
@@ -9,7 +11,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::args::{Command, Promote, Target};
+use crate::args::{Command, Init, Promote, Target};
 use crate::session::{Failure, Session};
 use crate::text::{paragraph, printable_json};
 
@@ -25,6 +27,14 @@ pub fn run(command: &Command) -> ExitCode {
 pub fn run_promote(args: &Promote) -> ExitCode {
     run_at(&args.target, |session| {
         promote::promote(session, args).map(|()| ExitCode::SUCCESS)
+    })
+}
+
+/// Runs `hearth init`, with the exit codes of [`run`].
+#[must_use]
+pub fn init(args: &Init) -> ExitCode {
+    run_at(&args.target, |session| {
+        init::init(session, args).map(|()| ExitCode::SUCCESS)
     })
 }
 

@@ -1,6 +1,7 @@
 //! The screen of `hearth status`.
 
 mod backlog;
+pub(crate) mod members;
 mod overview;
 mod problem;
 mod problems;
@@ -51,6 +52,9 @@ impl Verdict {
 }
 
 pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>) -> String {
+    if members::is_waiting(cluster) {
+        return "Cluster   none yet\n\n".to_owned() + &list(problems);
+    }
     let screen = |server_rows| screen(cluster, problems, notes, server_rows);
     let mut screens = (SERVER_ROWS_MIN..=SERVER_ROWS).rev().map(screen);
     let fitting = screens.find(|screen| screen.lines().count() <= SCREEN_LINES);
@@ -120,10 +124,12 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     );
     out += "\n";
     out.extend(notes.iter().map(|note| paragraph("Note: ", note)));
-    for problem in problems {
-        out += &(paragraph("Problem: ", &problem.what) + &paragraph("    Fix: ", &problem.cure));
-    }
-    out + &last_line(cluster, Verdict::of(cluster, problems))
+    out + &list(problems) + &last_line(cluster, Verdict::of(cluster, problems))
+}
+
+fn list(problems: &[Problem]) -> String {
+    let text = |it: &Problem| paragraph("Problem: ", &it.what) + &paragraph("    Fix: ", &it.cure);
+    problems.iter().map(text).collect()
 }
 
 /// The verdict, with what a reader of this line alone must not miss. It is never wrapped, so that `tail -n 1` has it all.
@@ -212,7 +218,11 @@ fn server_row(cluster: &Overview, change: &Change, pool: &Pool, server: &Server)
         }
         .to_owned(),
         if cluster.pools.len() == 1 { "" } else { &pool.name }.to_owned(),
-        server.zone.clone().unwrap_or_default(),
+        (server
+            .zone
+            .clone()
+            .filter(|zone| !zone.eq_ignore_ascii_case(&server.name)))
+        .unwrap_or_default(),
         server.items.map(count).unwrap_or_default(),
         server.bytes.map(bytes).unwrap_or_default(),
         server.limit_bytes.map(bytes).unwrap_or_default(),
@@ -235,7 +245,11 @@ fn router_row(router: &Router) -> [String; 7] {
     [
         router.name.clone(),
         state.to_owned(),
-        cell(|report| report.zone.clone()),
+        // Each member is a zone of its own, unless it has another.
+        cell(|report| {
+            let is_own = |zone: &String| report.member.iter().any(|it| it.name.eq_ignore_ascii_case(zone));
+            report.zone.clone().filter(|zone| !is_own(zone))
+        }),
         cell(|report| Some(count(report.clients))),
         cell(|report| Some(count(report.requests_per_second.round() as u64))),
         cell(|report| hit_rate_at([report].into_iter()).map(percent)),

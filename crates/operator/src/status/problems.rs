@@ -8,7 +8,7 @@ use admin_api::checks::{Contact, Overview, Report, Server};
 use super::overview::{Cluster as _, period};
 use super::problem::{Problem, problem};
 use super::router_problems::of_router;
-use super::{regions, slow, unwritten};
+use super::{members, regions, slow, unwritten};
 use crate::text::{millis, percent, sentence, several};
 
 /// If a larger share of the requests has failed in the last minute, a note says so.
@@ -18,7 +18,10 @@ const NAMED_MAX: usize = 3;
 
 /// The problems of the cluster. A change that runs is none.
 pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
-    let (mut found, mut silent, change) = (Vec::new(), BTreeSet::new(), cluster.change());
+    let (mut found, mut silent, change) = (members::problems(cluster), BTreeSet::new(), cluster.change());
+    if members::is_waiting(cluster) {
+        return found;
+    }
     for pool in &cluster.pools {
         if pool.servers.is_empty() {
             let cure = "Add one with `hearth add`, or check the source that lists them.";
@@ -49,20 +52,21 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             if let Some(why) = error {
                 has_silent = true;
                 silent.insert(server.name.as_str());
-                let problem = of_silent_server(server, why, &change, pool.servers.len() == 1);
+                let problem = of_silent_server(cluster, server, why, &change, pool.servers.len() == 1);
                 if !found.contains(&problem) {
                     found.push(problem);
                 }
             }
         }
         // While keys move, the new servers are not full yet.
+        let possible = members::replicas_possible(cluster, &change, pool);
         let copies = change
             .copies
             .get(&pool.name)
-            .filter(|copies| copies.full < copies.wanted);
+            .filter(|copies| copies.full < possible.unwrap_or(copies.wanted));
         if let Some(copies) = copies.filter(|_| change.phase == Phase::Steady || has_silent) {
             let cure = match copies.filling.join(", ") {
-                _ if pool.servers.len() < copies.wanted => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
+                _ if pool.servers.len() < copies.wanted && possible.is_none() => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
                 _ if has_silent => "Bring back the servers that are down. Restart no other server.".to_owned(),
                 _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their replica there, so restart no other server.".to_owned(),
                 _ if let Some(cure) = without_refill(cluster, &pool.name) => cure,
@@ -85,17 +89,25 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         .filter(|router| !cluster.is_restarted(router))
     {
         let (name, why) = (&router.name, router.error.as_deref().unwrap_or_default());
-        found.extend(match router.contact {
-            Contact::Lost => Some(problem("router_lost", 
+        let of_contact = match router.contact {
+            Contact::Lost => Some(problem(
+                "router_lost",
                 &format!("the router {name} has no session at the coordinator"),
-                &format!("Start it again, or repair its network. If it is gone for good, run `hearth remove --lost-router {name}`."),
+                &format!(
+                    "Start it again, or repair its network. If it is gone for good, run `hearth remove --lost-router {name}`."
+                ),
             )),
-            Contact::Silent => Some(problem("router_silent", 
+            Contact::Silent => Some(problem(
+                "router_silent",
                 &format!("the router {name} is unreachable: {why}"),
                 "Check that it runs, and that the other routers can reach its admin address.",
             )),
             _ => None,
-        });
+        };
+        found.extend(of_contact.map(|it| Problem {
+            cure: members::cure_of_router(cluster, router).unwrap_or(it.cure),
+            ..it
+        }));
     }
     let mut seen_by: BTreeMap<Problem, BTreeSet<&str>> = BTreeMap::new();
     let has_rules = cluster.reports().any(|(_, report)| report.database.is_some());
@@ -157,7 +169,13 @@ pub(super) fn is_at_limit(error: &str) -> bool {
     error.contains("Too many open connections")
 }
 
-fn of_silent_server(server: &Server, why: &str, change: &Change, is_alone: bool) -> Problem {
+fn of_silent_server(
+    cluster: &Overview,
+    server: &Server,
+    why: &str,
+    change: &Change,
+    is_alone: bool,
+) -> Problem {
     let Server { name, address, .. } = server;
     if is_at_limit(why) {
         return problem(
@@ -186,6 +204,7 @@ fn of_silent_server(server: &Server, why: &str, change: &Change, is_alone: bool)
             "new ",
             format!("{first} To return to the former servers, run `hearth abort`."),
         ),
+        _ if let Some(cure) = members::cure_of_server(cluster, server) => ("", cure),
         _ if is_alone => (
             "",
             format!("{first} If it is lost, run `hearth replace {name}=HOST:PORT`."),
@@ -206,7 +225,10 @@ fn of_silent_server(server: &Server, why: &str, change: &Change, is_alone: bool)
 
 /// What the operator should know, although it needs no action now.
 pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
-    let mut notes = BTreeSet::new();
+    if members::is_waiting(cluster) {
+        return BTreeSet::new();
+    }
+    let mut notes = BTreeSet::from_iter(members::notes(cluster));
     if cluster.unknown_routers() > 0 {
         notes.insert("Give each router whose state is \"unknown\" an --admin address that the others reach. Up to 64 other routers are asked.".to_owned());
     }

@@ -1,0 +1,232 @@
+//! What `hearth status` says of the machines that run `hearth serve`.
+
+use admin_api::change::Change;
+use admin_api::checks::{Contact, Overview, Pool, Router, Server};
+use admin_api::member::{self, Member, Stage};
+
+use super::overview::Cluster as _;
+use super::problem::{Problem, problem};
+use crate::text::several;
+
+/// The members that have answered.
+pub(crate) fn members(cluster: &Overview) -> impl Iterator<Item = &Member> {
+    cluster.reports().filter_map(|(_, report)| report.member.as_ref())
+}
+
+/// The member that was asked.
+fn own(cluster: &Overview) -> Option<&Member> {
+    cluster.routers.first()?.report.as_ref()?.member.as_ref()
+}
+
+/// Whether the member that was asked has no cluster. All else that its router reports follows from that.
+pub(super) fn is_waiting(cluster: &Overview) -> bool {
+    own(cluster).is_some_and(|own| own.stage == Stage::Waiting)
+}
+
+/// The member that runs `server`, if it has answered.
+pub(crate) fn member_of<'c>(cluster: &'c Overview, server: &Server) -> Option<&'c Member> {
+    members(cluster).find(|member| {
+        member
+            .server
+            .as_ref()
+            .is_some_and(|own| own.address == server.address)
+    })
+}
+
+/// The name of a router's machine.
+fn machine(router: &Router) -> &str {
+    router
+        .name
+        .rsplit_once(':')
+        .map_or(&router.name, |(name, _)| name)
+}
+
+/// Whether a router that has not answered runs beside `server`. The zone has the present name of a renamed machine.
+pub(crate) fn share_machine(router: &Router, server: &Server) -> bool {
+    let name = machine(router);
+    server.name == name
+        || server
+            .zone
+            .as_ref()
+            .is_some_and(|zone| zone.eq_ignore_ascii_case(name))
+}
+
+/// The problems that the members report, and those between them.
+pub(super) fn problems(cluster: &Overview) -> Vec<Problem> {
+    let own = members(cluster).flat_map(|member| member.problems.iter().cloned());
+    let mut found = Vec::new();
+    for it in own.chain(member::Problem::of_copies(members(cluster))) {
+        let it = problem(it.code.name(), &it.what, &it.cure);
+        if !found.contains(&it) {
+            found.push(it);
+        }
+    }
+    if found.is_empty() && is_waiting(cluster) {
+        let cure = "It is asking the machines of --join. Run this command again.";
+        found.push(problem(
+            member::Code::NoCluster.name(),
+            "this machine has no cluster yet",
+            cure,
+        ));
+    }
+    found
+}
+
+fn port(address: &str) -> &str {
+    address.rsplit(':').next().unwrap_or_default()
+}
+
+/// The fix for a member's server that stays in the pool and does not answer.
+pub(super) fn cure_of_server(cluster: &Overview, server: &Server) -> Option<String> {
+    let (own, name) = (own(cluster)?, &server.name);
+    Some(match member_of(cluster, server) {
+        Some(member) => format!(
+            "The machine {} runs, so open TCP port {} from {} to it. Give all machines the same options for authentication and TLS.",
+            member.name,
+            port(&server.address),
+            own.name
+        ),
+        None => format!(
+            "Start its machine, which takes its place again by itself. If it is gone for good, run `hearth remove {name}`."
+        ),
+    })
+}
+
+/// The fix for a member's router that does not answer, if it has a server in the pool.
+pub(super) fn cure_of_router(cluster: &Overview, router: &Router) -> Option<String> {
+    let own = own(cluster)?;
+    let mut servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
+    let Server { name, error, .. } = servers.find(|server| share_machine(router, server))?;
+    Some(match (error, router.contact) {
+        (Some(_), _) => format!("Start its machine. If it is gone for good, run `hearth remove {name}`."),
+        (None, Contact::Lost) => format!(
+            "Its server answers, so the machine runs. Open TCP port {} between all machines, and run `hearth status` there.",
+            port(&own.admin)
+        ),
+        (None, _) => format!(
+            "Its server answers, so the machine runs. Open TCP port {} from {} to it.",
+            port(&router.name),
+            own.name
+        ),
+    })
+}
+
+/// How many replicas a pool can have, if it has fewer machines than its members ask for.
+pub(super) fn replicas_possible(cluster: &Overview, change: &Change, pool: &Pool) -> Option<usize> {
+    let own = own(cluster)?;
+    let wanted = change.copies.get(&pool.name).map(|copies| copies.wanted);
+    let wanted = wanted.or((own.stage == Stage::Alone).then_some(own.copies))?;
+    let servers = pool.servers.iter().filter(|server| !server.leaves).count();
+    (servers < wanted).then_some(servers)
+}
+
+pub(super) fn notes(cluster: &Overview) -> Vec<String> {
+    let change = cluster.change();
+    let few = cluster
+        .pools
+        .iter()
+        .filter_map(|pool| replicas_possible(cluster, &change, pool));
+    let mut notes = Vec::from_iter(few.map(|servers| {
+        match servers {
+            1 => "The cluster has one machine, so its keys have no second replica, and are lost with it."
+                .to_owned(),
+            _ => format!(
+                "The cluster has {}, so each key has only that many replicas until more join.",
+                several(servers, "machine")
+            ),
+        }
+    }));
+    for member in members(cluster).filter(|member| member.problems.is_empty()) {
+        let servers = || cluster.pools.iter().flat_map(|pool| &pool.servers);
+        if (member.server.as_ref()).is_some_and(|own| servers().all(|it| it.address != own.address)) {
+            let name = &member.name;
+            notes.push(format!(
+                "The server of {name} is not in the pool, so you may switch that machine off. `hearth add {name}` adds it again."
+            ));
+        }
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use crate::status::{notes, problems, text};
+
+    /// A healthy cluster of members with two replicas.
+    fn cluster(machines: usize) -> Value {
+        let server = |number| json!({"name": format!("web{number}"), "address": format!("10.0.0.{number}:11212"), "zone": format!("web{number}")});
+        let router = |number| {
+            let member = json!({"name": format!("web{number}"), "admin": format!("10.0.0.{number}:9311"), "stage": "joined", "copies": 2, "server": server(number)});
+            let change = json!({"phase": "steady", "cluster": {}, "copies": {"main": {"wanted": 2, "full": machines.min(2)}}});
+            let report = json!({"zone": format!("web{number}"), "member": member, "change": change});
+            json!({"name": format!("web{number}:9311"), "contact": "answers", "report": report})
+        };
+        json!({
+            "pools": [{"name": "main", "copies": 2, "servers": Vec::from_iter((1..=machines).map(server))}],
+            "routers": Vec::from_iter((1..=machines).map(router)),
+        })
+    }
+
+    #[test]
+    fn status_speaks_of_machines() {
+        const SERVER: &str = "/pools/0/servers/1";
+        const ROUTER: &str = "/routers/1";
+        const MEMBER: &str = "/routers/0/report/member";
+        let down = (SERVER, json!({"error": "timed out"}));
+        let silent = |contact| (ROUTER, json!({"contact": contact, "report": null}));
+        let advice = json!([{"code": "no_cluster", "what": "none", "cure": "Run `hearth init`."}]);
+        for (machines, edits, count, words) in [
+            (3, vec![], 0, "LATENCY"),
+            (1, vec![], 0, "Note: The cluster has one machine"),
+            (
+                3,
+                vec![down.clone()],
+                1,
+                "web2 runs, so open TCP port 11212 from web1",
+            ),
+            (3, vec![silent("silent")], 1, "Open TCP port 9311 from web1"),
+            (3, vec![silent("lost")], 1, "Open TCP port 9311 between all"),
+            (3, vec![down, silent("lost")], 2, "run `hearth remove web2`"),
+            (3, vec![(MEMBER, json!({"copies": 3}))], 1, "web1 has --copies 3"),
+            (
+                3,
+                vec![(SERVER, json!({"address": "elsewhere:1"}))],
+                0,
+                "`hearth add web2`",
+            ),
+            (
+                1,
+                vec![(MEMBER, json!({"stage": "waiting", "problems": advice}))],
+                1,
+                "Cluster none yet",
+            ),
+            (
+                1,
+                vec![(MEMBER, json!({"stage": "waiting"}))],
+                1,
+                "no cluster yet",
+            ),
+        ] {
+            let mut cluster = cluster(machines);
+            cluster["pools"][0]["servers"][0]["latency_seconds"] = json!(0.001);
+            for (place, fields) in edits {
+                let edited = cluster.pointer_mut(place).and_then(Value::as_object_mut).unwrap();
+                edited.extend(fields.as_object().unwrap().clone());
+            }
+            let cluster = from_value(cluster).unwrap();
+            let found = problems(&cluster);
+            let screen =
+                Vec::from_iter(text(&cluster, &found, &notes(&cluster)).split_whitespace()).join(" ");
+            assert!(
+                found.len() == count && screen.contains(words),
+                "{words}: {screen}"
+            );
+            assert!(
+                !screen.contains("--lost-router") && !screen.contains("ZONE"),
+                "{screen}"
+            );
+        }
+    }
+}
