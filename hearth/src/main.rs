@@ -1,6 +1,5 @@
-//! The program `hearth`, with everything inside. It is `loadtest` under another name, which selects its help and
-//! its default command.
+//! The program `hearth`, with everything inside.
 
 fn main() -> std::process::ExitCode {
-    loadtest::cli::start()
+    hearth::internal::start()
 }

@@ -13,6 +13,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use service::internal::{USE_COMMAS, looks_like_server};
 use service::mistake::stray_word;
 
+use self::internal::Addition;
 use crate::cluster::process;
 use crate::report::table::wrapped;
 use crate::{command, entry, former, program};
@@ -31,6 +32,9 @@ Without a command: this help. Start with `hearth playground`.
 
 Examples:
   hearth playground                      a cluster to try the commands on
+  hearth serve --join A,B,C --admin-token FILE -m 1024
+                                         on each machine of a real cluster
+  hearth init                            then once, on any of them
   hearth resize --from 5 --to 3          what does it cost, cold and warm?
   hearth resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
                                          will my database survive it?
@@ -82,7 +86,7 @@ How to write a scenario: docs/reference/scenarios.md";
 /// all others under the last.
 const TASKS: [(&str, &[&str]); 7] = [
     ("Try it", &["playground", "demo"]),
-    ("Start a cluster", &["cache-node", "router"]),
+    ("Start a cluster", &["serve", "init", "cache-node", "router"]),
     ("Operate a cluster", &[]),
     (
         "Measure cold against warm",
@@ -190,7 +194,30 @@ pub fn start() -> ExitCode {
 
 /// Runs the program: parses `args`, whose first element is the program's name, and runs the chosen command.
 #[must_use]
-pub fn main(mut args: Vec<OsString>) -> ExitCode {
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    main_with(args, &[])
+}
+
+/// Items that only Hearth's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use std::process::ExitCode;
+
+    /// A command that the program `hearth` has, and `loadtest` lacks.
+    #[derive(Debug)]
+    pub struct Addition {
+        pub command: clap::Command,
+        pub run: fn(&clap::ArgMatches) -> ExitCode,
+    }
+
+    /// Like [`start`](super::start), with further commands.
+    #[must_use]
+    pub fn start_with(additions: &[Addition]) -> ExitCode {
+        crate::entry::start(|args| super::main_with(args, additions))
+    }
+}
+
+fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
     let called = args.first().map(Path::new).and_then(Path::file_name);
     for service in ["cache-node", "router"] {
         if called.is_some_and(|name| name == service) {
@@ -213,18 +240,23 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     } else if args[1] == "version" {
         args[1] = "--version".into();
     }
-    // Keys and prefixes must reach the operator's commands exactly as they were typed.
-    let (args, notes) = match args[1].to_str().is_some_and(is_for_operators) {
+    let addition = additions.iter().find(|it| args[1] == it.command.get_name());
+    // Keys, prefixes and the options of other programs must reach their commands exactly as they were typed.
+    let is_literal = addition.is_some() || args[1].to_str().is_some_and(is_for_operators);
+    let (args, notes) = match is_literal {
         true => (args, Vec::new()),
         false => former::flags::arguments(normalize(is_installed, args)),
     };
     for note in notes {
         eprintln!("{}: {note}", program::name());
     }
-    let mut cli = command_line(is_installed);
+    let mut cli = command_line_with(is_installed, additions);
     // clap prints its own message and exits with 2 for a bad command line, or with 0 for `--help`.
     let typed = args.get(1).cloned().unwrap_or_default();
     let matches = cli.try_get_matches_from_mut(args);
+    if let (Some(addition), Ok(Some((_, given)))) = (addition, matches.as_ref().map(|it| it.subcommand())) {
+        return (addition.run)(given);
+    }
     let command = matches
         .and_then(|matches| Cli::read(&matches))
         .map_or_else(|error| with_hint(error, &typed).exit(), |cli| cli.command);
@@ -281,6 +313,10 @@ fn with_hint(mut error: clap::Error, command: &OsStr) -> clap::Error {
 
 /// Builds the clap command, with the name and help texts for the name that the program was started under.
 fn command_line(is_installed: bool) -> clap::Command {
+    command_line_with(is_installed, &[])
+}
+
+fn command_line_with(is_installed: bool, additions: &[Addition]) -> clap::Command {
     let cli = match is_installed {
         true => Cli::command()
             .name(INSTALLED)
@@ -293,6 +329,7 @@ fn command_line(is_installed: bool) -> clap::Command {
                 command.hide(is_hidden)
             }),
     };
+    let cli = cli.subcommands(additions.iter().map(|addition| addition.command.clone()));
     let cli = called(cli, program::name());
     if is_installed { grouped(cli) } else { cli }
 }

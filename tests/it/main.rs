@@ -88,6 +88,7 @@ mod router_tls;
 mod routing;
 mod row_changes;
 mod runbook;
+mod serve;
 mod serve_stale;
 mod server_compatibility;
 mod server_lists;

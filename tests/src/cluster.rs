@@ -101,7 +101,7 @@ impl Cluster {
 fn server_args(program: Program) -> &'static [&'static str] {
     match program {
         Program::CacheNode | Program::Memcached | Program::CurrentMemcached => &["-m", "64", "-t", "1"],
-        Program::Router | Program::Loadtest => &[],
+        Program::Router | Program::Loadtest | Program::Hearth => &[],
     }
 }
 

@@ -37,6 +37,7 @@ pub enum Program {
     CacheNode,
     Router,
     Loadtest,
+    Hearth,
     /// Stock memcached: the one on `PATH` (Debian's).
     Memcached,
     /// Stock memcached of the current release, named by `HEARTH_MEMCACHED_BIN`.
@@ -50,6 +51,7 @@ impl Program {
             Self::CacheNode => ours("cache-node"),
             Self::Router => ours("router"),
             Self::Loadtest => ours("loadtest"),
+            Self::Hearth => ours("hearth"),
             Self::Memcached => on_path("memcached"),
             Self::CurrentMemcached => match std::env::var_os("HEARTH_MEMCACHED_BIN") {
                 Some(path) if Path::new(&path).is_file() => Ok(path.into()),
@@ -182,7 +184,7 @@ impl Process {
             Program::Memcached | Program::CurrentMemcached => {
                 &["-p", &port, "-l", "127.0.0.1", "-U", "0", "-u", "root"]
             }
-            Program::Loadtest => &[],
+            Program::Loadtest | Program::Hearth => &[],
         };
         let args: Vec<&str> = listen.iter().chain(args).copied().collect();
         match Self::spawn(program, &args, env) {

@@ -1,0 +1,51 @@
+//! The program `hearth`. It is `loadtest` under another name, which selects its help and its default command, with two
+//! further commands: `serve` runs a router and a server as one member of a cluster, and `init` founds that cluster.
+//!
+//! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.
+
+mod address;
+mod directories;
+mod error;
+mod options;
+mod place;
+mod survey;
+
+mod ask;
+mod parts;
+mod saved;
+
+mod founding;
+mod membership;
+
+mod serve;
+
+/// Items that only the program uses. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use std::process::ExitCode;
+
+    use clap::{ArgMatches, CommandFactory as _, FromArgMatches};
+    use loadtest::cli::internal::{Addition, start_with};
+    use operator::internal::Init;
+
+    use crate::options::Options;
+
+    /// Runs the program with the command line and the environment of this process.
+    #[must_use]
+    pub fn start() -> ExitCode {
+        start_with(&[
+            Addition {
+                command: Options::command(),
+                run: |given| crate::serve::main(&read(given)),
+            },
+            Addition {
+                command: Init::command(),
+                run: |given| operator::internal::init(&read(given)),
+            },
+        ])
+    }
+
+    fn read<T: FromArgMatches>(given: &ArgMatches) -> T {
+        T::from_arg_matches(given).unwrap_or_else(|error| error.exit())
+    }
+}

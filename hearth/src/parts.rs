@@ -1,0 +1,253 @@
+//! Turns the options of `hearth serve` into the command lines of its router and its server.
+
+use std::ffi::OsString;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZero;
+use std::path::Path;
+
+use admin_api::member::Server;
+use cache_node::embedded::internal as node;
+use router::embedded::internal as proxy;
+use serde_json::json;
+
+use crate::options::{Options, SERVER_PORT};
+
+/// The default of each part, as in memcached. The machine also runs an application.
+const THREADS_MAX: usize = 4;
+
+/// A command line that grows.
+#[derive(Default, Clone)]
+struct Words(Vec<OsString>);
+
+impl Words {
+    /// Adds words that blanks separate.
+    fn all(mut self, texts: &[impl AsRef<str>]) -> Self {
+        let words = texts.iter().flat_map(|text| text.as_ref().split_whitespace());
+        self.0.extend(words.map(OsString::from));
+        self
+    }
+
+    fn with(mut self, option: &str, value: Option<impl Into<OsString>>) -> Self {
+        self.0
+            .extend(value.into_iter().flat_map(|value| [option.into(), value.into()]));
+        self
+    }
+
+    fn with_threads(self) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        self.with("-t", Some(cores.min(THREADS_MAX).to_string()))
+    }
+}
+
+/// The server's command line, without the default of `--persist`.
+pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String> {
+    let tls = options.tls_ca.as_ref().and_then(|ca| {
+        let (cert, key) = (
+            options.tls_cert.as_ref()?.display(),
+            options.tls_key.as_ref()?.display(),
+        );
+        Some(format!(
+            "ssl_chain_cert={cert},ssl_key={key},ssl_ca_cert={},ssl_verify_mode=2",
+            ca.display()
+        ))
+    });
+    // The drain timeouts of both parts keep a stop within 5 s. Each thread of each router has a connection.
+    let words = Words::default()
+        .all(&[
+            "--drain-timeout 1s -c 4096",
+            if tls.is_some() { "-Z" } else { "" },
+        ])
+        .with_threads()
+        .with("-l", Some(ip.to_string()))
+        .with("-p", Some(SERVER_PORT.to_string()))
+        .with("-m", options.memory_limit.as_ref())
+        .with("--ttl-jitter", options.ttl_jitter.as_ref())
+        .with(
+            "--persist",
+            options.persist.as_ref().filter(|path| *path != Path::new("off")),
+        )
+        .with("-Y", options.auth_file.as_ref())
+        .with("-o", tls);
+    let own = node::Line::read(&words.0)?;
+    let line = node::Line::read(&words.all(&options.server_args).0);
+    let line = line.map_err(|why| format!("--server-args: {why}"))?;
+    let (config, first) = (&line.config, line.config.listen.first());
+    let fixed = [
+        (
+            "-l",
+            "use --advertise",
+            first.is_none_or(|first| first.address.ip() != ip),
+        ),
+        (
+            "-p 0",
+            "name a port",
+            first.is_some_and(|first| first.address.port() == 0),
+        ),
+        (
+            "-Z",
+            "use --tls-ca",
+            config.tls.is_some() != own.config.tls.is_some(),
+        ),
+        (
+            "--persist",
+            "give it to `hearth serve` itself",
+            config.persist != own.config.persist,
+        ),
+        ("--gossip-seed", "use --join", config.gossip.is_some()),
+        (
+            "-X or -F",
+            "routers need these commands to refill and clean a server",
+            !config.dump_enabled || !config.flush_enabled,
+        ),
+    ];
+    refuse("--server-args", &fixed).map(|()| line)
+}
+
+/// The router's command line, without its pool. `coordinator` has the admin addresses at which it looks for its cluster.
+pub(crate) fn router(
+    options: &Options,
+    (name, admin): (&str, SocketAddr),
+    state: &Path,
+    coordinator: &[String],
+) -> Result<proxy::Line, String> {
+    // A list of one address would be an order to join whatever cluster is there.
+    let coordinator = (!coordinator.is_empty()).then(|| format!("http://{},{admin}", coordinator.join(",")));
+    let words = Words::default()
+        .all(&["--drain-timeout 3s --spool-sync each --flush-all-policy broadcast"])
+        .with_threads()
+        // A get reads the replica in the router's zone first.
+        .with("--zone", Some(name))
+        .with("--state", Some(state))
+        .with("--admin", Some(admin.to_string()))
+        .with("--admin-token", options.admin_token.as_ref())
+        .with("--coordinator", coordinator)
+        .with("-l", options.listen.as_ref())
+        .with("-p", options.port.as_ref())
+        .with("-Y", options.auth_file.as_ref())
+        .with("--server-login", options.auth_file.as_ref())
+        .with("--tls-cert", options.tls_cert.as_ref())
+        .with("--tls-key", options.tls_key.as_ref())
+        .with("--tls-ca", options.tls_ca.as_ref())
+        .with("--tls-port", options.tls_port.as_ref());
+    let own = proxy::Line::read(&words.0)?;
+    let line = proxy::Line::read(&words.all(&options.router_args).0);
+    let line = line.map_err(|why| format!("--router-args: {why}"))?;
+    let (own, all) = (own.options(), line.options());
+    let itself = "give it to `hearth serve` itself";
+    let by_hand =
+        "a member has one pool with the servers of all members. For other layouts, run `hearth router`";
+    let has_servers = all.config.is_some()
+        || all.embedded.is_some()
+        || [&all.sharded, &all.replicated, &all.join]
+            .iter()
+            .any(|list| !list.is_empty());
+    let only_prints = all.check_config
+        || all.schema
+        || all.diff.is_some()
+        || [&all.explain, &all.like, &all.convert, &all.row_keys]
+            .iter()
+            .any(|it| it.is_some());
+    let fixed = [
+        ("a list of servers", by_hand, has_servers),
+        (
+            "--hash",
+            by_hand,
+            (&all.hash, &all.hash_skip_prefix) != (&own.hash, &own.hash_skip_prefix),
+        ),
+        ("--coordinator", "use --join", all.coordinator != own.coordinator),
+        ("--admin", "use --advertise IP:PORT", all.admin != own.admin),
+        ("--admin-token", itself, all.admin_token != own.admin_token),
+        ("--state", itself, all.spool != own.spool),
+        ("--copies", itself, all.copies != own.copies),
+        (
+            "--ttl-jitter",
+            itself,
+            all.ttl_jitter_permille != own.ttl_jitter_permille,
+        ),
+        (
+            "--take-over",
+            "restart the member instead",
+            all.take_over.is_some(),
+        ),
+        (
+            "an option that only prints",
+            "run `hearth router` with it",
+            only_prints,
+        ),
+    ];
+    refuse("--router-args", &fixed).map(|()| line)
+}
+
+fn refuse(option: &str, fixed: &[(&str, &str, bool)]) -> Result<(), String> {
+    match fixed.iter().find(|(.., is_given)| *is_given) {
+        Some((what, instead, _)) => Err(format!("{option} cannot have {what}: {instead}")),
+        None => Ok(()),
+    }
+}
+
+/// Gives the router a pool with its own server. That list counts only if this member is alone, or founds the cluster.
+pub(crate) fn set_pool(line: &mut proxy::Line, server: Option<&Server>, copies: usize) {
+    let servers = Vec::from_iter(server.map(Server::entry));
+    let pool = json!({"servers": servers, "hash": "rendezvous", "copies": copies});
+    let config = json!({"pools": {"main": pool}, "route": "PoolRoute|main"});
+    line.options_mut().config = Some(config.to_string().into());
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use clap::Parser as _;
+    use router::{FlushPolicy, SyncPolicy};
+
+    use super::*;
+
+    fn lines(args: &[&str]) -> Result<(proxy::Line, node::Line), String> {
+        let options = Options::try_parse_from([&["serve"], args].concat()).unwrap();
+        let admin = SocketAddr::from(([10, 0, 0, 1], 9311));
+        let proxy = router(&options, ("web1", admin), Path::new("state"), &[])?;
+        Ok((proxy, server(&options, admin.ip())?))
+    }
+
+    #[test]
+    fn the_defaults_keep_both_promises_and_other_options_pass_through() {
+        let (proxy, node) = lines(&[]).unwrap();
+        let router = proxy.options();
+        assert_eq!(
+            (router.listen.to_string(), router.port),
+            ("127.0.0.1".to_owned(), 11211)
+        );
+        assert_eq!(
+            (router.spool_sync, router.flush_policy()),
+            (SyncPolicy::Each, FlushPolicy::Broadcast)
+        );
+        assert_eq!(node.config.listen[0].address.to_string(), "10.0.0.1:11212");
+        let (proxy, node) =
+            lines(&["--router-args", "-t 9 -p 1", "--server-args", "-p 2", "-m", "1g"]).unwrap();
+        assert_eq!((proxy.options().threads, proxy.options().port), (9, 1));
+        assert_eq!(
+            (
+                node.config.listen[0].address.port(),
+                node.config.memory_limit_bytes
+            ),
+            (2, 1 << 30)
+        );
+    }
+
+    #[test]
+    fn options_that_would_break_the_membership_are_refused() {
+        for (option, args, fix) in [
+            ("--router-args", "--sharded a:1", "run `hearth router`"),
+            ("--router-args", "--coordinator own", "use --join"),
+            ("--router-args", "--spool x", "--state"),
+            ("--router-args", "--admin 127.0.0.1:1", "--advertise"),
+            ("--router-args", "--no-such", "--no-such"),
+            ("--server-args", "-e x", "--persist"),
+            ("--server-args", "-X", "refill"),
+            ("--server-args", "-d", "service manager"),
+        ] {
+            let why = lines(&[option, args]).unwrap_err();
+            assert!(why.starts_with(option) && why.contains(fix), "{args}: {why}");
+        }
+    }
+}

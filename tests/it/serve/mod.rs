@@ -1,0 +1,6 @@
+//! `hearth serve`: the same line on each machine makes a cluster, whose membership follows the machines.
+
+mod defaults;
+mod membership;
+mod mistakes;
+mod site;
