@@ -32,11 +32,17 @@ contents:
   # systemd makes the users and the folders they write to.
   - { src: ops/systemd/hearth.sysusers, dst: /usr/lib/sysusers.d/hearth.conf, packager: deb }
   - { src: ops/systemd/hearth.sysusers, dst: /usr/lib/sysusers.d/hearth.conf, packager: rpm }
+  - { src: ops/systemd/hearth.service, dst: /usr/lib/systemd/system/hearth.service, packager: deb }
+  - { src: ops/systemd/hearth.service, dst: /usr/lib/systemd/system/hearth.service, packager: rpm }
+  - { src: ops/package/hearth.default, dst: /etc/default/hearth, type: config|noreplace, packager: deb }
+  - { src: ops/package/hearth.default, dst: /etc/default/hearth, type: config|noreplace, packager: rpm }
   - { src: ops/systemd/hearth-cache-node.service, dst: /usr/lib/systemd/system/hearth-cache-node.service, packager: deb }
   - { src: ops/systemd/hearth-router.service, dst: /usr/lib/systemd/system/hearth-router.service, packager: deb }
   - { src: ops/systemd/hearth-cache-node.service, dst: /usr/lib/systemd/system/hearth-cache-node.service, packager: rpm }
   - { src: ops/systemd/hearth-router.service, dst: /usr/lib/systemd/system/hearth-router.service, packager: rpm }
   # Alpine has OpenRC.
+  - { src: ops/package/hearth.openrc, dst: /etc/init.d/hearth, packager: apk, file_info: { mode: 0755 } }
+  - { src: ops/package/hearth.default, dst: /etc/conf.d/hearth, type: config|noreplace, packager: apk }
   - { src: ops/package/hearth-cache-node.openrc, dst: /etc/init.d/hearth-cache-node, packager: apk, file_info: { mode: 0755 } }
   - { src: ops/package/hearth-router.openrc, dst: /etc/init.d/hearth-router, packager: apk, file_info: { mode: 0755 } }
 overrides:

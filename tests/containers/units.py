@@ -2,11 +2,12 @@
 
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from engine import ROOT, Container, Engine, recipe, wait
 
-NODE, ROUTER = "hearth-cache-node", "hearth-router"
+MEMBER, NODE, ROUTER = "hearth", "hearth-cache-node", "hearth-router"
 LOGIN = "set login 0 0 11\r\nshop secret\r\n"
 ASK = ["sh", "-c", 'printf %s "$1" | nc.openbsd -N 127.0.0.1 11211', "-"]
 
@@ -65,11 +66,11 @@ def talk(machine: Container, socket: str, requests: str, groups: str) -> str:
 
 def the_units_keep_items_offer_sockets_and_read_the_users_of_root(engine: Engine) -> None:
     machine, root = boot(engine)
-    machine.execute(*recipe("start/install.md", "systemctl enable")[1].removeprefix("sudo ").split())
+    machine.execute(*recipe("start/install.md", "enable --now hearth-cache-node")[0].removeprefix("sudo ").split())
     wait_until_ready(machine, NODE, 9111)
     wait_until_ready(machine, ROUTER, 9311)
 
-    (root / f"etc/default/{NODE}").write_text(recipe("start/install.md", "CACHE_NODE_FLAGS")[0] + "\n")
+    (root / f"etc/default/{NODE}").write_text(recipe("start/install.md", "CACHE_NODE_FLAGS=")[0] + "\n")
     restart(machine, NODE, 9111)
     assert "STORED" in machine.execute(*ASK, "set kept 0 0 5\r\nvalue\r\n")
     restart(machine, NODE, 9111)
@@ -119,4 +120,43 @@ def the_node_restores_what_it_saved_as_a_dynamic_user(engine: Engine) -> None:
     machine.remove()
 
 
-TESTS = [the_units_keep_items_offer_sockets_and_read_the_users_of_root, the_node_restores_what_it_saved_as_a_dynamic_user]
+def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(engine: Engine) -> None:
+    (first, first_root), (second, second_root) = boot(engine), boot(engine)
+    first.execute(*recipe("start/install.md", "apt install")[1].removeprefix("sudo ").split())
+    wait_until_ready(first, MEMBER, 9311)
+    assert "STORED" in first.execute(*ASK, "set alone 0 0 5\r\nvalue\r\n")
+    restart(first, MEMBER, 9311)
+    assert "value" in first.execute(*ASK, "get alone\r\n")
+    assert (first_root / "var/lib/hearth/member.json").is_file()
+    first.execute("systemctl", "stop", MEMBER)
+
+    page = "operate/production.md"
+    first.execute("bash", "-c", recipe(page, "openssl rand")[0])
+    flags = recipe(page, "SERVE_FLAGS")[0].replace("10.0.0.1,10.0.0.2,10.0.0.3", f"{first.address},{second.address}")
+    enable, init = recipe(page, "hearth init")
+    (second_root / "etc/hearth/admin-token").write_text((first_root / "etc/hearth/admin-token").read_text())
+    second.execute("sh", "-c", "chgrp hearth /etc/hearth/admin-token && chmod 640 /etc/hearth/admin-token")
+    for machine, root in (first, first_root), (second, second_root):
+        (root / f"etc/default/{MEMBER}").write_text(flags + "\n")
+        machine.execute(*enable.split())
+    assert "2 machines" in " ".join(second.execute(*init.split()).split())
+    assert "value" not in first.execute(*ASK, "get alone\r\n")
+    assert "STORED" in first.execute(*ASK, "set shared 0 0 5\r\nvalue\r\n")
+
+    # An upgrade of the package, on both machines at once.
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda machine: machine.execute("sh", "/ops/package/postinstall", "configure"), [first, second]))
+    for machine in first, second:
+        wait_until_ready(machine, MEMBER, 9311)
+    wait("all is well", lambda: second.attempt("hearth", "status").returncode == 0)
+    for machine in first, second:
+        assert "value" in machine.execute(*ASK, "get shared\r\n"), machine.execute("journalctl", "--lines=40")
+    first.remove()
+    second.remove()
+
+
+TESTS = [
+    the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items,
+    the_units_keep_items_offer_sockets_and_read_the_users_of_root,
+    the_node_restores_what_it_saved_as_a_dynamic_user,
+]

@@ -26,11 +26,9 @@ const UNITS: [(&str, &str, Program); 2] = [
 fn systemd_accepts_the_units() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
     // All units start the single `hearth` binary. Replace its install path with the test build.
-    let binary = Program::Loadtest
-        .locate()
-        .unwrap_or_else(|error| panic!("{error}"));
+    let binary = Program::Hearth.locate().unwrap_or_else(|error| panic!("{error}"));
     let binary = binary.canonicalize().expect("a path").display().to_string();
-    for unit in UNITS.map(|(unit, ..)| unit) {
+    for unit in UNITS.map(|(unit, ..)| unit).into_iter().chain(["hearth.service"]) {
         let text = fs::read_to_string(ops().join("systemd").join(unit)).expect("a unit");
         let installed = "ExecStart=/usr/bin/hearth ";
         assert!(text.contains(installed), "{unit} starts something else");
