@@ -32,6 +32,8 @@ const WRITTEN: &str = "<!-- `just reference` writes this page from the programs.
 const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
 /// The heading of the options that several commands of `loadtest` end with.
 const SHARED_GROUP: &str = "TLS and login:";
+/// The commands that `loadtest` lacks.
+const OF_MEMBERS: [&str; 2] = ["serve", "init"];
 /// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.
 const OF_OTHER_PROGRAMS: [&str; 7] = [
     "--auto-compaction-retention",
@@ -67,7 +69,11 @@ fn assert_page(name: &str, text: &str) {
 
 /// The help of a command of `hearth`, such as `router`, `status` or `trace convert`.
 fn help(command: &str) -> String {
-    let program = Program::Loadtest.locate().expect("the program");
+    let program = match OF_MEMBERS.contains(&command) {
+        true => Program::Hearth,
+        false => Program::Loadtest,
+    };
+    let program = program.locate().expect("the program");
     // A help text depends on the width of the terminal, and shows the values of environment variables.
     let mut help = Command::new(program);
     let output = help
@@ -125,6 +131,7 @@ fn the_pages_of_options_are_the_help_texts() {
     for server in ["cache-node", "router"] {
         assert_page(server, &page(server, &help(server)));
     }
+    assert_page("serve", &page("serve and init", &OF_MEMBERS.map(help).join("\n")));
     let mut text = page("loadtest", &help(""));
     let mut printed = BTreeMap::new();
     for command in commands_below("") {
@@ -296,7 +303,7 @@ fn options_of(text: &str) -> impl Iterator<Item = &str> {
 #[ignore = "slow"]
 fn every_option_of_the_manual_exists_under_that_name() {
     let mut commands = commands_below("");
-    let others = "cache-node router status add remove replace wait confirm abort top key delete";
+    let others = "serve init cache-node router status add remove replace wait confirm abort top key delete";
     commands.extend(others.split(' ').map(str::to_owned));
     let helps: BTreeMap<&str, String> = commands.iter().map(|name| (&**name, help(name))).collect();
     let any_help: String = helps.values().map(String::as_str).collect();

@@ -10,3 +10,9 @@ eventually has_said 'http://127.0.0.1:9311.*hearth add'
 eventually prints STORED ask 11311 'set ready 0 0 3' yes
 run 'set greeting'
 prints '<html' curl -fsS http://127.0.0.1:9311/
+
+# shellcheck source=tests/recipes/machines.sh
+. "$ROOT/tests/recipes/machines.sh"
+run 'openssl rand'
+found_cluster 'hearth serve'
+shares_keys 11211

@@ -21,6 +21,8 @@ start_service() { # start_service NAME: runs the command of the unit, with the o
   enter "$(sed -n 's,^ExecStart=/usr/bin/,,p' "$ROOT/ops/systemd/$1.service") &"
 }
 
+for words in 'openssl rand' SERVE_FLAGS 'hearth init'; do elsewhere "$words" tests/containers/units.py; done
+
 run 'openssl rand'
 block '"pools"' >/etc/hearth/router.json
 for machine in 1 2 3; do

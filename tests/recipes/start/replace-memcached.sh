@@ -7,3 +7,11 @@ store_keys 11213
 stop $!
 run --persist
 has_keys 11213
+
+# shellcheck source=tests/recipes/machines.sh
+. "$ROOT/tests/recipes/machines.sh"
+install -D -m 600 <(openssl rand -hex 32) /etc/hearth/admin-token
+on 1 hearth cache-node &
+eventually on 1 nc -z 127.0.0.1 11211
+found_cluster 'hearth serve'
+shares_keys 11311
