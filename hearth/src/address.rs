@@ -8,6 +8,8 @@ use futures_util::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
+/// No cache listens there (RFC 863).
+pub(crate) const DISCARD_PORT: u16 = 9;
 /// A member that has run before goes on without the names that take longer.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
@@ -20,7 +22,6 @@ pub(crate) async fn resolve(machines: &[String]) -> Vec<IpAddr> {
 
 /// The source address of packets to `destination`, from a socket that is bound to `bound`. Nothing is sent.
 fn source(bound: IpAddr, destination: IpAddr) -> io::Result<IpAddr> {
-    const DISCARD_PORT: u16 = 9;
     let socket = UdpSocket::bind((bound, 0))?;
     socket.connect(SocketAddr::new(destination, DISCARD_PORT))?;
     Ok(socket.local_addr()?.ip())

@@ -28,7 +28,11 @@ pub(crate) struct Asker {
 impl Asker {
     /// Asks this member's router.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        self.send("GET", &self.own, path, "").await
+        self.get_at(&self.own, path).await
+    }
+
+    pub(crate) async fn get_at<T: DeserializeOwned>(&self, address: &str, path: &str) -> Result<T, String> {
+        self.send("GET", address, path, "").await
     }
 
     pub(crate) async fn post<T: DeserializeOwned>(

@@ -89,15 +89,8 @@ impl<'s> Membership<'s> {
     }
 
     fn publish(&self, problems: Vec<Problem>) {
-        self.report.send_modify(|own| {
-            for Problem { code, what, cure, .. } in problems.iter().filter(|it| !own.problems.contains(it)) {
-                match code {
-                    Code::NoCluster | Code::NotJoined => info!(event = code.name(), "{what}. {cure}"),
-                    _ => warn!(event = code.name(), "{what}. {cure}"),
-                }
-            }
-            own.problems = problems;
-        });
+        log_new(&problems, &self.report.borrow().problems);
+        self.report.send_modify(|own| own.problems = problems);
     }
 
     fn save(&mut self, edit: impl FnOnce(&mut Saved)) {
@@ -146,11 +139,8 @@ impl<'s> Membership<'s> {
 
     /// `hearth status` reports the coordinator. Only this member can tell that its token is the cause.
     async fn without_coordinator(&self, own: &Member, change: &Change) -> Look {
-        let unjoined = own
-            .problems
-            .iter()
-            .filter(|problem| problem.code == Code::NotJoined);
-        let mut problems = Vec::from_iter(unjoined.cloned());
+        let is_new = own.server.is_some() && self.saved.place.is_none();
+        let mut problems = Vec::from_iter(is_new.then(|| not_joined(&own.name, "")));
         if change
             .cluster
             .as_ref()
@@ -296,6 +286,15 @@ impl<'s> Membership<'s> {
                 copies = own.copies,
                 "the cluster has another number of replicas than --copies: it changes when all machines have the same value"
             );
+        }
+    }
+}
+
+pub(crate) fn log_new(problems: &[Problem], logged: &[Problem]) {
+    for Problem { code, what, cure, .. } in problems.iter().filter(|it| !logged.contains(it)) {
+        match code {
+            Code::NoCluster | Code::NotJoined => info!(event = code.name(), "{what}. {cure}"),
+            _ => warn!(event = code.name(), "{what}. {cure}"),
         }
     }
 }

@@ -10,6 +10,7 @@ use cache_node::embedded::internal as node;
 use router::embedded::internal as proxy;
 use serde_json::json;
 
+use crate::address::DISCARD_PORT;
 use crate::options::{Options, SERVER_PORT};
 
 /// The default of each part, as in memcached. The machine also runs an application.
@@ -186,8 +187,12 @@ fn refuse(option: &str, fixed: &[(&str, &str, bool)]) -> Result<(), String> {
 }
 
 /// Gives the router a pool with its own server. That list counts only if this member is alone, or founds the cluster.
-pub(crate) fn set_pool(line: &mut proxy::Line, server: Option<&Server>, copies: usize) {
-    let servers = Vec::from_iter(server.map(Server::entry));
+///
+/// A router keeps no record of a pool that its configuration leaves empty. So a member without a server lists the
+/// discard port of its own address `ip`, until it has the cluster's list.
+pub(crate) fn set_pool(line: &mut proxy::Line, server: Option<&Server>, ip: IpAddr, copies: usize) {
+    let none = || format!("none={}", SocketAddr::new(ip, DISCARD_PORT));
+    let servers = [server.map_or_else(none, Server::entry)];
     let pool = json!({"servers": servers, "hash": "rendezvous", "copies": copies});
     let config = json!({"pools": {"main": pool}, "route": "PoolRoute|main"});
     line.options_mut().config = Some(config.to_string().into());

@@ -7,6 +7,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use admin_api::build;
+use admin_api::change::Change;
 use admin_api::member::{Member, Server, Stage};
 use cache_node::embedded::internal::{self as node, SavedItems};
 use router::OwnZone;
@@ -19,14 +20,14 @@ use tracing::{error, info, warn};
 
 use crate::ask::Asker;
 use crate::error::Error::{self, Failed, Refused};
-use crate::membership::{Membership, not_joined};
+use crate::membership::{Membership, log_new, not_joined};
 use crate::options::{self, ADMIN_PORT, Options};
 use crate::place::Place;
 use crate::saved::{Saved, StateDirectory};
 use crate::{address, directories, founding, parts};
 
-/// How often a member checks that its machine still has its address, or has one at all.
-const ADDRESS_POLL: Duration = Duration::from_secs(2);
+/// How often a member checks that its machine still has its address, or what its start waits for.
+const POLL: Duration = Duration::from_secs(2);
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Why a member has stopped in good order.
@@ -116,10 +117,13 @@ impl<'o> Prepared<'o> {
         let mut router = parts::router(options, (&name, admin), &of_router, &saved.join).map_err(Refused)?;
         let own = describe(options, name, &saved, server.as_ref(), &router);
         let copies = if own.stage == Stage::Alone { 1 } else { own.copies };
-        parts::set_pool(&mut router, own.server.as_ref(), copies);
+        parts::set_pool(&mut router, own.server.as_ref(), admin.ip(), copies);
         router.check().map_err(Refused)?;
         expect_free_ports(admin, server.as_ref(), router.options())?;
         router.log_to_stderr().map_err(Refused)?;
+        if options.no_server && saved.cluster.is_none() {
+            await_pool(&asker, &own, &saved.join).await;
+        }
         Ok(Self {
             options,
             state,
@@ -302,7 +306,7 @@ async fn own_address(options: &Options, former: Option<&Saved>) -> Result<Socket
         if !std::mem::replace(&mut has_said, true) {
             eprintln!("hearth: waiting for the network, because {why}");
         }
-        sleep(ADDRESS_POLL).await;
+        sleep(POLL).await;
     }
 }
 
@@ -326,6 +330,25 @@ async fn checked_join(
     } else {
         join
     })
+}
+
+/// Waits until a machine of `join` has a pool. The first router of a new cluster stores its own list of servers, which
+/// must not be that of a machine without one.
+async fn await_pool(asker: &Asker, own: &Member, join: &[String]) {
+    let mut logged = Vec::new();
+    loop {
+        let survey = asker.survey(join).await;
+        for partner in survey.partners() {
+            let change = asker.get_at::<Change>(&partner.admin, "/change").await;
+            if change.is_ok_and(|change| change.doubt().is_none()) {
+                return;
+            }
+        }
+        let problems = survey.problems(own);
+        log_new(&problems, &logged);
+        logged = problems;
+        sleep(POLL).await;
+    }
 }
 
 fn describe(
@@ -405,7 +428,7 @@ fn expect_free_ports(
 /// Completes when the machine has another address in place of `ip`, as after a new lease from DHCP.
 async fn address_changes(options: &Options, ip: IpAddr) {
     loop {
-        sleep(ADDRESS_POLL).await;
+        sleep(POLL).await;
         if options.advertise.is_none()
             && !address::is_own(ip)
             && let Some(new) = address::towards(&address::resolve(&options.join()).await, Some(ip))
@@ -418,7 +441,7 @@ async fn address_changes(options: &Options, ip: IpAddr) {
 
 async fn server_ends(server: Option<&node::Started>) {
     while !server.is_some_and(node::Started::has_ended) {
-        sleep(ADDRESS_POLL).await;
+        sleep(POLL).await;
     }
 }
 

@@ -31,7 +31,8 @@ fn workspace() -> PathBuf {
 
 /// The `src` folder of each crate.
 fn crates() -> impl Iterator<Item = PathBuf> {
-    let programs = ["protocol", "cache-node", "router", "loadtest", "hearth"].map(|name| workspace().join(name));
+    let programs =
+        ["protocol", "cache-node", "router", "loadtest", "hearth"].map(|name| workspace().join(name));
     let shared = fs::read_dir(workspace().join("crates")).expect("the shared crates");
     let shared = shared.map(|entry| entry.expect("an entry").path());
     programs

@@ -77,7 +77,7 @@ impl Members {
             |it: &&Server| it.leaves || preview::leaving(preview).any(|old| old.address == it.address);
         let (leaving, staying): (Vec<_>, Vec<_>) = listed(cluster).partition(leaves);
         let lost = cluster.routers.iter().filter(|router| {
-            matches!(router.contact, Contact::Lost | Contact::Silent)
+            router.contact != Contact::Answers
                 && leaving
                     .iter()
                     .any(|it| it.error.is_some() && share_machine(router, it))
