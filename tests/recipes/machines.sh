@@ -19,6 +19,7 @@ on() { # on NUMBER COMMAND…
 }
 
 found_cluster() { # found_cluster WORDS: runs a block with the line for each machine and `hearth init`
+  # shellcheck disable=SC2016 # `run` expands it.
   run "$1" 's/^(hearth serve [^#\n]*).*/for n in 1 2 3; do on $n \1 \& done/; s/^hearth init/on 1 &/'
   on 3 hearth status >/dev/null
 }
