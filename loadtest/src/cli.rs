@@ -424,9 +424,9 @@ fn normalize(is_installed: bool, args: Vec<OsString>) -> Vec<OsString> {
 mod tests {
     use std::ffi::OsString;
 
-    use clap::{CommandFactory as _, Subcommand as _};
+    use clap::CommandFactory as _;
 
-    use super::{Cli, called};
+    use super::{Cli, called, is_for_operators};
 
     #[test]
     fn every_help_text_has_the_name_that_people_type() {

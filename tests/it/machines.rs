@@ -136,15 +136,14 @@ fn the_coordinator_hands_over_and_its_machine_is_retired() {
 #[ignore = "slow"]
 fn a_lost_coordinator_is_replaced_on_request_and_follows_when_it_is_repaired() {
     let (site, [mut first, second, third]) = Site::start();
-    let name = role(&first)["name"].as_str().expect("its name").to_owned();
     first.kill();
     status_says(&second, 1, "run `hearth promote`");
     let (code, said) = hearth(&second, "promote");
     assert!(code == 2 && said.contains("stale values"), "{said}");
     succeeds(&second, "promote --yes");
     all_follow(&[&third], &second, 2);
-    succeeds(&third, &format!("remove --lost-router {name} --yes"));
     succeeds(&third, "remove n0 --yes");
+    status_says(&third, 0, "2 routers");
     has_all_keys(&third, "kept");
 
     write(&mut Client::connect(third.addr()), "newer");

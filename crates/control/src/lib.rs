@@ -64,7 +64,7 @@ pub mod internal {
     pub use crate::deployment::Deployment;
     pub use crate::member::decide;
     pub use crate::observed::Announced;
-    pub use crate::predecessors::{Findings, Predecessors};
+    pub use crate::predecessors::{Findings, Predecessors, deposed};
 
     /// The rules by which the coordinator's role moves between routers.
     pub mod role {

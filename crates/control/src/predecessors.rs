@@ -36,6 +36,19 @@ pub struct Findings {
     pub twin: Option<String>,
 }
 
+/// How long a coordinator that was replaced without a hand-over has to show that it runs: its session ends, and then it
+/// needs as long again to learn the new term from a server and announce itself there.
+const DEPOSED_AFTER: Duration = SESSION_TTL.saturating_mul(2);
+
+/// The processes of the former coordinator `router` that nothing need wait for, `since` a takeover. Returns `None` while
+/// it is too early to tell. The operator has declared that router lost, so it does not get `--router-dead-after`.
+pub fn deposed(router: &str, since: Duration, view: &View, out_of_touch: &BTreeSet<String>) -> Option<Vec<String>> {
+    let ended = view.routers.iter().filter(|(id, it)| {
+        id.starts_with(router) && !view.is_alive(&it.record) && !out_of_touch.contains(*id)
+    });
+    (since >= DEPOSED_AFTER).then(|| ended.map(|(id, _)| id.clone()).collect())
+}
+
 impl Predecessors {
     pub fn new(former: Option<String>) -> Self {
         Self {

@@ -159,6 +159,7 @@ impl Role {
                     former = former.name,
                     "this router takes over from the coordinator"
                 );
+                self.state.lock().deposed = Some((former.router.clone(), clock::now()));
                 former.promoted(&me)
             }
             None => {

@@ -96,6 +96,8 @@ pub(super) struct State {
     pub posts: BTreeMap<String, (Post, Instant)>,
     pub has_polled: bool,
     pub rival: Option<(String, Instant)>,
+    /// The id of the coordinator from which this router has taken over, and when.
+    pub deposed: Option<(String, Instant)>,
 }
 
 pub(crate) struct Role {
@@ -175,6 +177,7 @@ impl Role {
                 posts: BTreeMap::new(),
                 has_polled: false,
                 rival: None,
+                deposed: None,
             }),
             seat: watch::Sender::new(Seat::Pending),
             turn: tokio::sync::Mutex::new(written),
@@ -283,6 +286,14 @@ impl Role {
     pub(crate) fn rival(&self) -> Option<String> {
         let (name, seen) = self.state.lock().rival.clone()?;
         (clock::now() < seen + NEWS_LAST).then_some(name)
+    }
+
+    /// The processes of the former coordinator that have not returned after a takeover, once.
+    pub(crate) fn take_deposed(&self, view: &View, out_of_touch: &BTreeSet<String>) -> Option<Vec<String>> {
+        let mut state = self.state.lock();
+        let (router, at) = state.deposed.as_ref()?;
+        let since = clock::now().saturating_duration_since(*at);
+        control::internal::deposed(router, since, view, out_of_touch).inspect(|_| state.deposed = None)
     }
 
     /// Whether the router is still looking for its coordinator for the first time.

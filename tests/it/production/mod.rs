@@ -119,8 +119,7 @@ fn a_restart_with_own_takes_over_from_a_coordinating_router_that_is_gone() {
 
     second.kill();
     let second = start("second", "own");
-    status_says(&third, 1, &format!("{name} has no session"));
-    assert_eq!(hearth(&third, &format!("remove --lost-router {name} --yes")).0, 0);
+    status_says(&third, 0, "2 routers");
     third.kill();
     let third = start("third", &url(&second));
     let said = status_says(&third, 0, "2 routers");

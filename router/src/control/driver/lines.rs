@@ -70,10 +70,11 @@ impl Driver {
             );
             invalidation::internal::succeed(ledger, former);
         }
-        found
-            .ended
-            .into_iter()
-            .for_each(|process| ledger.give_up(process));
+        let role = self.shared.role.as_ref();
+        let deposed = role.and_then(|role| role.take_deposed(&self.view, &self.peers.out_of_touch));
+        for process in found.ended.into_iter().chain(deposed.unwrap_or_default()) {
+            ledger.give_up(process);
+        }
         if let Some(original) = found.original {
             warn!(
                 original,
