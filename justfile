@@ -53,7 +53,7 @@ lint:
 [group('checks')]
 clippy:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --features protocol/criterion --all-targets -- -D warnings
 
 # Check the Helm chart
 [group('checks')]
