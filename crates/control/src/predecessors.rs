@@ -42,7 +42,12 @@ const DEPOSED_AFTER: Duration = SESSION_TTL.saturating_mul(2);
 
 /// The processes of the former coordinator `router` that nothing need wait for, `since` a takeover. Returns `None` while
 /// it is too early to tell. The operator has declared that router lost, so it does not get `--router-dead-after`.
-pub fn deposed(router: &str, since: Duration, view: &View, out_of_touch: &BTreeSet<String>) -> Option<Vec<String>> {
+pub fn deposed(
+    router: &str,
+    since: Duration,
+    view: &View,
+    out_of_touch: &BTreeSet<String>,
+) -> Option<Vec<String>> {
     let ended = view.routers.iter().filter(|(id, it)| {
         id.starts_with(router) && !view.is_alive(&it.record) && !out_of_touch.contains(*id)
     });
