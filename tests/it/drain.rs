@@ -1,10 +1,7 @@
 //! On SIGTERM, a program replies to the requests it has received, accepts no new connections and exits with
 //! code 0.
 
-use std::{
-    net::TcpStream,
-    time::{Duration, Instant},
-};
+use std::{net::TcpStream, time::Duration};
 
 use rustix::process::Signal;
 use tests::{
@@ -83,7 +80,7 @@ fn a_router_that_stops_lets_a_client_release_its_lock() {
     let mut router = cluster.router.take().expect("a router");
     idle.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
     idle.exchange("delete lock\r\n", "DELETED\r\n");
-    let began = Instant::now();
+    let began = tests::clock::now();
     holder.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
     router.signal(Signal::TERM);
     idle.expect_closed();
