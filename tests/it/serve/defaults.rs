@@ -44,11 +44,11 @@ fn a_machine_alone_needs_nothing_keeps_its_items_and_is_emptied_when_it_joins() 
         log.lines().take(3).any(|line| line.contains("TTL jitter is on")),
         "{log}"
     );
-    let (code, said) = run(&words(&format!("status --router {admin}")));
-    assert!(
-        code == 0 && said.contains("one machine") && said.ends_with("All is well."),
-        "{said}"
-    );
+    eventually(PATIENCE, "all is well", || {
+        let (code, said) = run(&words(&format!("status --router {admin}")));
+        let is_well = code == 0 && said.contains("one machine") && said.ends_with("All is well.");
+        is_well.then_some(()).ok_or(said)
+    });
     let (code, said) = run(&words(&format!("init --router {admin}")));
     assert!(code == 2 && said.contains("needs no `hearth init`"), "{said}");
     let mut client = Client::behind_router(member.addr());

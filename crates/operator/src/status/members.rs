@@ -76,9 +76,23 @@ fn port(address: &str) -> &str {
     address.rsplit(':').next().unwrap_or_default()
 }
 
+/// What to do if the machine of `server` does not return. Nothing can be removed without a coordinator.
+fn removal(cluster: &Overview, server: &Server) -> String {
+    let coordinator = cluster.change().cluster.and_then(|it| it.coordinator?.address);
+    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let first = match coordinator.is_some_and(|admin| host(&admin) == host(&server.address)) {
+        true => "`hearth promote` and then ",
+        false => "",
+    };
+    format!(
+        "If it is gone for good, run {first}`hearth remove {}`.",
+        server.name
+    )
+}
+
 /// The fix for a member's server that stays in the pool and does not answer.
 pub(super) fn cure_of_server(cluster: &Overview, server: &Server) -> Option<String> {
-    let (own, name) = (own(cluster)?, &server.name);
+    let own = own(cluster)?;
     Some(match member_of(cluster, server) {
         Some(member) => format!(
             "The machine {} runs, so open TCP port {} from {} to it. Give all machines the same options for authentication and TLS.",
@@ -87,7 +101,8 @@ pub(super) fn cure_of_server(cluster: &Overview, server: &Server) -> Option<Stri
             own.name
         ),
         None => format!(
-            "Start its machine, which takes its place again by itself. If it is gone for good, run `hearth remove {name}`."
+            "Start its machine, which takes its place again by itself. {}",
+            removal(cluster, server)
         ),
     })
 }
@@ -96,9 +111,9 @@ pub(super) fn cure_of_server(cluster: &Overview, server: &Server) -> Option<Stri
 pub(super) fn cure_of_router(cluster: &Overview, router: &Router) -> Option<String> {
     let own = own(cluster)?;
     let mut servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
-    let Server { name, error, .. } = servers.find(|server| share_machine(router, server))?;
-    Some(match (error, router.contact) {
-        (Some(_), _) => format!("Start its machine. If it is gone for good, run `hearth remove {name}`."),
+    let server = servers.find(|server| share_machine(router, server))?;
+    Some(match (&server.error, router.contact) {
+        (Some(_), _) => format!("Start its machine. {}", removal(cluster, server)),
         (None, Contact::Lost) => format!(
             "Its server answers, so the machine runs. Open TCP port {} between all machines, and run `hearth status` there.",
             port(&own.admin)
@@ -176,6 +191,7 @@ mod tests {
         const MEMBER: &str = "/routers/0/report/member";
         let down = (SERVER, json!({"error": "timed out"}));
         let silent = |contact| (ROUTER, json!({"contact": contact, "report": null}));
+        let coordinates = |place| (place, json!({"coordinator": {"address": "10.0.0.2:9311"}}));
         let advice = json!([{"code": "no_cluster", "what": "none", "cure": "Run `hearth init`."}]);
         for (machines, edits, count, words) in [
             (3, vec![], 0, "LATENCY"),
@@ -188,7 +204,23 @@ mod tests {
             ),
             (3, vec![silent("silent")], 1, "Open TCP port 9311 from web1"),
             (3, vec![silent("lost")], 1, "Open TCP port 9311 between all"),
-            (3, vec![down, silent("lost")], 2, "run `hearth remove web2`"),
+            (
+                3,
+                vec![down.clone(), silent("lost")],
+                2,
+                "run `hearth remove web2`",
+            ),
+            (
+                3,
+                vec![
+                    down,
+                    silent("lost"),
+                    coordinates("/routers/0/report/change/cluster"),
+                    coordinates("/routers/2/report/change/cluster"),
+                ],
+                2,
+                "run `hearth promote` and then `hearth remove web2`",
+            ),
             (3, vec![(MEMBER, json!({"copies": 3}))], 1, "web1 has --copies 3"),
             (
                 3,

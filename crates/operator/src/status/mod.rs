@@ -150,6 +150,9 @@ fn last_line(cluster: &Overview, verdict: Verdict) -> String {
     if unkept.any(|unkept| unkept.promise == "fresh") {
         caveats.push("reads can be stale (fresh: no)".to_owned());
     }
+    if !cluster.change().is_over() {
+        caveats.push("a resize has not ended".to_owned());
+    }
     match pending_deletes(cluster) {
         0 => {}
         1 => caveats.push("1 delete is pending".to_owned()),
@@ -368,6 +371,7 @@ mod tests {
         };
         let (problems, screen) = look("pull", None);
         assert!(problems == 0 && screen.contains("c leaving h:3"), "{screen}");
+        assert!(screen.ends_with("but a resize has not ended."), "{screen}");
         let (problems, screen) = look("pull", Some("refused"));
         assert!(
             problems == 1
@@ -387,6 +391,21 @@ mod tests {
             let (_, screen) = status(cluster);
             assert_eq!(screen.contains("paused"), has_timed_out, "{screen}");
             assert_eq!(screen.contains("Start it again"), !has_timed_out, "{screen}");
+        }
+    }
+
+    #[test]
+    fn a_list_in_another_order_is_not_said_to_have_other_servers() {
+        for (edits, words) in [
+            (json!({}), "in another order"),
+            (json!({"remove": ["a"]}), "has other servers"),
+        ] {
+            let mut cluster = healthy();
+            cluster["pools"][0]["servers"].as_array_mut().unwrap().truncate(2);
+            let change = &mut cluster["routers"][1]["report"]["change"];
+            (change["unlike_configuration"], change["unwritten"]) = (json!(["main"]), json!({"main": edits}));
+            let (_, screen) = status(cluster);
+            assert!(screen.contains(words), "{screen}");
         }
     }
 

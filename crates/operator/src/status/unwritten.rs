@@ -32,8 +32,14 @@ pub(super) fn notes(cluster: &Overview) -> Vec<String> {
         let other_way = commands
             .map(|commands| format!(" If the configuration is right instead, run {commands}."))
             .unwrap_or_default();
+        let difference = match edits == Some(&Unwritten::default()) {
+            true => format!(
+                "has the servers of pool {pool} in another order than the cluster, or with other weights or zones"
+            ),
+            false => format!("has other servers for pool {pool} than the cluster uses"),
+        };
         format!(
-            "The configuration of {whose} has other servers for pool {pool} than the cluster uses. Write the list in force into it.{other_way}"
+            "The configuration of {whose} {difference}. Copy the current list from GET /config into it.{other_way}"
         )
     };
     routers.into_iter().map(note).collect()
