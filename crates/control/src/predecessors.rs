@@ -122,3 +122,44 @@ impl Predecessors {
         found
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coordination::store::{Record, Snapshot};
+
+    use super::*;
+
+    /// The records of the router `r`.
+    fn view(has_session: bool) -> View {
+        let router = r#"{"name":"r","session":7,"heard":1,"confirmed":1,"on_partition":"serve"}"#;
+        let session = has_session.then_some(("/alive/7", "\"r\""));
+        let revision = 1;
+        let records = session.into_iter().chain([("/router/r", router)]);
+        let records = Vec::from_iter(records.map(|(key, value)| Record {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            revision,
+        }));
+        View::read("/", &Snapshot { revision, records }).unwrap()
+    }
+
+    #[test]
+    fn a_former_coordinator_is_given_up_only_if_it_shows_no_sign_of_life() {
+        for (former, has_session, seconds, announced, expected) in [
+            ("r", false, 11, None, None),
+            ("r", false, 12, None, Some(vec!["r".to_owned()])),
+            ("r", true, 12, None, Some(vec![])),
+            ("r", false, 12, Some("r"), Some(vec![])),
+            ("other", false, 12, None, Some(vec![])),
+        ] {
+            let out_of_touch = announced.into_iter().map(str::to_owned).collect();
+            let found = deposed(
+                former,
+                Duration::from_secs(seconds),
+                &view(has_session),
+                &out_of_touch,
+            );
+            assert_eq!(found, expected, "{former} after {seconds} s");
+        }
+    }
+}

@@ -437,26 +437,3 @@ fn only_keys_that_two_lines_have_placed_differently_are_stale() {
         assert_eq!(stale_keys(&was, &now, served), expected, "{what}");
     }
 }
-
-#[test]
-fn a_former_coordinator_is_given_up_only_if_it_shows_no_sign_of_life() {
-    let records = with_router("/", 0);
-    let (registered, lost) = (&records[..], &records[2..]);
-    let cases = [
-        ("r", lost, 11, None, None),
-        ("r", lost, 12, None, Some(vec!["r"])),
-        ("r", registered, 12, None, Some(vec![])),
-        ("r", lost, 12, Some("r"), Some(vec![])),
-        ("other", lost, 12, None, Some(vec![])),
-    ];
-    for (former, records, seconds, announced, expected) in cases {
-        let view = View::read("/", &snapshot(1, records)).unwrap();
-        let out_of_touch = announced.into_iter().map(str::to_owned).collect();
-        let since = std::time::Duration::from_secs(seconds);
-        let found = crate::predecessors::deposed(former, since, &view, &out_of_touch);
-        let found = found
-            .as_ref()
-            .map(|ids| Vec::from_iter(ids.iter().map(String::as_str)));
-        assert_eq!(found, expected, "{former} after {seconds} s");
-    }
-}
