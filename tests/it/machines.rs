@@ -18,6 +18,7 @@ use tests::{
 use crate::operator::hearth;
 use crate::operator_mistakes::{PATIENCE, change, nodes, router};
 use crate::production::status_says;
+use crate::records::copy_folder;
 use crate::rejoining_servers::{KEYS, read, write};
 
 struct Site {
@@ -165,7 +166,7 @@ fn a_reinstalled_or_renumbered_coordinator_resumes_and_its_clone_follows() {
 
     let [original, image] = ["first-reinstalled", "first-cloned"].map(|name| site.folder.path().join(name));
     first.freeze();
-    copy_files(&original, &image);
+    copy_folder(&original, &image);
     first.signal(rustix::process::Signal::CONT);
     let clone = site.boot("first-cloned", None);
     all_follow(&[&clone], &first, 1);
@@ -182,17 +183,6 @@ fn a_reinstalled_or_renumbered_coordinator_resumes_and_its_clone_follows() {
         &format!("add n2={} --yes --within 40s", site.servers[2].addr()),
     );
     has_all_keys(&clone, "kept");
-}
-
-fn copy_files(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for file in fs::read_dir(from)
-        .expect("a directory")
-        .flatten()
-        .filter(|file| file.path().is_file())
-    {
-        fs::copy(file.path(), to.join(file.file_name())).expect("a copy");
-    }
 }
 
 #[test]
@@ -230,7 +220,7 @@ fn status_reports_two_coordinators_that_cannot_join() {
 fn a_stored_term_outlives_a_restart_whatever_the_option_says() {
     let folder = TempDir::new().expect("a scratch folder");
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/router/role-1");
-    copy_files(&stored, folder.path());
+    copy_folder(&stored, folder.path());
     let state = folder.path().to_str().expect("a plain path");
     let router = router(&[
         "--sharded",

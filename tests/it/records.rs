@@ -450,7 +450,7 @@ fn stored(name: &str) -> TempDir {
     folder
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub(crate) fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("a stored folder") {
         let entry = entry.expect("a file");
