@@ -97,11 +97,12 @@ fn succeeds(router: &Process, command: &str) -> String {
     said
 }
 
+/// `write` deletes every third key.
 #[track_caller]
 fn has_all_keys(router: &Process, value: &str) {
     assert_eq!(
         read(&mut Client::connect(router.addr()), value, "after the event"),
-        KEYS
+        KEYS - KEYS / 3
     );
 }
 
