@@ -19,7 +19,7 @@ switch_off() { # switch_off NUMBER SIGNAL
   eventually is_off "$1"
 }
 is_off() { [ -z "$(ip netns pids "web$1")" ]; }
-at() { echo "s/^(hearth [^#]*).*/on $1 \\1 --yes --router $2:9311 --admin-token \\/etc\\/hearth\\/admin-token/"; }
+at() { printf 's|^(hearth [^#]*).*|on %s \\1 --yes --router %s:9311 --admin-token /etc/hearth/admin-token|' "$1" "$2"; }
 is_well() { eventually prints "$2 routers.*$2 servers.*All is well\\." hearth status --router "$1:9311"; }
 
 boot 1 10.0.0.1 own
