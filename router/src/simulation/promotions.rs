@@ -1,4 +1,4 @@
-//! What happens to the coordinator's machine, each time with and without the rule that keeps the items.
+//! What happens to the coordinator's machine, in most tests with and without the rule that keeps the items.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -252,9 +252,8 @@ fn a_copy_of_any_routers_directory_joins_as_a_further_router() {
             world.keeper(),
         )
     };
-    let [with, without] = with_and_without("CopiesGetNewIds", three(1), script);
-    assert_eq!(with, (3, true, Some(FIRST)));
-    assert!(without.0 < 3, "{without:?}");
+    let found = in_edited_cluster(None, (three(1), |_| {}), script);
+    assert_eq!(found, (3, true, Some(FIRST)));
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk, home: &str) -> Res
         folder: options.spool.clone(),
         disk: disk.clone(),
     };
-    let is_in_cluster = options.coordinator.is_some() && !host::without("CopiesGetNewIds");
+    let is_in_cluster = options.coordinator.is_some();
     let ledger = open_at(config, is_in_cluster.then_some(home))?;
     if let Some(former) = former_id(&ledger) {
         let id = &ledger.router_id;
