@@ -27,7 +27,7 @@ fn source(bound: IpAddr, destination: IpAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Whether this machine has the address. Binding alone does not tell, because `ip_nonlocal_bind` allows any.
+/// Whether this machine has the address. A successful bind is no proof: `ip_nonlocal_bind` allows any address.
 pub(crate) fn is_own(ip: IpAddr) -> bool {
     source(ip, ip).is_ok()
 }

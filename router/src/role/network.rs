@@ -12,7 +12,7 @@ use coordination::store::{Store, StoreError};
 use serde_json::json;
 use service::admin::Token;
 
-/// How long a router gets to say whom it follows.
+/// The timeout for asking another router for its coordinator and term.
 pub(super) const ASK_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]

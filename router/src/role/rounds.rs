@@ -1,4 +1,4 @@
-//! Asks the other routers whom they follow, and carries out the steps that their answers demand.
+//! Polls the other routers for their coordinator and term, and follows or takes the role accordingly.
 //!
 //! A router at rest asks nobody. It asks at its start, while it lacks the coordinator, and after a hint. The coordinator
 //! also asks the routers that it has lost, because an operator may have promoted one of them.
@@ -148,7 +148,7 @@ impl Role {
             .collect()
     }
 
-    /// Asks, and asks those whom the answers and the servers name. A router follows a higher term as soon as it hears it.
+    /// Polls the known routers, and any that their replies or the servers' item name. Follows a higher term at once.
     async fn ask(&self, scope: Scope) -> Round {
         let (mut round, mut waiting) = (Round::default(), FuturesUnordered::new());
         let (began, mut ends) = (clock::now(), None::<Instant>);

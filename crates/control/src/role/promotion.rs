@@ -16,7 +16,7 @@ pub enum Promotion {
     HandOver(String),
     /// The router starts from the newest records that it reaches.
     TakeOver,
-    /// Nobody in reach has any records.
+    /// No reachable router has any records, so this one founds a cluster.
     Found,
 }
 
@@ -29,7 +29,7 @@ pub enum Obstacle {
     OtherCluster(String),
 }
 
-/// How the router becomes the coordinator. It has already taken the [`step`](super::step()) that `heard` demands.
+/// Decides how the router becomes the coordinator. The caller must first apply [`step`](super::step()) to `heard`.
 pub fn promotion(me: &Report, heard: &Heard) -> (Promotion, Option<Obstacle>) {
     if me.is_coordinator() {
         return (Promotion::Unchanged, None);

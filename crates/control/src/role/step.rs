@@ -1,4 +1,4 @@
-//! Decides whom a router follows, and when it takes the role without an operator.
+//! Decides which coordinator a router follows, and when it takes the role without an operator.
 
 use std::collections::BTreeSet;
 
@@ -60,8 +60,8 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
         if !heard.is_complete {
             return None;
         }
-        // A copy of the disk that reaches nobody cannot tell whether the original runs. It would win when the network
-        // returns, so it waits for a witness.
+        // An isolated clone cannot know whether its original runs, and would depose it when the partition heals. So
+        // it takes the role only after another router has answered.
         let has_store = own.held.as_ref() == Some(&claim);
         let has_witness = witnesses(me, Some(&claim), heard).next().is_some();
         if has_witness || has_store && (is_mine || me.routers.is_empty()) {
