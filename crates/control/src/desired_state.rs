@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::Spread;
-use cluster::transition::Phase;
+use cluster::transition::{Phase, Server, addresses};
 use coordination::records::{DesiredState, PoolRecord, Seen};
 
 use crate::change::{differs, has_copies};
@@ -23,6 +23,8 @@ pub const LEAVE_MAX: Duration = Duration::from_secs(30);
 /// The origin recorded for a change that was requested because all routers' configurations have a new number
 /// of copies.
 pub(crate) const CONFIGURATION: &str = "configuration";
+/// The origin of a list that only takes out a server which has asked to leave.
+pub const LEAVE: &str = "POST /servers/leave";
 
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -45,6 +47,7 @@ pub(crate) fn submit(round: &mut Round<'_>) {
         let stored = stored.map(|stored| &stored.record);
         let is_outdated = round.deployment.has_peers && is_outdated(round, pool, desired, &ring.record);
         let desired = DesiredState {
+            servers: without_departed(desired, stored)?,
             unix_ms: desired.unix_ms.max(latest(round, pool)),
             ..desired.clone()
         };
@@ -54,6 +57,20 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let swap = merged.map(|desired| round.swap(("want", pool), revision, &desired));
     let pool = pool.clone();
     round.act(Action::Want { pool, swap });
+}
+
+/// The servers of `desired`, or `None` if none would remain.
+///
+/// Servers that leave together ask at different routers, and each router edits the list that it has seen. Such a list must
+/// not bring back a server that another request has taken out, because that server stops as soon as it has been drained.
+fn without_departed(desired: &DesiredState, stored: Option<&DesiredState>) -> Option<Vec<Server>> {
+    let mut servers = desired.servers.clone();
+    let Some(stored) = stored.filter(|_| desired.from == LEAVE) else {
+        return Some(servers);
+    };
+    let departed = &stored.leaving - &addresses(&stored.servers);
+    servers.retain(|server| !departed.contains(&server.address));
+    (!servers.is_empty()).then_some(servers)
 }
 
 /// The time of the newest request that the store knows. No new request is stored with an earlier time, although

@@ -62,6 +62,7 @@ pub use round::Timers;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::deployment::Deployment;
+    pub use crate::desired_state::LEAVE;
     pub use crate::member::decide;
     pub use crate::observed::Announced;
     pub use crate::predecessors::{Findings, Predecessors, deposed};

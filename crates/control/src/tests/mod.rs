@@ -15,6 +15,7 @@ use coordination::records::{DesiredState, OnPartition, PoolShape, Shape, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 
 use crate::change::FENCES_MAX;
+use crate::desired_state::LEAVE;
 use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Settings, Timers, next};
 
 const PREFIX: &str = "/hearth/test/";
@@ -476,6 +477,42 @@ fn servers_that_leave_together_pass_the_guard() {
     cluster.desired(0, "a", |desired| desired.leaving = set("e"));
     cluster.run(10);
     assert_eq!(cluster.ring(), "steady: a", "they asked at different routers");
+}
+
+#[test]
+fn a_request_to_leave_brings_back_no_server_that_left_through_another_router() {
+    let leave = |cluster: &mut Cluster, router, list, server: &str| {
+        cluster.desired(router, list, |desired| {
+            (desired.from, desired.leaving) = (LEAVE.to_owned(), [server.to_owned()].into());
+        });
+    };
+    // The second request arrives before the first change begins, or in any of its phases.
+    for steps in 1.. {
+        let mut cluster = Cluster::of(2, Mode::Cluster, "a b c d");
+        leave(&mut cluster, 0, "a b c", "d");
+        for step in 0..steps {
+            cluster.step(step % 2);
+        }
+        if cluster.ring() == "steady: a b c" {
+            break;
+        }
+        assert!(steps < 100, "the first change never ends");
+        leave(&mut cluster, 1, "a b d", "c");
+        cluster.run(10);
+        assert_eq!(cluster.ring(), "steady: a b", "after {steps} steps");
+    }
+
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    leave(&mut cluster, 0, "a", "b");
+    leave(&mut cluster, 1, "b", "a");
+    cluster.run(10);
+    assert_eq!(cluster.ring(), "steady: a", "the last server stays");
+
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b c");
+    leave(&mut cluster, 0, "a b", "c");
+    cluster.desired(1, "a b c", |_| {});
+    cluster.run(10);
+    assert_eq!(cluster.ring(), "steady: a b c", "a whole list still wins");
 }
 
 #[test]

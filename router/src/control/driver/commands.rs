@@ -500,7 +500,7 @@ impl Driver {
             if !without.servers.is_empty() {
                 let desired = DesiredState {
                     leaving: leaving.clone(),
-                    ..self.desired_state_of(&pool, &without, "POST /servers/leave")
+                    ..self.desired_state_of(&pool, &without, control::internal::LEAVE)
                 };
                 self.request(&pool, desired);
             }
