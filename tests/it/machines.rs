@@ -5,7 +5,6 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::{
@@ -43,22 +42,6 @@ impl Site {
         status_says(&routers[2], 0, "3 routers");
         write(&mut Client::connect(routers[1].addr()), "kept");
         (site, routers)
-    }
-
-    /// Waits until the item on the servers names `router`. In a new cluster, that takes a second.
-    fn await_item_with(&self, router: &Process) {
-        const ITEM: &str = "hearth.notices.304e97fd.coordinator";
-        for server in &self.servers {
-            eventually(PATIENCE, "the item names the router", || {
-                let sealed = Client::connect(server.addr()).get(ITEM).unwrap_or_default();
-                let body = sealed.split(|byte| *byte == b'.').next().unwrap_or_default();
-                let body = BASE64_URL_SAFE_NO_PAD.decode(body).unwrap_or_default();
-                let text = String::from_utf8_lossy(&body).into_owned();
-                text.contains(&router.admin().to_string())
-                    .then_some(())
-                    .ok_or(text)
-            });
-        }
     }
 
     /// Starts the router with this state directory. Those whose name begins with `first` have `own`.
@@ -176,7 +159,6 @@ fn a_lost_coordinator_is_replaced_on_request_and_follows_when_it_is_repaired() {
 #[ignore = "slow"]
 fn a_reinstalled_or_renumbered_coordinator_resumes_and_its_clone_follows() {
     let (site, [mut first, second, third]) = Site::start();
-    site.await_item_with(&third);
     succeeds(&third, "remove n2 --yes");
     first.kill();
     let mut first = site.boot("first-reinstalled", site.first);

@@ -68,6 +68,10 @@ impl Known {
         self.0.values().any(|presence| *presence == Presence::Running)
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn all(&self) -> BTreeSet<String> {
         self.0.keys().cloned().collect()
     }

@@ -331,7 +331,9 @@ impl Bulletin for Role {
         let edition = term.map_or(0, |term| {
             term.origin.unix_ms ^ term.number << 48 ^ term.resumed << 32
         });
-        (!is_following).then_some(edition)
+        // A reinstalled coordinator finds its followers through the item, so a new one goes there at once.
+        let routers = state.saved.routers.count() as u64;
+        (!is_following).then_some(edition ^ routers << 56)
     }
 
     fn exchange(&self, server: &str, found: Option<&str>) -> Option<String> {
