@@ -169,13 +169,10 @@ fn etcd_over_tls_needs_the_right_ca_and_login() {
     let with = |more: &[&str]| router(&[&of_etcd, more].concat());
     let (_, _, complaint) = run_to_end(Program::Router, &of_etcd);
     assert!(complaint.contains("--coordinator-ca"), "{complaint}");
-    says(
-        &with(&["--coordinator-ca", &root]),
-        "the coordination store refuses",
-    );
+    says(&with(&["--coordinator-ca", &root]), "the coordinator refuses");
     fs::write(&login, "root:open barley\n").expect("written");
     let knows_both = ["--coordinator-ca", &root, "--coordinator-login", &login];
-    says(&with(&knows_both), "the coordination store refuses");
+    says(&with(&knows_both), "the coordinator refuses");
     fs::write(&login, "root:open sesame\n").expect("written");
     says(&with(&knows_both), r#""trouble":null"#);
 }

@@ -62,10 +62,10 @@ pub enum Swapped {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The store did not answer. The request may still have been applied.
-    #[error("the coordination store does not answer: {0}")]
+    #[error("the coordinator does not answer: {0}")]
     Unreachable(String),
     /// The store refused the request. An operator must check its settings or ours.
-    #[error("the coordination store refuses: {0}")]
+    #[error("the coordinator refuses: {0}")]
     Refused(String),
     /// The session has expired, so no records can be attached to it.
     #[error("the session has ended")]

@@ -231,7 +231,7 @@ impl Driver {
         };
         let mut known = cluster.trouble.lock();
         match (&*known, &trouble) {
-            (None, Some(why)) => warn!(why, "cluster"),
+            (None, Some(why)) => warn!(why, "this router cannot take part in its cluster"),
             (Some(_), None) => info!("the coordinator can be reached again"),
             _ => {}
         }
