@@ -3,7 +3,7 @@
 use std::fs;
 use std::thread;
 
-use tests::client::Client;
+use tests::{client::Client, scrape};
 
 use super::site::{KEYS, Site, run};
 use crate::records::copy_folder;
@@ -65,6 +65,11 @@ fn machines_join_and_all_may_restart_at_once() {
     site.store(6, "2");
     site.stop(&[6]);
     site.status_says(2, 0, &["3 routers"]);
+    for newcomer in [3, 5] {
+        let (_, events) = scrape::get(site.admin(newcomer).parse().expect("an address"), "/misses");
+        let names_the_founder = events.contains("web2 joined") || events.contains("web2 and web3 joined");
+        assert!(!names_the_founder, "web2 was there first: {events}");
+    }
 
     site.stop(&[2, 3, 5]);
     site.boot(&[(2, ""), (3, ""), (5, "")]);
@@ -164,7 +169,8 @@ fn the_others_serve_on_without_the_coordinator_and_status_names_the_commands() {
     site.status_says(3, 1, &["hearth promote", "`hearth remove web2`"]);
     site.has_keys("1");
     site.hearth(3, "promote --yes");
-    site.hearth(3, "remove web2 --yes");
+    let said = site.hearth(3, "remove web2 --yes");
+    assert!(said.contains("no longer uses web2"), "{said}");
     site.has_servers("web3=3 web4=4");
     site.has_keys("1");
     site.store(4, "2");

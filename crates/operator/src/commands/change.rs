@@ -208,7 +208,12 @@ fn edit(
         } else {
             format!("{name} at {address}")
         };
-        text += &paragraph("", &format!("You may switch off {server}."));
+        let is_down = preview::leaving(&preview).any(|it| it.address == **address && it.error.is_some());
+        let said = match is_down {
+            true => format!("The cluster no longer uses {server}, which is down."),
+            false => format!("You may switch off {server}."),
+        };
+        text += &paragraph("", &said);
     }
     let moves_role = Vec::from_iter(coordinator_note(&change, &preview));
     let notes = [moves_role, accepted.notes, change.notes].concat();

@@ -42,6 +42,9 @@ impl Watcher {
 
     /// The configuration in use, the events since the last poll, and the changes of servers among them.
     pub(super) async fn poll(&mut self, shared: &Shared) -> (Arc<Config>, Vec<Event>, Warm) {
+        // A router that has never served has only the servers of its own configuration. It is no event that it gets
+        // those of its cluster.
+        let has_served = self.snapshot.is_some() || shared.gate.is_ready();
         let (config, mut progress) = (shared.config.load_full(), shared.change.progress.subscribe());
         if self
             .snapshot
@@ -53,7 +56,7 @@ impl Watcher {
         }
         let new = snapshot(shared, &config, self.snapshot.as_ref());
         let events = self.snapshot.as_ref().map(|old| between(old, &new));
-        self.snapshot = Some(new);
+        self.snapshot = has_served.then_some(new);
         // A change that began during the wait belongs to the next poll.
         let mut warm = match shared.config.load().epoch == config.epoch {
             true => std::mem::take(&mut *self.warm.lock()),
