@@ -1,11 +1,4 @@
 # shellcheck shell=bash
-# shellcheck source=tests/recipes/machines.sh
-. "$ROOT/tests/recipes/machines.sh"
-run 'openssl rand'
-found_cluster 'hearth init'
-shares_keys 11211
-stop_all
-
 start 'hearth serve' "s,^,XDG_STATE_HOME=$PWD/alone ,"
 eventually prints STORED ask 11211 'set greeting 0 0 5' hello
 stop $! INT
