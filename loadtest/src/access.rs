@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 /// Limit of a reply during the login.
 const LINE_LEN_MAX: usize = 512;
-const HEADING: &str = "TLS and login";
+const HEADING: &str = "Authentication and TLS";
 
 /// A request-reply connection, separate from the generated load.
 pub type Connection = client::Connection<Box<dyn Stream>>;
@@ -33,7 +33,7 @@ pub struct AccessArgs {
     /// Key of that certificate. Example: --tls-key client.key
     #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = HEADING)]
     pub tls_key: Option<PathBuf>,
-    /// Log in with the first `user:password` of this file, at servers that ask for it. Example: --login users.txt
+    /// Authenticate with the first `user:password` of this file, at servers that ask for it. Example: --login users.txt
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     pub login: Option<PathBuf>,
 }

@@ -43,7 +43,7 @@ Examples:
   hearth add cache4=10.0.0.4:11211       add a server without losing hits
   hearth remove cache4 --dry-run         do the others have room?
   hearth delete --prefix shop:           delete all keys with this prefix
-  hearth run builtin:resize --dry-run    simulate a change of servers
+  hearth run builtin:resize --dry-run    simulate a resize
   hearth forecast --servers A,B,C        how much memory do my servers need?
 
 Exit codes:
@@ -171,7 +171,7 @@ enum Command {
     Explain(command::explain::ExplainArgs),
     /// Send a request to an admin address, for health checks. Exit code 0 means success
     Ask(command::ask::AskArgs),
-    /// Remove a server from its router, and wait until its items are copied
+    /// Remove a server from its router, and wait until its items have migrated
     Leave(command::ask::LeaveArgs),
     /// Print completions for a shell
     Completions(command::completions::CompletionsArgs),

@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
 const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
 /// The heading of the options that several commands of `loadtest` end with.
-const SHARED_GROUP: &str = "TLS and login:";
+const SHARED_GROUP: &str = "Authentication and TLS:";
 /// The commands that `loadtest` lacks.
 const OF_MEMBERS: [&str; 2] = ["serve", "init"];
 /// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.

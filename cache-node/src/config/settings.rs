@@ -22,7 +22,7 @@ const FLASH_WRITES_MIN: u64 = 1 << 30;
 pub(super) mod heading {
     pub(in super::super) const NETWORK: &str = "Clients and network";
     pub(in super::super) const MEMORY: &str = "Memory and items";
-    pub(in super::super) const SECURITY: &str = "Logins and TLS";
+    pub(in super::super) const SECURITY: &str = "Authentication and TLS";
     pub(in super::super) const CLUSTER: &str = "Cluster";
     pub(in super::super) const MONITORING: &str = "Monitoring and log";
     pub(in super::super) const PROCESS: &str = "Process and configuration";
@@ -92,7 +92,7 @@ pub(super) struct Settings {
     connection_memory: Option<String>,
     /// Keep items here over restarts [default: none]
     ///
-    /// A clean stop saves the items in this folder, and the next start loads them. The folder may be on tmpfs or on a
+    /// A clean stop saves the items in this directory, and the next start loads them. It may be on tmpfs or on a
     /// disk. If it is missing, the node creates it and logs a warning. The option is also called --memory-file, as
     /// in memcached.
     ///
@@ -101,7 +101,7 @@ pub(super) struct Settings {
     pub(super) persist: Option<PathBuf>,
     /// Keep more items on an SSD [default: none]
     ///
-    /// Items that do not fit into memory go to this folder, up to this size. The index takes about 12 bytes of -m for each item there. With memcached's
+    /// Items that do not fit into memory go to this directory, up to this size. The index takes about 12 bytes of -m for each item there. With memcached's
     /// -o ext_path=FILE:SIZE you name the file itself. Give the option once for each drive.
     ///
     /// Example: --flash /var/cache/hearth:100g
@@ -130,7 +130,7 @@ pub(super) struct Settings {
         help_heading = heading::NETWORK
     )]
     conn_limit: Option<i64>,
-    /// Requests of one connection that are served before the next connection has its turn [default: 500]
+    /// Requests that one connection may run before it yields to the others [default: 500]
     ///
     /// Example: -R 20
     #[arg(short = 'R', long, allow_negative_numbers = true, value_parser = whole_number, value_name = "NUM")]
@@ -147,9 +147,9 @@ pub(super) struct Settings {
     /// Example: -B ascii
     #[arg(short = 'B', long, value_name = "NAME", help_heading = heading::NETWORK, hide_short_help = true)]
     protocol: Option<String>,
-    /// Require a login, users from this file [default: none]
+    /// Require authentication, with users from this file [default: none]
     ///
-    /// The file has one user:password on each line. Clients log in with SASL (binary protocol) or with a first `set`
+    /// The file has one user:password on each line. Clients authenticate with SASL (binary protocol) or with a first `set`
     /// whose value is `user password` (text protocol), as with memcached.
     ///
     /// Example: -Y /etc/hearth/users
@@ -188,7 +188,7 @@ pub(super) struct Settings {
     /// Example: --ttl-jitter-mode symmetric
     #[arg(long, value_name = "MODE", help_heading = heading::MEMORY, hide_short_help = true)]
     ttl_jitter_mode: Option<String>,
-    /// HTTP address of the page and the metrics [default: none]
+    /// HTTP address of the dashboard and the metrics [default: none]
     ///
     /// It serves /metrics (Prometheus), /healthz and /readyz. Without this option, the node uses the environment variable
     /// HEARTH_NODE_ADMIN, which the container image sets.
@@ -227,7 +227,7 @@ pub(super) struct Settings {
     announce: Option<String>,
     /// How long a member of a cluster keeps serving after a signal to stop [default: 60s]
     ///
-    /// Routers copy its items to other nodes in this time. The default is 0s with --persist and with --announce, where
+    /// Routers migrate its items to other nodes in this time. The default is 0s with --persist and with --announce, where
     /// no items are lost.
     ///
     /// Example: --leave-timeout 5m

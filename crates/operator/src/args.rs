@@ -8,7 +8,7 @@ use std::time::Duration;
 pub enum Command {
     /// Show the cluster and its problems. Exit code 0 means that all is well
     Status(Target),
-    /// Add servers, and wait until their items are copied
+    /// Add servers, and wait until their items have migrated
     #[command(after_help = "Example: hearth add cache4=10.0.0.4:11211")]
     Add(Add),
     /// Remove servers, and wait until they may be switched off
@@ -17,15 +17,15 @@ pub enum Command {
     /// Move servers to new addresses, and wait until the old ones may be switched off
     #[command(after_help = "Example: hearth replace cache2=10.0.0.9:11211")]
     Replace(Replace),
-    /// Wait until no change of servers runs or waits
+    /// Wait until no resize is running or waiting
     Wait(Wait),
-    /// Let a change go on that waits for your decision
+    /// Continue a resize that waits for your confirmation
     Confirm(Confirm),
-    /// Cancel a change of servers, and return to the former ones
+    /// Cancel a resize, and return to the former servers
     Abort(Abort),
-    /// Show the most popular keys and prefixes, live
+    /// Show the hot keys and prefixes, live
     Top(Top),
-    /// Show where a key is, and what each copy holds
+    /// Show where a key is, and what each replica holds
     #[command(after_help = "Example: hearth key user:1")]
     Key(Key),
     /// Delete a key, or all keys with a prefix. They are misses at once
@@ -139,7 +139,7 @@ pub struct Replace {
 /// The arguments of `hearth confirm`.
 #[derive(Debug, clap::Args)]
 pub struct Confirm {
-    /// Go on without the items that are not copied yet. Their keys are missed once
+    /// Continue without the items that have not migrated yet. Their keys are missed once
     #[arg(long)]
     pub(crate) cold: bool,
     /// Do not ask

@@ -12,14 +12,14 @@ use crate::report::{page, read_result, write};
 /// The arguments of `loadtest compare`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
-    /// Folders of two or more runs, the baseline first. Join repeated runs with commas
+    /// Directories of two or more runs, the baseline first. Join repeated runs with commas
     #[arg(value_name = "RUN[,RUN…]", required = true, num_args = 2..)]
     pub runs: Vec<String>,
     /// Exit with 99 if this metric became worse by more than the noise, or by more than a limit. "" means all metrics. Examples: --fail-on
     /// hit_rate, --fail-on 'hit_rate.min < -1pp'
     #[arg(long, value_name = "METRIC")]
     pub fail_on: Vec<String>,
-    /// Also write a page with charts to this file. Example: --out page.html
+    /// Also write an HTML report to this file. Example: --out page.html
     #[arg(short, long, value_name = "FILE")]
     pub out: Option<PathBuf>,
 }

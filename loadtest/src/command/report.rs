@@ -10,10 +10,10 @@ use crate::report::{card, page, read_result, write};
 /// The arguments of `loadtest report`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ReportArgs {
-    /// Folder of the run, or its run.json
+    /// Directory of the run, or its run.json
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
-    /// File for the page. Example: --out page.html [default: report.html in the folder of the run]
+    /// File for the report. Example: --out page.html [default: report.html in the run's directory]
     #[arg(short, long, value_name = "FILE")]
     pub out: Option<PathBuf>,
 }

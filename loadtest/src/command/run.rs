@@ -92,7 +92,7 @@ pub struct RunArgs {
     /// Run once with each value, and compare the runs. Repeat it for combinations. Example: --vary cluster.hash=modulo,ketama
     #[arg(long, value_name = "PATH=A,B,…")]
     pub vary: Vec<String>,
-    /// Folder for reports. Each run creates a folder with its name and time. Example: --out reports
+    /// Directory for reports. Each run creates a subdirectory with its name and time. Example: --out reports
     #[arg(short, long, value_name = "DIR", default_value = "runs")]
     pub out: PathBuf,
     /// Output during the run. Example: --view plain

@@ -55,11 +55,11 @@ mod heading {
     pub(super) const CLIENTS: &str = "Addresses and clients";
     pub(super) const SERVERS: &str = "Servers";
     pub(super) const FILE: &str = "Configuration file";
-    pub(super) const CHANGES: &str = "Changing servers";
+    pub(super) const CHANGES: &str = "Resizing";
     pub(super) const FAILURES: &str = "Failures";
     pub(super) const ROUTERS: &str = "Several routers";
-    pub(super) const DATABASE: &str = "Changes of the database";
-    pub(super) const SECURITY: &str = "TLS and logins";
+    pub(super) const DATABASE: &str = "Invalidation from the database";
+    pub(super) const SECURITY: &str = "Authentication and TLS";
     pub(super) const LIMITS: &str = "Limits";
     pub(super) const PERFORMANCE: &str = "Performance";
     pub(super) const ADMIN: &str = "Admin";
@@ -154,7 +154,7 @@ pub struct Options {
     pub drain_timeout: Duration,
     /// Replace the running router that has this admin address
     ///
-    /// Use this for an upgrade without refused connections. The new router takes over the port and the --state folder.
+    /// Use this for an upgrade without refused connections. The new router takes over the port and the --state directory.
     /// The old router answers the requests that it has received, and then closes its connections.
     ///
     /// Example: --take-over 127.0.0.1:9311
@@ -169,16 +169,16 @@ pub struct Options {
     /// Example: --sharded 10.0.0.1:11211,10.0.0.2:11211
     #[arg(long, value_name = "SERVERS", value_delimiter = ',', help_heading = heading::SERVERS)]
     pub sharded: Vec<String>,
-    /// Servers that hold each key
+    /// Replication factor: how many servers hold each key
     ///
-    /// With several copies, a lost server costs no keys. A new or restarted one is refilled from the others. If the
-    /// servers of --sharded have zones, the copies lie in different zones.
+    /// With replicas, a lost server costs no keys. A new or restarted one is refilled from the others. If the
+    /// servers of --sharded have zones, the replicas are in different zones.
     ///
     /// Example: --sharded 10.0.1.1:11211@a,10.0.2.1:11211@b --copies 2
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = values::copies, help_heading = heading::SERVERS)]
     #[arg(conflicts_with_all = ["replicated", "config"])]
     pub copies: usize,
-    /// Read the copies in this zone first
+    /// Read the replicas in this zone first
     ///
     /// In Kubernetes, name the routers' own service instead: k8s+NAMESPACE/SERVICE:PORT. The router then takes the zone
     /// of its pod.
@@ -328,7 +328,7 @@ pub struct Options {
     /// Send only gets to the servers
     ///
     /// The router answers writes as a NullRoute does, and changes no item. `gat` and `mg` only read. It refuses
-    /// flush_all, cache_memlimit, and orders to change servers or to delete keys.
+    /// flush_all, cache_memlimit, and requests to resize or to delete keys.
     ///
     /// Example: --allow-only-gets
     #[arg(long, help_heading = heading::FILE, hide_short_help = true)]
@@ -351,9 +351,9 @@ pub struct Options {
     #[arg(long, default_value_t = 10, value_name = "N", help_heading = heading::FILE, hide_short_help = true)]
     pub big_value_batch_size: usize,
 
-    /// Longest time in which items are copied to new servers after a change
+    /// Time limit for migrating items to their new servers in a resize
     ///
-    /// With `off`, copying goes on while it makes progress, and ends after 30 minutes without any. If the limit ends it,
+    /// With `off`, migration continues while it makes progress, and ends after 30 minutes without any. If the limit ends it,
     /// `hearth add`, `remove` and `replace` exit with 1. 0s moves keys without their values. Use 0s if several routers
     /// without --coordinator share a pool.
     ///
@@ -367,10 +367,10 @@ pub struct Options {
     #[arg(long, default_value = "10m", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub scale_down_after: Duration,
-    /// Most items per second that are copied from each server [default: adapts]
+    /// Limit of items per second that migrate from each server [default: adapts]
     ///
-    /// The router copies at full speed, and slows down while that delays its clients. This option sets an upper limit
-    /// for the copying in the background. Items that clients request are copied at once.
+    /// The router migrates at full speed, and slows down while that delays its clients. This option sets an upper limit
+    /// for the background migration. Items that clients request migrate at once.
     ///
     /// Example: --migration-rate 5000
     #[arg(long = "migration-rate", alias = "warm-rate", value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
@@ -378,8 +378,8 @@ pub struct Options {
     pub warm_rate: Option<u32>,
     /// Keys that the router may delete on its own [default: all]
     ///
-    /// If other programs use the same servers, list the prefixes of your own keys. The router then never empties a server.
-    /// After a change of servers, and for a client's flush_all, it deletes only these keys.
+    /// If other applications use the same servers, list the prefixes of your own keys. The router then never empties a server.
+    /// After a resize, and for a client's flush_all, it deletes only these keys.
     ///
     /// Example: --own-keys shop:,cart:
     #[arg(long, value_name = "PREFIX,...", value_delimiter = ',')]
@@ -404,7 +404,7 @@ pub struct Options {
 
     /// Keep pending deletes over restarts
     ///
-    /// Always set this in production. The folder holds the deletes that unreachable servers have missed. It also holds
+    /// Always set this in production. The directory holds the deletes that unreachable servers have missed. It also holds
     /// the last valid configuration, so that the router starts when the file has an error. Without this option, a router
     /// forgets pending deletes when it stops, and a delete that misses a replica is an error. The option is also called
     /// --spool and --async-dir.
@@ -482,7 +482,7 @@ pub struct Options {
     /// Example: --set-errors not-stored
     #[arg(long, default_value = "error", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
     pub set_errors: SetErrors,
-    /// Limit how many missing keys clients read from the database at a time
+    /// Prevent cache stampedes by limiting concurrent database reads
     ///
     /// After a flush or a loss of servers, every read goes to the database. If it becomes slow, the router gives out only
     /// as many misses as it can answer. Other clients wait for up to 200 ms, and get a miss (`miss`) or SERVER_ERROR
@@ -518,7 +518,7 @@ pub struct Options {
     #[arg(help_heading = heading::FAILURES, hide_short_help = true)]
     pub replay_quiet_period: Duration,
 
-    /// Where routers agree on changes of servers
+    /// Where routers agree on membership changes
     ///
     /// Use one of these:
     ///
@@ -561,7 +561,7 @@ pub struct Options {
     #[arg(long, default_value = "serve", value_name = "ACTION")]
     #[arg(help_heading = heading::ROUTERS, hide_short_help = true)]
     pub on_partition: OnPartition,
-    /// How long a router that disappeared delays changes of servers
+    /// How long a router that disappeared delays a resize
     ///
     /// Example: --router-dead-after 30s
     #[arg(long = "router-dead-after", alias = "lost-router-after", default_value = "60s", value_parser = amount::time, value_name = "TIME")]
@@ -569,7 +569,7 @@ pub struct Options {
     pub lost_router_after: Duration,
     /// How often routers without a coordinator check each other's pending deletes
     ///
-    /// This applies to pools with copies. The first write of an outage waits for up to this time. While most servers
+    /// This applies to pools with replicas. The first write of an outage waits for up to this time. While most servers
     /// answer more slowly, gets miss. Use the same value for all routers of a pool. 0ms means that there is only one
     /// router.
     ///
@@ -658,30 +658,30 @@ pub struct Options {
     /// Example: --tls-insecure-skip-verify
     #[arg(long, help_heading = heading::SECURITY, hide_short_help = true)]
     pub tls_insecure_skip_verify: bool,
-    /// Require a login, users from this file
+    /// Require authentication, with users from this file
     ///
-    /// The file has one user:password on each line. Clients log in with SASL (binary protocol) or with a first `set`
+    /// The file has one user:password on each line. Clients authenticate with SASL (binary protocol) or with a first `set`
     /// whose value is `user password` (text protocol), as with memcached. The router reads the file again on SIGHUP.
     ///
     /// Example: -Y /etc/hearth/users
     #[arg(short = 'Y', long, value_name = "FILE", help_heading = heading::SECURITY)]
     pub auth_file: Option<PathBuf>,
-    /// File with USER:PASSWORD for servers that require a login
+    /// File with USER:PASSWORD for servers that require authentication
     ///
     /// The router uses the first line, and reads the file again when it changes. It sends the password only to servers
-    /// that ask for a login, such as `cache-node -Y` and `memcached -Y`.
+    /// that ask for credentials, such as `cache-node -Y` and `memcached -Y`.
     ///
     /// Example: --server-login /etc/hearth/server-login
     #[arg(long, value_name = "FILE", help_heading = heading::SECURITY, hide_short_help = true)]
     pub server_login: Option<PathBuf>,
-    /// Require a SASL login, and the binary protocol
+    /// Require SASL authentication and the binary protocol
     ///
     /// Users come from the file of -Y, or from the file that the environment variable MEMCACHED_SASL_PWDB names.
     ///
     /// Example: -S -Y /etc/hearth/users
     #[arg(short = 'S', long, help_heading = heading::SECURITY, hide_short_help = true)]
     pub enable_sasl: bool,
-    /// Accept every SASL login where no login is required
+    /// Accept any SASL credentials if authentication is off
     ///
     /// Clients that are configured with a user and a password then work unchanged.
     ///
@@ -723,7 +723,7 @@ pub struct Options {
     pub max_inflight: usize,
     /// Requests of each thread that may wait for one shadow
     ///
-    /// Further requests are not copied to the shadow.
+    /// Further requests are not mirrored to the shadow.
     ///
     /// Example: --max-shadow-requests 100
     #[arg(long, default_value_t = 1000, value_name = "N", help_heading = heading::LIMITS, hide_short_help = true)]
@@ -773,7 +773,7 @@ pub struct Options {
     #[arg(help_heading = heading::PERFORMANCE, hide_short_help = true)]
     pub busy_poll: Duration,
 
-    /// HTTP address of the page, metrics and changes
+    /// HTTP address of the dashboard, metrics and admin API
     ///
     /// It serves /metrics (Prometheus), /healthz, /readyz and /topology.
     ///

@@ -168,14 +168,14 @@ struct Flags {
     /// Example: -Z -o ssl_chain_cert=node.pem,ssl_key=node.key
     #[arg(short = 'Z', long = "enable-ssl", help_heading = heading::SECURITY)]
     enable_ssl: bool,
-    /// Require a SASL login, and the binary protocol [default: off]
+    /// Require SASL authentication and the binary protocol [default: off]
     ///
     /// Users come from the file of -Y, or from the file that the environment variable MEMCACHED_SASL_PWDB names.
     ///
     /// Example: -S -Y /etc/hearth/users
     #[arg(short = 'S', long, help_heading = heading::SECURITY, hide_short_help = true)]
     enable_sasl: bool,
-    /// Accept every SASL login where no login is required [default: off]
+    /// Accept any SASL credentials if authentication is off [default: off]
     ///
     /// Clients that are configured with a user and a password then work unchanged.
     ///

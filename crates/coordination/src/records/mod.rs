@@ -584,9 +584,9 @@ fn put<T: DeserializeOwned>(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum OnPartition {
-    /// Keep serving with the last known servers. Clients may read old values if no server is in reach of both this
+    /// Keep serving with the last known servers. Clients may read stale values if no server is reachable from both this
     /// router and the others.
     Serve,
-    /// Answer gets with misses and refuse writes after 4 s, so that clients read no old values then.
+    /// Answer gets with misses and refuse writes after 4 s, so that clients read no stale values then.
     Miss,
 }

@@ -60,7 +60,7 @@ pub struct BenchArgs {
     /// Beginning of every key. Example: --key-prefix test:
     #[arg(long, value_name = "TEXT", default_value = "bench-")]
     key_prefix: String,
-    /// Highest key number. All keys are equally popular. Example: --key-maximum 1000000
+    /// Highest key number. Keys are chosen uniformly. Example: --key-maximum 1000000
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = quantity::count::<u64, 0, { KEYS_MAX - 1 }>)]
     key_maximum: u64,
     /// Requests per second of all connections together. Example: --qps 10000 [default: as many as possible]

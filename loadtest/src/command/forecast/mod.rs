@@ -68,7 +68,7 @@ pub struct ForecastArgs {
 pub(crate) struct ForecastCommand {
     #[command(flatten)]
     args: ForecastArgs,
-    /// Reads a second that your database can take. The answer then says if it gets too many. Example: --database 4000
+    /// Reads per second that your database can take. The answer then says if it gets too many. Example: --database 4000
     #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = None)]
     database: Option<f64>,
 }

@@ -33,7 +33,7 @@ pub(crate) struct PlaygroundArgs {
     /// Port of the router for memcached clients. 0 chooses a free one. Example: --port 11411
     #[arg(short, long, value_name = "PORT", default_value_t = 11311)]
     port: u16,
-    /// Address or port of the router's page, on this machine. Example: --admin 127.0.0.1:9411
+    /// Address or port of the router's dashboard, on this machine. Example: --admin 127.0.0.1:9411
     #[arg(long, value_name = "HOST:PORT", default_value = ADMIN, value_parser = on_this_machine)]
     admin: SocketAddr,
 }

@@ -17,10 +17,10 @@ const VALUE_LEN_MAX: u64 = 1 << 20;
 #[derive(Debug, Clone, clap::Args)]
 #[group(conflicts_with = "trace", requires_all = ["items", "rate", "hit_rate"], multiple = true)]
 pub(super) struct DashboardArgs {
-    /// Items that the cache holds now, without their copies. Example: --items 3.5M
+    /// Items that the cache holds now, not counting replicas. Example: --items 3.5M
     #[arg(long, value_name = "N", value_parser = |text: &str| number(text, NUMBER_MAX), help_heading = HEADING)]
     pub(super) items: Option<f64>,
-    /// Keys that clients read in a second, at all servers together. Example: --rate 20000
+    /// Keys that clients read per second, at all servers together. Example: --rate 20000
     #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = HEADING)]
     pub(super) rate: Option<f64>,
     /// Share of these reads that hit. Example: --hit-rate 95%
@@ -38,13 +38,13 @@ pub(super) struct DashboardArgs {
     /// Longest usual time to live. A number alone means seconds. Example: --ttl 1h [default: items do not expire]
     #[arg(long, value_name = "TIME", value_parser = ttl, help_heading = HEADING)]
     pub(super) ttl: Option<Duration>,
-    /// Reads a second that your database can take. The answer then names safe steps. Example: --database 4000
+    /// Reads per second that your database can take. The answer then names safe steps. Example: --database 4000
     #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = HEADING)]
     pub(super) database: Option<f64>,
-    /// Items that clients store in a second, also after a miss. It narrows the limits. Example: --sets 1200
+    /// Items that clients store per second, also after a miss. It narrows the limits. Example: --sets 1200
     #[arg(long, value_name = "N", value_parser = rate, help_heading = HEADING)]
     sets: Option<f64>,
-    /// Items that all servers evict in a second. 0 means that they have room. Example: --evictions 800
+    /// Items that all servers evict per second. 0 means that they have room. Example: --evictions 800
     #[arg(long, value_name = "N", value_parser = rate, help_heading = HEADING)]
     evictions: Option<f64>,
     /// Print only the table, without an example run

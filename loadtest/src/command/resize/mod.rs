@@ -51,7 +51,7 @@ pub(crate) struct ResizeArgs {
     /// Memory of each server. A number alone means MiB. Example: --memory 8MiB [default: as recorded, or room for all items]
     #[arg(short, long, value_name = "SIZE", value_parser = memory)]
     memory: Option<Bytes>,
-    /// Number of servers that hold each key. Example: --copies 2 [default: as recorded, or 1]
+    /// Replication factor: servers that hold each key. Example: --copies 2 [default: as recorded, or 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=8))]
     copies: Option<u64>,
     /// Compare this hash with consistent hashing, or several with each other. Example: --hash modulo [default: as recorded, or rendezvous]
@@ -66,7 +66,7 @@ pub(crate) struct ResizeArgs {
     /// Print the figures as one JSON document
     #[arg(long)]
     json: bool,
-    /// Folder for reports. Example: --out reports
+    /// Directory for reports. Example: --out reports
     #[arg(short, long, value_name = "DIR", default_value = "runs")]
     out: PathBuf,
     #[command(flatten)]
