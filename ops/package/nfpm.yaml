@@ -8,7 +8,7 @@ priority: optional
 maintainer: The Hearth authors
 description: |
   A memcached-compatible cache cluster that stays warm.
-  A cache server, a router in front of it or of stock memcached, and a load tester that says what a change of servers will cost.
+  A cache server, a router in front of it or of stock memcached, and a load tester that says what a resize will cost.
 license: MIT OR Apache-2.0
 contents:
   # Named, for rpm to take them away with the package.

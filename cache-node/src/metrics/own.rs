@@ -108,7 +108,7 @@ fn clients(page: &mut Exposition, s: &Sample<'_>) {
         counter "cache_node_logins_total" by "result" = [
             ("accepted", s.totals.auth_cmds.saturating_sub(s.totals.auth_errors)),
             ("refused", s.totals.auth_errors),
-        ], "Login attempts, by result: accepted or refused.";
+        ], "Authentication attempts, by result: accepted or refused.";
         counter "cache_node_tls_errors_total" by "phase" = [
             ("handshake", s.totals.tls_handshake_errors),
             ("later", s.totals.tls_errors),
@@ -136,9 +136,9 @@ fn process(page: &mut Exposition, s: &Sample<'_>) {
         gauge "cache_node_uptime_seconds" = s.node.uptime(), "Seconds since the node started.";
         gauge "cache_node_draining" = u8::from(s.node.is_draining()), "1 while the node is stopping and finishes its replies.";
         gauge "cache_node_restore" by "outcome" = outcomes.map(|outcome| (outcome, u8::from(restored(outcome)))),
-            "1 for the result of loading the --persist folder at the last start: warm (items loaded), first (new folder), or the reason why the node started empty.";
-        gauge "cache_node_restored_items" = start.map_or(0, |restored| restored.items), "Items that the last start loaded from the --persist folder.";
-        gauge "cache_node_restored_bytes" = start.map_or(0, |restored| restored.bytes), "Bytes that the last start read from the --persist folder.";
-        gauge "cache_node_restore_seconds" = start.map_or(0.0, |restored| restored.took.as_secs_f64()), "Time that the last start took to load the --persist folder, in seconds.";
+            "1 for the result of loading the --persist directory at the last start: warm (items loaded), first (new directory), or the reason why the node started empty.";
+        gauge "cache_node_restored_items" = start.map_or(0, |restored| restored.items), "Items that the last start loaded from the --persist directory.";
+        gauge "cache_node_restored_bytes" = start.map_or(0, |restored| restored.bytes), "Bytes that the last start read from the --persist directory.";
+        gauge "cache_node_restore_seconds" = start.map_or(0.0, |restored| restored.took.as_secs_f64()), "Time that the last start took to load the --persist directory, in seconds.";
     }
 }

@@ -348,10 +348,10 @@ pub static METRICS: &[Metric] = &[
     metric("misses.expired", "Misses: expired", Count, "Misses of keys whose time to live had passed", |v| {
         count(v.span.totals.misses_by_reason.expired)
     }),
-    metric("misses.node_cold", "Misses: the server was empty or away", Count, "Misses because the key's server had lost its memory, or did not answer", |v| {
+    metric("misses.node_cold", "Misses: the server was empty or down", Count, "Misses because the key's server had lost its memory, or did not answer", |v| {
         count(v.span.totals.misses_by_reason.node_cold)
     }),
-    metric("misses.remapped", "Misses: the key had moved to another server", Count, "Misses because the key belongs to another server than when it was stored. After a warm change of full servers, these count as evicted", |v| {
+    metric("misses.remapped", "Misses: the key had moved to another server", Count, "Misses because the key belongs to another server than when it was stored. After a warm resize of full servers, these count as evicted", |v| {
         count(v.span.totals.misses_by_reason.remapped)
     }),
     metric("misses.evicted", "Misses: evicted for lack of memory", Count, "Misses of keys that a server had removed to make room for new items", |v| {
@@ -399,12 +399,12 @@ pub static METRICS: &[Metric] = &[
     })
     .scales(Scaling::AsSeen)
     .better(Lower),
-    metric("stale_reads", "Outdated values", Count, "Hits with an old value, although the newer write was acknowledged before the read was sent", |v| {
+    metric("stale_reads", "Stale values", Count, "Hits with a stale value, although the newer write was acknowledged before the read was sent", |v| {
         count(v.span.totals.stale_reads)
     })
     .scales(Scaling::AsSeen)
     .better(Lower),
-    metric("lost_deletes", "Deleted values that came back", Count, "Outdated values of keys that had been deleted", |v| {
+    metric("lost_deletes", "Deleted values that came back", Count, "Stale values of keys that had been deleted", |v| {
         count(v.span.totals.lost_deletes)
     })
     .scales(Scaling::AsSeen)

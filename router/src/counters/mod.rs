@@ -161,8 +161,8 @@ worker_counters! {
         "Memory used by partly received requests and unread replies";
     values_dropped "router_values_requested_again_total" []
         "Values for which there was no memory when they arrived, and which were requested again later";
-    logins "router_client_logins_total" [] "Successful logins of clients";
-    logins_refused "router_client_logins_refused_total" ["auth_errors"] "Failed logins of clients";
+    logins "router_client_logins_total" [] "Successful client authentications";
+    logins_refused "router_client_logins_refused_total" ["auth_errors"] "Failed client authentications";
     bytes_read "router_client_read_bytes_total" ["bytes_read"] "Bytes received from clients";
     bytes_written "router_client_written_bytes_total" ["bytes_written"] "Bytes sent to clients";
     paused "router_client_pauses_total" ["conn_yields"]
@@ -172,7 +172,7 @@ worker_counters! {
     masked_get_errors "router_get_errors_as_misses_total" ["masked_get_errors"]
         "Gets that failed and were answered as misses";
     unreported_errors "router_detached_errors_total" ["unreported_errors"]
-        "Failed requests whose errors no client sees: those with noreply, and copies in the background";
+        "Failed requests whose errors no client sees: those with noreply, and background writes to other routes";
     failovers "router_failovers_total" ["failover_all"] "Requests that were sent to another server after an error";
     near_hits "router_near_cache_hits_total" ["near_cache_hits"] "Gets answered by a NearCacheRoute";
     stale_hits "router_stale_hits_total" []
@@ -180,11 +180,11 @@ worker_counters! {
     late_stores "router_late_stores_dropped_total" []
         "Sets and adds that were dropped or stored only briefly, because their value may be from before a delete";
     refused_checked "router_refused_writes_checked_total" []
-        "Keys that the router has checked for an old value, because it had refused a set or delete";
+        "Keys that the router has checked for a stale value, because it had refused a set or delete";
     refused_deleted "router_refused_writes_deleted_total" []
         "Keys that the router has deleted, because they did not have the value of a refused write";
     marker_failures "router_marker_failures_total" []
-        "Times the marker of a key could not be read or changed. A late store of the key may then pass";
+        "Times the marker of a key could not be read or changed. A stale set of the key may then pass";
     coalesced "router_coalesced_gets_total" ["coalesced_gets"]
         "Gets that shared the request of another client (CoalesceRoute)";
     background_dropped "router_detached_dropped_total" ["background_dropped"]

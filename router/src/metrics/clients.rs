@@ -51,12 +51,12 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
         gauge "router_misses_in_flight" = misses.in_flight,
             "Misses whose values clients read from the database now (LeaseRoute, --protect-database)";
         gauge "router_misses_in_flight_limit" = misses.limit.unwrap_or(0),
-            "Limit of misses in flight. 0 means that no limit applies, because too few clients store what they miss";
+            "Limit on concurrent misses, against cache stampedes. 0 means that no limit applies, because too few clients store what they miss";
         gauge "router_database_response_seconds" = misses.response_time_us.unwrap_or(0.0) / 1e6,
             "Time between a miss and the store of its value, as a moving average";
-        gauge "router_misses_waiting" = misses.waiting, "Clients that wait for another client's value or for their turn";
+        gauge "router_misses_waiting" = misses.waiting, "Clients that wait for another client's value, or for admission to the database";
         counter "router_misses_waited_total" = misses.waited,
-            "Misses that waited for another client's value or for their turn";
+            "Misses that waited for another client's value, or for admission to the database";
         counter "router_misses_refused_total" = misses.refused,
             "Misses that were answered with an error or the last known value, because the database was overloaded";
         counter "router_lease_tokens_rerouted_total" = rerouted, "Writes sent to the failover child that granted their lease";

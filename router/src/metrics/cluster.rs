@@ -13,8 +13,8 @@ pub(super) fn cluster(page: &mut Exposition, shared: &Shared) {
     let rings = cluster.rings.lock();
     metrics! { page;
         gauge "router_store_reachable" = u8::from(cluster.trouble.lock().is_none()),
-            "1 if the router reaches the coordinator, 0 if it does not or if a change of servers cannot continue";
-        gauge "router_cluster_routers" = view.routers().count(), "Routers of the cluster. A change of servers waits for all of them";
+            "1 if the router reaches the coordinator, 0 if it does not or if a resize cannot continue";
+        gauge "router_cluster_routers" = view.routers().count(), "Routers of the cluster. A resize waits for all of them";
         gauge "router_change_waiting_routers" = view.unconfirmed(view.published()).count(),
             "Routers that do not use the newest list of servers yet";
         gauge "router_ring_epoch" by "pool" = rings.iter().map(|(pool, ring)| (pool.as_str(), ring.epoch)),

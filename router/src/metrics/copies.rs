@@ -19,11 +19,11 @@ pub(super) fn copies(page: &mut Exposition, shared: &Shared, with_zones: &[(Stri
     };
     metrics! { page;
         gauge "router_pool_copies" by "pool" = each(|copies| copies.wanted),
-            "Copies that a pool should have of each key. Only for pools with several copies";
+            "Replication factor of a pool. Only for pools with replicas";
         gauge "router_pool_full_copies" by "pool" = each(|copies| copies.full),
-            "Fewest copies that any key has on servers that answer and lack nothing";
+            "Fewest in-sync replicas that any key has. A replica is in sync if it answers and has been refilled";
         gauge "router_pool_servers_filling" by "pool" = each(|copies| copies.filling.len()),
-            "Servers that get missing copies from the others";
+            "Servers that are being refilled from the other replicas";
         counter "router_pool_same_zone_bytes_total" by "pool" = bytes(|sums| sums.same_zone_bytes),
             "Bytes of requests and replies between this router and the servers in its zone. Needs --zone";
         counter "router_pool_cross_zone_bytes_total" by "pool" = bytes(|sums| sums.cross_zone_bytes),

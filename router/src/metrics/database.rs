@@ -29,11 +29,11 @@ pub(super) fn database(page: &mut Exposition, shared: &Shared) {
         gauge "router_database_log_backlog_bytes" = log.map_or(0, |log| log.backlog_bytes.get()),
             "Size of the log that the database keeps for the routers";
         counter "router_database_log_gaps_total" = log.map_or(0, |log| log.gaps.get()),
-            "Times that the router has missed changes, for example after a restore. Old values may be in the cache";
+            "Times that the router has missed changes, for example after a restore. Stale values may be in the cache";
         counter "router_markers_lost_total" = lost,
             "Times that a server no longer had the marker of an open miss. The router then drops the store, or deletes the key";
         counter "router_marker_backups_refused_total" = refused,
-            "Markers of which the router keeps no backup, because it has too many. If one is lost, a late store can pass";
+            "Markers of which the router keeps no backup, because it has too many. If one is lost, a stale set can pass";
     }
     let Some(database) = database else { return };
     let counts = &database.counts;

@@ -19,7 +19,7 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
         ("router_invalidations_enqueued_total", "Deletes that were kept because the server did not get them", |s| s.totals.enqueued),
         ("router_invalidations_replayed_total", "Pending deletes that the server has carried out", |s| s.totals.replayed),
         ("router_invalidations_rejected_total",
-         "Deletes that failed because they could not be written to the --state folder", |s| s.totals.refused),
+         "Deletes that failed because they could not be written to the --state directory", |s| s.totals.refused),
         ("router_invalidations_discarded_total", "Pending deletes that an operator discarded", |s| s.totals.discarded),
         ("router_invalidations_unannounced_total",
          "Times a replica missed deletes while most servers of its pool could not store a mark about it", |s| s.totals.unannounced),
@@ -34,7 +34,7 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
         ("router_invalidations_in_doubt", "Keys that are not read because a write without a reply may still arrive", |s| s.in_doubt),
         ("router_invalidations_late_expired_total",
          "Keys whose late writes were taken for lost after 5 minutes, without proof", |s| s.totals.late_expired),
-        ("router_server_closed", "1 if no key at all is read from the server, because it may hold any old value", |s| u64::from(s.is_closed)),
+        ("router_server_closed", "1 if no key at all is read from the server, because it may hold a stale value of any key", |s| u64::from(s.is_closed)),
         ("router_server_distrusted_total",
          "Times a server was emptied because it had other contents than before, such as a snapshot", |s| s.totals.distrusted),
     ];
@@ -59,7 +59,7 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
         gauge "router_spool_bytes" = disk_bytes, "Size of the files with pending deletes";
         gauge "router_spool_limit_bytes" = shared.invalidations.limits.limit_bytes,
             "Size limit for the pending deletes of all servers (--spool-limit)";
-        gauge "router_spool_failed" = u8::from(error.is_some()), "1 if the last write to the --state folder failed";
+        gauge "router_spool_failed" = u8::from(error.is_some()), "1 if the last write to the --state directory failed";
         gauge "router_spool_writes_queued" = shared.invalidations.waiting(),
             "Requests that wait until their pending deletes are written";
         counter "router_invalidations_overdue_total" = shared.invalidations.overdue(),

@@ -40,7 +40,7 @@ pub(crate) fn misses(
     };
     metrics! { page;
         counter "router_events_total" by "kind" = each(|(count, _)| *count),
-            "Events that can cost hits, such as a restart, a flush or a change of servers. Each router counts the same event";
+            "Events that can cost hits, such as a restart, a flush or a resize. Each router counts the same event";
         counter "router_event_hits_lost_total" by "kind" = each(|(_, hits)| *hits),
             "Misses of this router's clients that would have been hits without those events, estimated from a sample of keys";
     }

@@ -38,25 +38,25 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
         counter "router_ejections_total" = shared.ejections.load(Relaxed),
             "Times a server was removed from the key placement because it kept failing (auto_eject_hosts)";
         counter "router_servers_cleaned_total" = shared.change.cleaned.load(Relaxed),
-            "Times the router deleted old values of moved keys from a server";
+            "Times the router deleted stale values of moved keys from a server";
         gauge "router_servers_unclean" = progress.unclean,
-            "Servers that may still hold old values of moved keys. Clients do not read these values";
+            "Servers that may still hold stale values of moved keys. Clients do not read these values";
         gauge "router_ready" = u8::from(shared.why_unready().is_none()),
             "1 if the router serves, 0 while its list of servers is unknown or may be outdated";
         gauge "router_differing_routers" = shared.server_lists.differing_routers(),
             "Routers that use the same servers with another server list, for longer than --rollout-time";
         gauge "router_resize_phase" = progress.phase as u64,
-            "Phase of the current change of servers: 0 none, 1 fence, 2 pull, 3 settle";
+            "Phase of the current resize: 0 none, 1 fence, 2 pull, 3 settle";
         gauge "router_change_needs_force" = u8::from(shared.delays().iter().any(|delay| delay.needs_force)),
-            "1 while a change of servers waits for an operator to confirm it with \"force\": true";
+            "1 while a resize waits for an operator to confirm it with \"force\": true";
         counter "router_resize_requests_total" by "answer" =
             [("new", &moving.new), ("old", &moving.old), ("miss", &moving.nobody)].map(|(by, count)| (by, count.load(Relaxed))),
             "Gets of keys that are moving: answered by the new server, by the old server, or missed";
         counter "router_copies_total" by "outcome" =
             [("stored", &moving.stored), ("refused", &moving.refused), ("failed", &moving.failed), ("cold", &moving.cold)]
                 .map(|(outcome, count)| (outcome, count.load(Relaxed))),
-            "Items copied to their new server. refused: a client has written the key. cold: the server is full of items that were used more recently";
-        counter "router_copied_bytes_total" = moving.copied_bytes.load(Relaxed), "Size of the items copied to new servers";
+            "Items migrated to their new server. refused: a client has written the key. cold: the server is full of items that were used more recently";
+        counter "router_copied_bytes_total" = moving.copied_bytes.load(Relaxed), "Size of the items migrated to new servers";
         counter "router_dns_lookups_total" = lookups, "DNS lookups of server names";
         counter "router_dns_failures_total" = failures,
             "DNS lookups that failed. The router keeps using the last known addresses";

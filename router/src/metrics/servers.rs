@@ -48,7 +48,7 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
         counter "router_upstream_requests_total" by "server" = servers.sum(|c| c.counters.requests.get()),
             "Requests for a server. A get with several keys counts once";
         counter "router_upstream_keys_total" by "server" = servers.sum(|c| c.counters.by_key().requests),
-            "Requests for a server. A get with several keys counts once for each key. With copies, a write takes several requests";
+            "Requests for a server. A get with several keys counts once for each key. With replicas, a write takes several requests";
         gauge "router_upstream_inflight" by "server" = servers.sum(|c| c.counters.inflight()),
             "Requests that wait for a reply of the server";
         counter "router_upstream_queued_total" by "server" = servers.sum(|c| c.counters.queued.get()),

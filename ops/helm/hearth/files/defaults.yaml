@@ -7,14 +7,14 @@ image:
 
 # The servers that hold the cache.
 nodes:
-  # You can change this at any time. The routers copy the items that move, so no hits are lost if the nodes have enough memory.
+  # You can change this at any time. The routers migrate the items that move, so no hits are lost if the nodes have enough memory.
   # null leaves the number to an autoscaler.
   replicas: 3
   # Memory of each node for items, index and history together. The limit of the container is a quarter more, plus 64 MiB.
   memory: 1Gi
   cpu: 500m
   extraArgs: []
-  # Time limit for copying the items of a stopping node to the other nodes.
+  # Time limit for migrating the items of a stopping node to the other nodes.
   # null: 250 s for each GiB of memory and 60 s for each GiB of flash, and at least 600 s.
   handOverSeconds: null
   # After a node is lost, the other nodes get its keys after this time.
@@ -34,7 +34,7 @@ nodes:
     storageClass: ""
   # TLS between routers and nodes. Name of a Secret with tls.crt, tls.key and ca.crt. The certificate must have the name RELEASE-node.
   tlsSecret: ""
-  # The nodes require a login. Name of a Secret whose key `users` has lines of user:password. The routers use the first line.
+  # The nodes require authentication. Name of a Secret whose key `users` has lines of user:password. The routers use the first line.
   loginSecret: ""
   nodeSelector: {}
   tolerations: []
@@ -56,14 +56,14 @@ router:
   cpu: 500m
   # Memory limit of the container. Incomplete requests and unread replies of clients may use half of it.
   memory: 512Mi
-  # How many nodes hold each key. The copies lie in different zones, and each router reads in its own zone first.
+  # Replication factor: how many nodes hold each key. The replicas are in different zones, and each router reads in its own zone first.
   # You can change this at any time without losing hits.
   copies: 1
   # true: each key is on all nodes.
   replicated: false
   # The hash that assigns keys to nodes: rendezvous, or the name of the client library that you used before. Do not change it later.
   hash: rendezvous
-  # Servers of the cache that Hearth replaces, such as old-memcached:11211. After a miss on the nodes, the router reads the item there and copies it.
+  # Servers of the cache that Hearth replaces, such as old-memcached:11211. After a miss on the nodes, the router reads the item there and migrates it.
   # Set it to null when the nodes are warm.
   warmFrom: []
   # The hash that assigns keys to those servers. Use the name of the client library that wrote the keys.
@@ -75,7 +75,7 @@ router:
     annotations: {}
     # The port for TLS clients, with `tlsSecret`.
     tlsPort: 11212
-    # true: clients connect to the routers of their own zone, if it has one. Empty: true if the pool has copies.
+    # true: clients connect to the routers of their own zone, if it has one. Empty: true if the pool has replicas.
     preferOwnZone:
     # ClientIP: all connections from one address go to the same router. None: each connection may go to any router.
     sessionAffinity: None
@@ -83,7 +83,7 @@ router:
   tlsSecret: ""
   # true: the Service and the network policy offer only the TLS port.
   tlsOnly: false
-  # Clients must log in. Name of a Secret whose key `users` has lines of user:password.
+  # Clients must authenticate. Name of a Secret whose key `users` has lines of user:password.
   loginSecret: ""
   nodeSelector: {}
   tolerations: []
@@ -143,6 +143,6 @@ monitoring:
 networkPolicy:
   # Only routers can connect to the nodes. Clients can connect only to the memcached port of the routers.
   enabled: true
-  # List of NetworkPolicyPeers that may read the metrics and the admin pages.
+  # List of NetworkPolicyPeers that may read the metrics and the built-in dashboards.
   # Empty: with monitoring.podMonitor, the Prometheus pods of all namespaces. Otherwise nobody.
   monitoringFrom: []

@@ -77,7 +77,7 @@ spec:
           {{- include "hearth.probes" . | nindent 10 }}
           {{- if not $nodes.persist.enabled }}
           lifecycle:
-            # The hook returns when the items of this node have been copied to the other nodes.
+            # The hook returns when the items of this node have migrated to the other nodes.
             preStop:
               exec:
                 # The command identifies the node by its pod name, as the routers do.

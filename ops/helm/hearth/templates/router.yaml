@@ -25,7 +25,7 @@ data:
       },
       {{- $route := dict "type" "PoolRoute" "pool" "main" "hash" .Values.router.hash }}
       {{- if .Values.router.replicated }}
-      {{- if gt (int .Values.router.copies) 1 }}{{ fail "router.replicated keeps a copy on every node: remove router.copies, or router.replicated" }}{{ end }}
+      {{- if gt (int .Values.router.copies) 1 }}{{ fail "router.replicated keeps a replica on every node: remove router.copies, or router.replicated" }}{{ end }}
       {{- $route = dict "type" "ReplicatedPoolRoute" "pool" "main" }}
       {{- end }}
       {{- if .Values.router.warmFrom }}

@@ -383,7 +383,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, server: n1 }
             exp_annotations:
               summary: "1 % of the answers of server n1 take longer than 130.4ms."
-              description: "A cache normally answers within a millisecond. Look for swapping, other busy programs or very large values."
+              description: "A cache normally answers within a millisecond. Look for swapping, other busy processes or very large values."
               runbook_url: "ops/runbook/ServerSlow.md"
 
   # Server n1 answers half of its requests. Server n2 answers none, so it is not overloaded.
@@ -700,7 +700,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, instance: "a:1", reason: other_key }
             exp_annotations:
               summary: "a:1 refuses a new member of the cluster: other_key."
-              description: "The other program has another key, another cluster name or a wrong clock. The log contains its address."
+              description: "The other process has another key, another cluster name or a wrong clock. The log contains its address."
               runbook_url: "ops/runbook/GossipRefused.md"
 
   # A rollout takes a moment; a difference that stays is reported.

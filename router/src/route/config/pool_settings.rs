@@ -19,7 +19,7 @@ pub(crate) struct PoolSettings {
     /// servers. A route handle can take the place of a server. Example: `["cache1=10.0.0.1:11211"]`
     #[schemars(with = "Vec<Blueprint>")]
     pub(super) servers: Vec<Value>,
-    /// How many servers hold each key. If servers are written as `HOST:PORT@ZONE`, the copies lie in different zones.
+    /// Replication factor: how many servers hold each key. If servers are written as `HOST:PORT@ZONE`, the replicas are in different zones.
     /// Default: 1. Example: `2`
     pub(super) copies: Option<Count<1, COPIES_MAX>>,
     /// A number for each server, in the order of `servers`. Default: equal weights. Example: `[1, 2]`

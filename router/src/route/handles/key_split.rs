@@ -19,12 +19,12 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef};
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct KeySplit {
     destination: Blueprint,
-    /// Number of copies of each key.
+    /// Number of replicas of each key.
     replicas: Count<2, 1000>,
-    /// Sends each `set` to all copies.
+    /// Sends each `set` to all replicas.
     #[serde(default)]
     all_sync: bool,
-    /// Sends each get to all copies, and returns the first hit.
+    /// Sends each get to all replicas, and returns the first hit.
     #[serde(default)]
     first_hit: bool,
 }

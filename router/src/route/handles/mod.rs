@@ -131,7 +131,7 @@ pub(crate) const HANDLES: &[HandleKind] = handles! {
     "HostIdRoute" => host_id::build,
     /// Makes the target place keys by their first parts only.
     "KeyParseRoute" => key_parse::build,
-    /// Keeps several copies of each key. Each router uses its own copy. A delete waits until all copies are deleted.
+    /// Keeps several replicas of each key. Each router uses its own replica. A delete waits until all replicas are deleted.
     "KeySplitRoute" => key_split::build,
     /// Uses a small pool in front of a large one. A get that misses in `l1` is answered by `l2`, and the item is
     /// copied to `l1`. Writes go to `l1` only.
@@ -157,7 +157,7 @@ pub(crate) const HANDLES: &[HandleKind] = handles! {
     "ModifyExptimeRoute" => modify_exptime::build,
     /// Adds, replaces or removes a part of the key.
     "ModifyKeyRoute" => modify_key::build,
-    /// Keeps popular keys in the router for a short time. Writes and deletes that pass the router remove them.
+    /// Keeps hot keys in the router for a short time. Writes and deletes that pass the router remove them.
     /// mcrouter does not have this handle.
     "NearCacheRoute" => near_cache::build,
     /// Answers every request without a server: gets with a miss, and writes with NOT_STORED.

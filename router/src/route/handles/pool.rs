@@ -29,7 +29,7 @@ pub(crate) struct PoolRoute {
     /// Settings of a ShadowRoute in front of each server.
     #[serde(default)]
     shadows: Shadows,
-    /// Number of copies of each hot shard. The shard is the second part of a key, as in `prefix:SHARD:rest`. Example:
+    /// Number of replicas of each hot shard. The shard is the second part of a key, as in `prefix:SHARD:rest`. Example:
     /// `{"12": 3}`
     #[serde(default)]
     shard_splits: BTreeMap<String, Split>,

@@ -8,8 +8,8 @@ use crate::route::pool::copies::{ReadFrom, Reading};
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Replicated {
     pool: Pool,
-    /// Share of the gets that go to another server than the key's first server. These gets keep the copies from being
-    /// evicted. Default: 0.03, or 0 if the router's zone has a copy.
+    /// Share of the gets that go to another server than the key's first server. These gets keep the replicas from being
+    /// evicted. Default: 0.03, or 0 if the router's zone has a replica.
     read_others: Option<Share>,
     #[serde(default)]
     read: ReadFrom,

@@ -16,7 +16,7 @@ use crate::wire::request::RequestRef;
 #[derive(Clone, serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Shadow {
     target: Blueprint,
-    /// Servers or children whose requests are copied: from the first place to before the second. Example: `[0, 2]`
+    /// Servers or children whose requests are mirrored: from the first place to before the second. Example: `[0, 2]`
     index_range: Option<(usize, usize)>,
     #[serde(rename = "...")]
     #[schemars(flatten)]
@@ -26,12 +26,12 @@ pub(crate) struct Shadow {
 /// The requests that are copied.
 #[derive(Clone, serde::Deserialize, schemars::JsonSchema)]
 struct Select {
-    /// Part of the keys whose requests are copied. Example: `[0, 0.1]` for a tenth of the keys
+    /// Part of the keys whose requests are mirrored. Example: `[0, 0.1]` for a tenth of the keys
     key_fraction_range: Option<(Share, Share)>,
-    /// Copies only the requests for these keys. Text after `|#|` does not count.
+    /// Mirrors only the requests for these keys. Text after `|#|` does not count.
     #[serde(default)]
     keys_to_shadow: Vec<String>,
-    /// Share of the requests for these keys that is copied, from 0 to 1.
+    /// Share of the requests for these keys that is mirrored, from 0 to 1.
     requests_fraction: Option<Share>,
 }
 

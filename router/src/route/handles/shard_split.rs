@@ -25,10 +25,10 @@ const SPLITS_MAX: usize = 26 * 26 + 1;
 /// switch to the new number one after another.
 const HOST_SHARES: usize = 16_384;
 
-/// Number of copies of a shard, or an object that changes the number over time.
+/// Number of replicas of a shard, or an object that changes the number over time.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct WrittenSplit {
-    /// Number of copies, with the shard itself. Deletes go to all copies.
+    /// Number of replicas, with the shard itself. Deletes go to all replicas.
     split_size: Option<NonZeroUsize>,
     old_split_size: Option<NonZeroUsize>,
     new_split_size: Option<NonZeroUsize>,
@@ -38,7 +38,7 @@ struct WrittenSplit {
     /// How long the change takes, in seconds.
     #[serde(default)]
     migration_period: u64,
-    /// Sends deletes to all copies.
+    /// Sends deletes to all replicas.
     #[serde(default)]
     fanout_deletes: bool,
 }

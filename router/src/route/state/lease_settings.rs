@@ -20,7 +20,7 @@ pub(crate) struct Lease {
     /// more requests for each miss, store and delete, and needs servers with meta commands. Default: `refuse`.
     #[serde(default)]
     pub(crate) old_values: OldValues,
-    /// The longest time from a miss to its store. An old value that comes later is not refused. Milliseconds, or a text
+    /// The longest time from a miss to its store. A stale set that comes later is not refused. Milliseconds, or a text
     /// with a unit. Default: 60 s. Example: `"20s"`
     pub(crate) store_within: Option<Timeout>,
     #[serde(rename = "...")]
@@ -31,7 +31,7 @@ pub(crate) struct Lease {
 /// How the misses that are filled at a time are limited.
 #[derive(Debug, Clone, Default, PartialEq, serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct MissLimit {
-    /// The longest time that a client waits for another client's value, or for its turn to read the database.
+    /// The longest time that a client waits for another client's value, or for admission to the database.
     /// Milliseconds, or a text with a unit. Default: 200 ms. Example: `"100ms"`
     wait: Option<Timeout>,
     /// What a client gets that has waited so long, while the database is overloaded: `miss` or `error`. Default: `miss`.

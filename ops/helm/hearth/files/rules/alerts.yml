@@ -155,7 +155,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "1 % of the answers of server {{ $labels.server }} take longer than {{ $value | humanizeDuration }}."
-          description: "A cache normally answers within a millisecond. Look for swapping, other busy programs or very large values."
+          description: "A cache normally answers within a millisecond. Look for swapping, other busy processes or very large values."
           runbook_url: ops/runbook/ServerSlow.md
       - alert: RouterConfigRefused
         expr: max by (cluster, instance) (router_config_rejected) == 1
@@ -268,7 +268,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses a new member of the cluster: {{ $labels.reason }}."
-          description: "The other program has another key, another cluster name or a wrong clock. The log contains its address."
+          description: "The other process has another key, another cluster name or a wrong clock. The log contains its address."
           runbook_url: ops/runbook/GossipRefused.md
       - alert: DatabaseLogBehind
         expr: max by (cluster, instance) (router_database_log_behind_seconds) > 10

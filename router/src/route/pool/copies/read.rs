@@ -42,7 +42,7 @@ const NEARBY_MAX: usize = 15;
 const NEARBY_MICROS: u32 = 2000;
 
 /// Which server gets read requests first: `leader`, the first server of the key, or `nearest`, a server with a short
-/// round trip. `nearest` needs servers that are found by gossip. A copy in the router's zone comes before both.
+/// round trip. `nearest` needs servers that are found by gossip. A replica in the router's zone comes before both.
 /// Default: `leader`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, serde::Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
