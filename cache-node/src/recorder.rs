@@ -100,7 +100,7 @@ impl Recorder {
         let now = node.now().0;
         let loaded = folder.as_deref().map(history::load).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
-            warn!(%error, "cannot read the file `history` in the --persist folder: the charts start empty");
+            warn!(%error, "cannot read the file `history` in the --persist directory: the charts start empty");
             None
         });
         let loaded = loaded.flatten();
@@ -186,7 +186,7 @@ impl Recorder {
         if let Some(folder) = &self.folder
             && let Err(error) = history::save(folder, &recorded.history)
         {
-            warn!(%error, "cannot write the file `history` in the --persist folder: the next start loses the charts");
+            warn!(%error, "cannot write the file `history` in the --persist directory: the next start loses the charts");
         }
     }
 }

@@ -169,7 +169,7 @@ impl Text {
         let cost = Cost::of(&selection);
         if cost.key_steps > KEY_STEPS_MAX || cost.build_steps > BUILD_STEPS_MAX {
             return Err(Refusal::invalid(
-                "the selection would take too long: it has too many servers, copies or patterns",
+                "the selection would take too long: it has too many servers, replicas or patterns",
             ));
         }
         let kept_bytes = cost.table_bytes.saturating_add(parsed_bytes);

@@ -403,7 +403,7 @@ fn expect_free_ports(
     let for_admin =
         "Stop the other router or member on this machine, or choose another port with --advertise IP:PORT";
     let for_server =
-        "Find the program with `ss -lntp` and stop it, or choose another port with --server-args '-p PORT'";
+        "Find the process with `ss -lntp` and stop it, or choose another port with --server-args '-p PORT'";
     let clients = SocketAddr::new(router.listen, router.port);
     let ports = [
         (router.listen_sock_fd.is_empty().then_some(clients), for_clients),
@@ -419,7 +419,7 @@ fn expect_free_ports(
         .filter_map(|(address, fix)| Some((address?, fix)))
     {
         if TcpListener::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-            return Err(Refused(format!("another program listens on {address}. {fix}")));
+            return Err(Refused(format!("another process listens on {address}. {fix}")));
         }
     }
     Ok(())

@@ -183,8 +183,8 @@ fn of_answer(own: &str, address: &str, answer: &Answer) -> Option<Problem> {
         ),
         Answer::Stranger => Problem::new(
             Code::NoMember,
-            format!("another program than `hearth serve` answers at {address} of --join"),
-            "Correct --join, or stop that program and start `hearth serve` there.",
+            format!("a process other than `hearth serve` answers at {address} of --join"),
+            "Correct --join, or stop that process and start `hearth serve` there.",
         ),
         Answer::Member { member, .. } if member.stage == Stage::Alone => Problem::new(
             Code::NoMember,
@@ -271,7 +271,7 @@ mod tests {
             ("", "ready refused", "needs force", "Start `hearth serve` there"),
             ("", "ready silent", "needs force", "open TCP port 9311"),
             ("", "ready closed", "needs force", "Open TCP port 11212"),
-            ("", "ready stranger", "needs force", "another program"),
+            ("", "ready stranger", "needs force", "a process other than"),
             ("", "ready alone", "needs force", "the same --join"),
             ("", "ready token", "needs force", "another admin token"),
             (

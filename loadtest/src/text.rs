@@ -25,7 +25,7 @@ pub fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file".to_owned(),
         io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-        io::ErrorKind::IsADirectory => "this is a folder, not a file".to_owned(),
+        io::ErrorKind::IsADirectory => "this is a directory, not a file".to_owned(),
         _ => error.to_string(),
     }
 }
@@ -164,7 +164,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a");
         assert_eq!(read(&file, 10), Err("no such file".to_owned()));
-        assert!(read(folder.path(), 10).unwrap_err().contains("folder"));
+        assert!(read(folder.path(), 10).unwrap_err().contains("directory"));
         std::fs::write(&file, b"a\nb\xff").unwrap();
         assert!(read(&file, 10).unwrap_err().contains("line 2"));
         assert!(read(&file, 3).unwrap_err().contains("larger"));

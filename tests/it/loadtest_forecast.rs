@@ -96,7 +96,7 @@ fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
     drop(traffic);
     forgive_lost_events(&file);
     let answer = loadtest(&[&["forecast", "--recording", &file]], 0);
-    for words in ["They evict nothing", "shrink", "is away", "flash"] {
+    for words in ["They evict nothing", "shrink", "is down", "flash"] {
         assert!(answer.contains(words), "{words}: {answer}");
     }
 }
@@ -135,7 +135,7 @@ fn a_recording_of_one_server_carries_its_fleet_and_its_hash() {
 
     let answer = loadtest(&[&["forecast", "--recording", &file, "--remove", &second]], 0);
     assert!(
-        answer.contains("with rendezvous") && answer.contains("router copies"),
+        answer.contains("with rendezvous") && answer.contains("router migrates"),
         "{answer}"
     );
 }
@@ -251,7 +251,7 @@ fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies(
         "{shares:?}"
     );
     let said = loadtest(&[&["forecast", "--recording", &file, "--restart", "n2"]], 1);
-    assert!(said.contains("hold 2 copies"), "{said}");
+    assert!(said.contains("hold 2 replicas"), "{said}");
     let said = loadtest(
         &[&[
             "resize",

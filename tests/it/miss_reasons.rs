@@ -316,7 +316,7 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
     let mut second = router(&servers, &state);
     assert_eq!(Misses::at(&second).read(&users, "unknown"), 100);
     expect_price(&second, "restarted empty", 100);
-    assert!(!expect_sentence(&second, SENTENCE, &["restarted"]).contains("copies"));
+    assert!(!expect_sentence(&second, SENTENCE, &["restarted"]).contains("replicas"));
 
     // A later run knows these restarts from its history, and does not log them as news.
     assert!(second.stderr().contains("server_restarted"));

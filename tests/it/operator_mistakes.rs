@@ -318,12 +318,12 @@ fn common_startup_mistakes_get_advice() {
         (
             Program::CacheNode,
             &["-l", "127.0.0.1", "-p", &port][..],
-            "another program",
+            "another process",
         ),
         (
             Program::Router,
             &["-l", "127.0.0.1", "-p", &port, "--sharded", "127.0.0.1:1"],
-            "another program",
+            "another process",
         ),
         (
             Program::Router,

@@ -261,7 +261,7 @@ fn each_program_starts_without_options() {
 
         let mut second = host.program(Program::CacheNode, "cache-node");
         assert_ne!(second.exit_code(), Some(0), "two nodes must not share a port");
-        assert!(second.log().contains("another program"), "{}", second.log());
+        assert!(second.log().contains("another process"), "{}", second.log());
 
         // A router without options must refuse to start, because it has no default servers.
         let mut router = host.program(Program::Router, "router");

@@ -70,7 +70,7 @@ impl FlashFile {
     /// Parses the `FOLDER:SIZE` value of `--flash`.
     pub(super) fn in_folder(text: &str) -> Result<Self, ConfigError> {
         let (folder, size) = text.rsplit_once(':').ok_or_else(|| {
-            let why = format!("expected FOLDER:SIZE, such as /var/cache/hearth:100g, not `{text}`");
+            let why = format!("expected DIR:SIZE, such as /var/cache/hearth:100g, not `{text}`");
             bad("flash", why)
         })?;
         Self::new("flash", PathBuf::from(folder.trim()).join(FILE), size)
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn a_wrong_value_is_explained() {
         for (text, why) in [
-            ("/var/cache", "expected FOLDER:SIZE"),
+            ("/var/cache", "expected DIR:SIZE"),
             ("/var/cache:500", "has no unit"),
             ("/var/cache:1m", "expected a size from 16MiB to 64TiB"),
         ] {

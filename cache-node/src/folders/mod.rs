@@ -130,7 +130,7 @@ impl Folder {
         if matches!(found, Found::Blank | Found::Used(None))
             && let Err(error) = substitute::note_unused(self, id)
         {
-            info!(%path, %error, "cannot leave a marker above this unused folder: if it replaces one on a drive that is not mounted, empty that one");
+            info!(%path, %error, "cannot leave a marker above this unused directory: if it replaces one on a drive that is not mounted, empty that one");
         }
     }
 

@@ -101,7 +101,7 @@ pub(super) enum Trust {
 /// Why saved items may be outdated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Doubt {
-    #[error("the folders were not saved by the same stop")]
+    #[error("the directories were not saved by the same stop")]
     Mixed,
     #[error("they were saved together with {}, which has changed or is missing", .0.path().display())]
     Missing(Folder),
@@ -111,7 +111,7 @@ pub(super) enum Doubt {
         "with --flash-optional the node may have served without them, and only --persist would show that"
     )]
     Optional,
-    #[error("{} shows that a node has served from another folder at the same path since", .0.display())]
+    #[error("{} shows that a node has served from another directory at the same path since", .0.display())]
     Substituted(PathBuf),
     #[error("{} is damaged, cannot be read, or is from a later release", .0.display())]
     Unreadable(PathBuf),

@@ -179,7 +179,7 @@ async fn leave(node: &Node, membership: &Membership) {
         return;
     }
     membership.leave().await;
-    info!("leaving the cluster: serving until routers have copied the items");
+    info!("leaving the cluster: serving until routers have migrated the items");
     let unused = async {
         sleep(LEAVE_MIN).await;
         while node.connections.load(Ordering::Relaxed) > 0 {

@@ -72,7 +72,9 @@ impl Kept<'_> {
             let path = self.path.join(&name);
             match emptied.and_then(|()| self.dir.remove_subfolder(&name)) {
                 Ok(()) => warn!(path = %path.display(), why, "deleted old files that could not be restored"),
-                Err(error) => warn!(path = %path.display(), %error, "cannot delete this folder of old files"),
+                Err(error) => {
+                    warn!(path = %path.display(), %error, "cannot delete this directory of old files")
+                }
             }
         }
     }

@@ -65,13 +65,13 @@ const CLOCK_SLACK_SECONDS: u64 = 10;
 #[derive(Debug, thiserror::Error)]
 pub enum PersistError {
     /// Another process has locked the `--persist` folder.
-    #[error("--persist {path}: another node is using it; give each node a folder of its own")]
+    #[error("--persist {path}: another node is using it; give each node a directory of its own")]
     InUse {
         /// The path of the `--persist` folder.
         path: PathBuf,
     },
     /// The `--persist` path is a file, perhaps a memcached memory file, and not a folder.
-    #[error("--persist {path}: this is a file; name a folder")]
+    #[error("--persist {path}: this is a file; name a directory")]
     NotAFolder {
         /// The path given to `--persist`.
         path: PathBuf,
@@ -93,7 +93,7 @@ pub enum PersistError {
     System {
         /// The path of the `--persist` folder.
         path: PathBuf,
-        /// The action that failed, such as "create the folder".
+        /// The action that failed, such as "create the directory".
         what: &'static str,
         /// The error from the operating system.
         source: io::Error,
@@ -105,7 +105,7 @@ pub enum PersistError {
 pub(crate) enum Refusal {
     #[error("the node did not stop cleanly, so its items were not saved")]
     Unclean,
-    #[error("the folder is not from the node's last stop")]
+    #[error("the directory is not from the node's last stop")]
     Outdated,
     #[error(
         "the files have format {found}, and this release reads formats up to {FORMAT}; \
@@ -235,7 +235,7 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
     let mut there = path.ancestors().filter(|folder| folder.exists());
     let nearest = there.next().unwrap_or(Path::new("."));
     access(nearest, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
-        .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
+        .map_err(|error| PersistError::new(path, "write to the directory", error.into()))
 }
 
 /// The raw bytes of a saved store's superblock, and the time of the save if the bytes can be parsed.
@@ -281,11 +281,11 @@ impl PersistDir {
         let was_missing = !path.exists();
         // Use mode 0700, so that only the node's user can read the cached values.
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(failed("create the folder"))?;
+        made.map_err(failed("create the directory"))?;
         if was_missing {
-            warn!(path = %path.display(), "created the missing folder of --persist: unless this is the first start, check that its drive is mounted");
+            warn!(path = %path.display(), "created the missing directory of --persist: unless this is the first start, check that its drive is mounted");
         }
-        let dir = Dir::open(path).map_err(failed("open the folder"))?;
+        let dir = Dir::open(path).map_err(failed("open the directory"))?;
         if flock(dir.handle(), FlockOperation::NonBlockingLockExclusive).is_err() {
             return Err(PersistError::InUse {
                 path: path.to_owned(),
@@ -295,10 +295,10 @@ impl PersistDir {
         // Check that the folder is writable first. Restoring invalidates the saved store, and a node that
         // cannot save again would lose it.
         dir.create(SUPERBLOCK_NEW)
-            .map_err(failed("write to the folder"))?;
+            .map_err(failed("write to the directory"))?;
         let reopened = dir.check_new_file(SUPERBLOCK_NEW);
         dir.remove(SUPERBLOCK_NEW)
-            .map_err(failed("write to the folder"))?;
+            .map_err(failed("write to the directory"))?;
         reopened.map_err(failed("keep items there"))?;
         Ok(Self {
             path: path.to_owned(),
@@ -349,7 +349,7 @@ impl PersistDir {
         }
         self.kept().delete_all_but_the_newest();
         // Invalidate the saved store, so that it cannot be restored twice, even after a crash.
-        self.begin_serving().map_err(failed("write to the folder"))?;
+        self.begin_serving().map_err(failed("write to the directory"))?;
         let used_up = if self.in_memory && matches!(restored, Ok(Some(_))) {
             &shard_files::PREFIXES[..1]
         } else {
@@ -361,7 +361,7 @@ impl PersistDir {
         let store = match restored {
             Ok(Some(store)) => store,
             Ok(None) => {
-                info!(path = %path.display(), "the folder has no saved items: starting empty");
+                info!(path = %path.display(), "the directory has no saved items: starting empty");
                 self.empty_store(config, now)
             }
             Err(refusal) => {
@@ -475,7 +475,7 @@ impl PersistDir {
         // Only warn if the marker file cannot be created, as on a full disk. It merely lets the next start
         // distinguish a crash from a first start.
         if let Err(error) = self.dir.create(SERVING) {
-            warn!(path = %self.path.display(), %error, "cannot create the file `serving` in the folder");
+            warn!(path = %self.path.display(), %error, "cannot create the file `serving` in the directory");
         }
         Ok(())
     }

@@ -216,7 +216,7 @@ fn copy(
                 if round.has_lasted(timer(&source), FAILING_MAX) {
                     round.delay(
                         Cause::ItemsNotCopied,
-                        format!("a server that leaves holds the only full copy: {why}. {GO_ON_COLD}"),
+                        format!("a server that leaves holds the only in-sync replica: {why}. {GO_ON_COLD}"),
                     );
                 }
                 false
@@ -228,7 +228,7 @@ fn copy(
                 if gives_up {
                     round.delay(
                         Cause::ItemsNotCopied,
-                        format!("items are still to be copied: {why}. {GO_ON_COLD}"),
+                        format!("items have not migrated yet: {why}. {GO_ON_COLD}"),
                     );
                 }
                 let is_gone =
@@ -244,7 +244,7 @@ fn copy(
     }
     if is_stranded {
         round.delay(Cause::ItemsNotCopied, format!(
-            "some keys would lose their only full copy, because their new servers do not answer. {GO_ON_COLD}"
+            "some keys would lose their only in-sync replica, because their new servers do not answer. {GO_ON_COLD}"
         ));
         Copied::NotYet
     } else if !is_busy && copies::are_enough(record, &record.old, &done) {

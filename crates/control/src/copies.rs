@@ -76,7 +76,7 @@ pub(crate) fn are_understood(round: &mut Round<'_>) -> bool {
         round.delay(
             Cause::RouterTooOld,
             format!(
-                "the router {} is of an earlier release, which cannot change a pool with copies: upgrade it",
+                "the router {} is of an earlier release, which cannot resize a pool with replicas: upgrade it",
                 older.join(", ")
             ),
         );

@@ -122,7 +122,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     } else if !(seen.wants.is_empty() && view.wants.is_empty()) {
         round.delay(
             Cause::Other,
-            "a router has used an outdated list, and first deletes old values on all servers: start or remove those that are down"
+            "a router has used an outdated list, and first deletes stale values on all servers: start or remove those that are down"
                 .to_owned(),
         );
     }

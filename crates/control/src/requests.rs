@@ -41,7 +41,7 @@ pub enum Refusal {
 impl Refusal {
     pub const fn reason(self) -> &'static str {
         match self {
-            Self::NoChange => "no change of servers is in progress",
+            Self::NoChange => "no resize is in progress",
             Self::AlmostComplete => {
                 "the change is almost complete and cannot be cancelled: send a new server list instead"
             }

@@ -44,7 +44,7 @@ pub(crate) async fn keep_saving<T: Serialize + Clone>(
         if let Some(folder) = &folder
             && let Err(error) = write(folder, file, saved).await
         {
-            error!(%error, "cannot save the position in the log of the database in the --state folder");
+            error!(%error, "cannot save the position in the log of the database in the --state directory");
         }
         sleep(SAVE_TICK).await;
         newest

@@ -371,7 +371,7 @@ impl Ledger {
             for number in in_use {
                 state.will_empty(
                     *number,
-                    "the list of pending deletes in the --state folder is damaged",
+                    "the list of pending deletes in the --state directory is damaged",
                 );
                 state.carry_over(*number, EVERYTHING);
             }

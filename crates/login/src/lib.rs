@@ -11,4 +11,4 @@ pub use users::Users;
 
 /// The log message for a login that is refused because the server requires no login. Many clients then
 /// disconnect without showing an error.
-pub const UNEXPECTED: &str = "refused a login: the server has no users, so no login is required; remove the user from the client, or start the server with --accept-any-login";
+pub const UNEXPECTED: &str = "refused authentication: the server has no users, so it needs no credentials; remove the user from the client, or start the server with --accept-any-login";

@@ -122,7 +122,7 @@ fn of_reason(reason: Reason, misses: f64, causes: &Causes) -> Part {
     let advice = match reason {
         Reason::Expired => Some("a longer time to live helps"),
         Reason::Evicted => Some("more memory helps"),
-        Reason::NodeCold if mostly(Cause::OnlyCopy) => Some("copies help next time"),
+        Reason::NodeCold if mostly(Cause::OnlyCopy) => Some("replicas help next time"),
         Reason::Remapped if mostly(Cause::ColdChange) => Some("a warm change helps next time"),
         Reason::Unavailable if mostly(Cause::ServerDown) => Some("bring the server back"),
         Reason::Unknown if mostly(Cause::SharedMemcached) => {
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn other_advice_needs_a_cause_that_most_of_the_misses_have() {
         for (reason, cause, advice) in [
-            ("node_cold", "only_copy", "copies"),
+            ("node_cold", "only_copy", "replicas"),
             ("remapped", "cold_change", "warm"),
             ("unavailable", "server_down", "bring"),
             ("unknown", "shared_memcached", "cache-node"),

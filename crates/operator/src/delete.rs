@@ -85,7 +85,7 @@ pub(crate) fn stuck(dry_run: &Deletion) -> Option<String> {
     let servers = dry_run.servers.iter().filter(|server| server.is_stuck);
     let names = Vec::from_iter(servers.map(|server| server.name.as_str())).join(", ");
     (!names.is_empty()).then(|| {
-        format!("{names} does not list its keys, and --own-keys forbids emptying it. Keys with this prefix stay misses there, also new ones. `hearth status` has the cure.")
+        format!("{names} does not list its keys, and --own-keys forbids emptying it. Keys with this prefix stay misses there, also new ones. `hearth status` shows the fix.")
     })
 }
 

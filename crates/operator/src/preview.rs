@@ -121,9 +121,11 @@ fn of_pool(pool: &Pool) -> String {
     };
     let lasts = match pool.copy_s {
         None | Some([_, 0 | 1]) => String::new(),
-        Some([fastest, slowest]) if fastest == slowest => format!(" Copying takes about {}.", time(fastest)),
+        Some([fastest, slowest]) if fastest == slowest => {
+            format!(" Migration takes about {}.", time(fastest))
+        }
         Some([fastest, slowest]) => format!(
-            " Copying takes from {} to {}. It is slower from memcached or flash, and under load.",
+            " Migration takes from {} to {}. It is slower from memcached or flash, and under load.",
             time(fastest),
             time(slowest)
         ),
@@ -188,7 +190,7 @@ fn lacks(pool: &Pool) -> impl Iterator<Item = String> {
         ),
         (
             Lack::KeyListToClean,
-            "There is no key list of NAMES. Such a server is EMPTIED first if it may hold old values of the keys that it gets, for \
+            "There is no key list of NAMES. Such a server is EMPTIED first if it may hold stale values of the keys that it gets, for \
              example after `hearth add`. All its keys are then missed once.",
         ),
         (

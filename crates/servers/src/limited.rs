@@ -37,13 +37,13 @@ impl Lack {
     pub const fn cost(self) -> &'static str {
         match self {
             Self::MetaCommands => {
-                "it has no meta commands as of memcached 1.6.10: keys that move to it are not copied, and replicas hold no copies on it"
+                "it has no meta commands as of memcached 1.6.10: keys that move to it are not migrated, and it cannot hold replicas"
             }
             Self::CasUniques => {
-                "it has no cas uniques (memcached -C): keys that move to it are not copied, and replicas hold no copies on it"
+                "it has no cas uniques (memcached -C): keys that move to it are not migrated, and it cannot hold replicas"
             }
             Self::KeyLists => {
-                "it does not list its keys (memcached -X or -o no_lru_crawler): keys that move from it are copied only when clients ask \
+                "it does not list its keys (memcached -X or -o no_lru_crawler): keys that move from it are migrated only when clients ask \
                  for them, and it is emptied when it gets keys back, unless the router has --own-keys"
             }
         }

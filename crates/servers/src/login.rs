@@ -72,7 +72,7 @@ impl Login {
                 "a server refuses the credentials: check --server-login, and the server's file of users"
             );
         }
-        Err(io::Error::other(format!("the login is refused: {reply}")))
+        Err(io::Error::other(format!("authentication failed: {reply}")))
     }
 }
 
@@ -100,7 +100,11 @@ async fn ask(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), command: &[u8])
     let (mut line, mut length) = ([0; LINE_MAX_BYTES], 0);
     while !line[..length].ends_with(b"\n") {
         match stream.read(&mut line[length..]).await? {
-            0 => return Err(io::Error::other("the server gave no usable reply to the login")),
+            0 => {
+                return Err(io::Error::other(
+                    "the server gave no usable reply to the authentication request",
+                ));
+            }
             read => length += read,
         }
     }

@@ -356,7 +356,7 @@ impl Listed {
 /// password there.
 pub fn check_name(name: &str) -> Result<(), String> {
     if name.contains("://") && name.contains('@') {
-        return Err("expected a name or HOST:PORT, found a URL with a login".to_owned());
+        return Err("expected a name or HOST:PORT, found a URL with credentials".to_owned());
     }
     if name.contains(|letter: char| letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}')) {
         return Err(format!(

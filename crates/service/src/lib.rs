@@ -34,13 +34,13 @@ pub use print::print;
 pub fn listening_advice(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            "; another program uses this address: find it with `ss -lntxp` and stop it, or choose another port"
+            "; another process uses this address: find it with `ss -lntxp` and stop it, or choose another port"
         }
         std::io::ErrorKind::AddrNotAvailable => {
             "; this machine does not have the address: choose one that `ip address` lists"
         }
         std::io::ErrorKind::PermissionDenied => {
-            "; ports below 1024 need root, and a Unix socket needs write permission for its folder"
+            "; ports below 1024 need root, and a Unix socket needs write permission for its directory"
         }
         _ => "",
     }

@@ -56,7 +56,7 @@ pub enum ClusterError {
         action: &'static str,
         needs: &'static str,
     },
-    #[error("the folder for logs could not be made: {0}")]
+    #[error("the directory for logs could not be created: {0}")]
     Logs(io::Error),
 }
 

@@ -61,7 +61,7 @@ impl Pool {
             .filter(|_| is_clear)
             .map(Self)
             .ok_or(ClusterError::Impossible {
-                action: "a change of servers",
+                action: "a resize",
                 needs: "a router with one pool, or the servers of one of its pools in `cluster.nodes`",
             })
     }

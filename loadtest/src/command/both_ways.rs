@@ -23,7 +23,7 @@ const BEFORE: &str = "\
 A fifth cache server joins four warm ones, and then one leaves, while clients
 send 600,000 requests of a real trace. This happens twice, in about two minutes:
   1. with consistent hashing, where keys move without their values
-  2. with Hearth, which copies the items to their new server
+  2. with Hearth, which migrates the items to their new server
 ";
 
 /// Runs both demo variants and charts their hit rates.

@@ -71,7 +71,7 @@ fn summary(scenario: &Scenario) -> String {
         let length = match phase.length {
             Length::Time(time) => time_text(time),
             Length::Requests(requests) => format!("{} requests", count(requests)),
-            Length::Steady(max) => format!("until the hit rate stands still, {} at most", time_text(max)),
+            Length::Steady(max) => format!("until the hit rate is steady, {} at most", time_text(max)),
             Length::TraceEnd => "until the trace ends".to_owned(),
         };
         let _ = writeln!(out, "{:<10} {:<9} {length}", phase.name, phase.kind.text());

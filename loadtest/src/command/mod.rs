@@ -92,7 +92,7 @@ fn typed_name() -> &'static str {
 fn cannot_listen(option: &str, address: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("{address} is in use. Stop the program there, or choose another with {option}")
+            format!("{address} is in use. Stop the process there, or choose another with {option}")
         }
         _ => format!("{option}: cannot listen at {address}: {error}"),
     }

@@ -124,7 +124,7 @@ impl Observed {
         let connection = self.endpoint.connect(PATIENCE).await;
         let mut connection = connection.map_err(|error| format!("{name}: {error}"))?;
         let mut stats = Stats(connection.stats().await.map_err(|error| match error.to_string() {
-            why if why.contains("unauthenticated") => format!("{name} asks for a login. Add --login FILE"),
+            why if why.contains("unauthenticated") => format!("{name} requires authentication. Add --login FILE"),
             why => format!(
                 "`stats` failed at {name}: {why}. If it uses TLS, add --tls-ca FILE. If it is a proxy, name \
                  the servers behind it instead"

@@ -74,7 +74,7 @@ pub(super) fn check(option: &str, path: &Path, content: Content, inputs: &[&Path
         .iter()
         .filter_map(|input| identity(input).or_else(|| identity(&input.join("run.json"))));
     let why = match () {
-        () if path.is_dir() => "this is a folder".to_owned(),
+        () if path.is_dir() => "this is a directory".to_owned(),
         () if inputs.any(|input| Some(input) == identity(path)) => "the command reads this file".to_owned(),
         () if content.would_destroy(path) => format!("this file exists, and is not {}", content.words()),
         () => return Ok(()),

@@ -145,7 +145,9 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         );
     }
     told += &match hash {
-        _ if taken.copies != Copies::One => format!("the servers hold {} copies of each key\n", taken.copies),
+        _ if taken.copies != Copies::One => {
+            format!("the servers hold {} replicas of each key\n", taken.copies)
+        }
         Ok(Some(hash)) => format!("keys are placed with {hash}\n"),
         Ok(None) if fleet.len() == 1 => String::new(),
         Ok(None) => format!(

@@ -22,7 +22,7 @@ impl RemedyKind {
         match self {
             Self::CopyItems => "Let Hearth's router copy the items to their new server.",
             Self::SecondCopy => {
-                "Keep two copies of each item (`hearth router --copies 2`), so that another server can answer."
+                "Keep two replicas of each item (`hearth router --copies 2`), so that another server can answer."
             }
             Self::Persist => {
                 "Start the servers with `--persist DIR`, so that they keep their items over a clean restart."

@@ -17,7 +17,7 @@ const AVOIDABLE: f64 = 0.02;
 const NEGLIGIBLE: f64 = 0.02;
 /// A warm change may lose this many hits, to writes at the moment of the change.
 const FEW: f64 = 20.0;
-/// A second copy takes twice the memory. It must save this many times the reads that the router's copying saves.
+/// A second copy takes twice the memory. It must save this many times the reads that the migration saves.
 const SECOND_COPY_SAVES: f64 = 1.25;
 const RELIEVE: &str = "Give the database more capacity, or send it fewer misses";
 
@@ -38,10 +38,10 @@ pub(super) fn advice(outcome: &RunResult) -> String {
         _ if change::unexpected_stale_reads(outcome) > 0 => {
             let reads = count(totals.stale_reads);
             let hint = match outcome.facts.cluster.routing == Routing::Direct && !changes(outcome).is_empty() {
-                true => " Without a router, a key can return to a server that still has its old value. Hearth's router deletes such values first.",
+                true => " Without a router, a key can return to a server that still has a stale value. Hearth's router deletes such values first.",
                 false => "",
             };
-            return format!("Find out why {reads} reads returned an outdated value.{hint} The first cases are listed below.");
+            return format!("Find out why {reads} reads returned a stale value.{hint} The first cases are listed below.");
         }
         _ if outcome.caveat(Caveat::Unsure).is_some() => Some("Shorten the phases: --dry-run simulates up to 10 million requests and keys without a sample."),
         Verdict::Failed => Some("Look at the failed expectations."),
@@ -231,8 +231,8 @@ pub(super) fn copying_for(outcome: &RunResult, second_copy_saves: f64) -> Option
 fn without_warmup_route(outcome: &RunResult) -> Option<String> {
     let is_costly = |event: &EventSummary| event.action == "warmup_route" && event.cost() >= 1.0;
     changes(outcome).into_iter().any(is_costly).then(|| {
-        "Replace servers with `hearth replace`, so that the router copies all their items. This run used mcrouter's \
-         WarmUpRoute, which copies only the items that clients read in the meantime."
+        "Replace servers with `hearth replace`, so that the router migrates all their items. This run used mcrouter's \
+         WarmUpRoute, which migrates only the items that clients read in the meantime."
             .to_owned()
     })
 }
@@ -319,9 +319,9 @@ fn by_events(outcome: &RunResult) -> Vec<String> {
     let outages = [true, false].into_iter().filter_map(first_outage).map(|(event, facts)| {
         let help = match is_many(totals.misses_by_reason.node_cold) {
             _ if facts.label.is_outage_of_router() => {
-                " Run a second router, and let clients switch to it. Copies of the items do not help here."
+                " Run a second router, and let clients switch to it. Replicas do not help here."
             }
-            true => " With two copies of each item (`hearth router --copies 2`), another server can answer. With `--persist DIR`, a cache-node keeps its items over a clean restart.",
+            true => " With two replicas of each item (`hearth router --copies 2`), another server can answer. With `--persist DIR`, a cache-node keeps its items over a clean restart.",
             false => "",
         };
         format!("Find out why {}.{help}", clause(&event.action, &facts.label))

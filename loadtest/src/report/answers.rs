@@ -110,8 +110,8 @@ fn news(outcome: &RunResult) -> String {
     }
     news += &match change::unexpected_stale_reads(outcome) {
         0 => String::new(),
-        1 => "1 read returned an outdated value. ".to_owned(),
-        reads => format!("{} reads returned an outdated value. ", count(reads)),
+        1 => "1 read returned a stale value. ".to_owned(),
+        reads => format!("{} reads returned a stale value. ", count(reads)),
     };
     if let Some(difference) = outcome.caveat(Caveat::UnlikeRecording) {
         news += &format!("{difference} ");

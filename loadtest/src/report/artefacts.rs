@@ -17,7 +17,7 @@ const SAME_SECOND_MAX: u32 = 100;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArtefactError {
-    #[error("cannot make the folder {path}: {}", plain(.source))]
+    #[error("cannot create the directory {path}: {}", plain(.source))]
     Folder { path: PathBuf, source: io::Error },
     #[error("cannot write {path}: {}", plain(.source))]
     Write { path: PathBuf, source: io::Error },
@@ -32,7 +32,7 @@ fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::StorageFull => "the disk is full".to_owned(),
         io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-        io::ErrorKind::NotFound => "no such file or folder".to_owned(),
+        io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         io::ErrorKind::ReadOnlyFilesystem => "the file system is read-only".to_owned(),
         io::ErrorKind::NotADirectory => "a file is in the way".to_owned(),
         _ => error.to_string(),
@@ -185,9 +185,9 @@ pub(crate) fn read_result(path: &Path) -> Result<RunResult, ArtefactError> {
         Some(kept_run::SCHEMA) => kept_run::read(&run).map(|outcome| Ok(sentences::read(&outcome))),
         Some(schema) if schema == u64::from(SCHEMA_VERSION) => serde_json::from_str(&text).map(|outcome| Ok(with_facts(outcome, &run))),
         Some(schema) => Ok(Err(format!(
-            "a newer program wrote it: its schema is {schema}, and this program reads up to {SCHEMA_VERSION}"
+            "a newer release wrote it: its schema is {schema}, and this release reads up to {SCHEMA_VERSION}"
         ))),
-        None => Ok(Err("expected the run.json of a run, or its folder".to_owned())),
+        None => Ok(Err("expected the run.json of a run, or its directory".to_owned())),
     });
     let why = match read {
         Ok(Ok(outcome)) => return Ok(outcome),
@@ -290,14 +290,14 @@ mod tests {
         assert_eq!(
             error.to_string(),
             format!(
-                "cannot make the folder {}: a file is in the way",
+                "cannot create the directory {}: a file is in the way",
                 file.join("runs").display()
             )
         );
         assert_eq!(
             read(&root.path().join("none")).unwrap_err().to_string(),
             format!(
-                "cannot read {}: no such file or folder",
+                "cannot read {}: no such file or directory",
                 root.path().join("none").display()
             )
         );

@@ -28,7 +28,7 @@ pub(crate) fn text(outcome: &RunResult) -> String {
     let mut sentences = lines(&format!("{} {}", QUESTIONS[2], advice(outcome)), "");
     sentences.extend(notes(outcome).iter().map(|note| lines(note, "")));
     if let Some(example) = outcome.examples.first() {
-        sentences += &format!("Wrong and outdated values\n{}", lines(example, "  "));
+        sentences += &format!("Wrong and stale values\n{}", lines(example, "  "));
     }
     let parts = [
         lines(&format!("{simulated}{}", headline(outcome)), ""),

@@ -61,7 +61,7 @@ fn is_expected(outcome: &RunResult, metrics: &[&str]) -> bool {
     about_them().any(|one| !forbids(one)) && about_them().all(|one| one.end == ThresholdEnd::Held)
 }
 
-/// The reads that returned an outdated value. 0 if the scenario expects them.
+/// The reads that returned a stale value. 0 if the scenario expects them.
 pub(super) fn unexpected_stale_reads(outcome: &RunResult) -> u64 {
     match is_expected(outcome, &["stale_reads"]) {
         true => 0,
@@ -461,7 +461,7 @@ pub(crate) fn lateness(outcome: &RunResult) -> Option<String> {
     let simulated = simulated(outcome).map(|hits| format!(" Simulated, the run {}.", hits.verb()));
     is_late(outcome).then(|| {
         format!(
-            "The machine was busy and requests were late, which can change this price.{}",
+            "The machine was busy and requests were late, which can change this cost.{}",
             simulated.unwrap_or_default()
         )
     })

@@ -33,7 +33,7 @@ pub(crate) fn headline(from: u64, to: u64, cold: &[(String, Cost)], warm: &Cost)
             _ => of_hashes(cold),
         },
         format!(
-            "Warm, where Hearth's router copies the items, it {}.",
+            "Warm, where Hearth's router migrates the items, it {}.",
             warm.balance()
         ),
     ]
@@ -60,7 +60,7 @@ pub(crate) fn details(by_hash: &[(String, Cost)], warm: &Cost) -> Vec<String> {
     ));
     if let (Some(with), Some(without)) = (warm.hit_rate_at_end, warm.hit_rate_at_end_unchanged) {
         let why = match with < without {
-            true => "The remaining servers lack memory, and copying cannot help that.",
+            true => "The remaining servers lack memory, and migration cannot help that.",
             false => "The new memory raises the hit rate for good.",
         };
         out.push(format!(

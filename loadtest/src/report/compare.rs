@@ -322,7 +322,7 @@ fn failure_notes(groups: &[Runs]) -> String {
                 verdict.word()
             )),
             None if stale > 0 => Some(format!(
-                "With “{}”, {} reads returned an outdated value. ",
+                "With “{}”, {} reads returned a stale value. ",
                 group.name,
                 count(stale)
             )),
@@ -961,8 +961,8 @@ impl Comparison {
         let mut moved = self.rows.iter().filter(|row| row.metric.name == "remapped");
         match moved.find_map(|row| Some((row, row.best(&self.all())?))).filter(|_| self.names.iter().all(|name| name.contains("hash="))) {
             Some((row, best)) => format!(
-                "Choose {} The hits are the same here, because the router copies the items that move. To see the \
-                 cost without copying, add `--set cluster.router.warm=false`.",
+                "Choose {} The hits are the same here, because the router migrates the items that move. To see the \
+                 cost without migration, add `--set cluster.router.warm=false`.",
                 self.against_others(row, &best)
             ),
             None => "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
@@ -983,7 +983,7 @@ impl Comparison {
             Some(format!(
                 "Keep “{}”, and let Hearth's router copy the items to their new server, as it does by default. The \
                  change was cold in these runs, and “{}” made up for that with more memory. In a simulation, the \
-                 router's copying saves {} of the {} extra database reads.",
+                 migration saves {} of the {} extra database reads.",
                 other.name,
                 winner.name,
                 whole((copying.before - copying.after).min(own)),

@@ -159,7 +159,7 @@ function report(data) {
       return [condition, put(make("td"), make("span", word, tone), make("div", tied(one.result), "note dim"))];
     }));
   }
-  if (outcome.examples.length) texts(card("Wrong and outdated values"), outcome.examples.map((one) => [one]));
+  if (outcome.examples.length) texts(card("Wrong and stale values"), outcome.examples.map((one) => [one]));
   const seconds = timeline(data.runs[0], data.is_replay, false), inTime = { ...seconds.axis, group: "run" };
   if (!data.is_replay && seconds.rows.length > 1) {
     if (!isBehind) database("Database reads", data.runs[0], "run");

@@ -97,7 +97,7 @@ struct Data<'a> {
 /// The label and the colour of a run's state. A run can meet its thresholds, and still have news that they do not cover.
 fn state(outcome: &RunResult) -> (&'static str, &'static str) {
     match Verdict::of(outcome) {
-        Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Outdated values", "bad"),
+        Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Stale values", "bad"),
         Verdict::Passed if change::down_from_start(outcome).is_some() => ("A server was down", "bad"),
         Verdict::Passed if change::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
         Verdict::Passed if overload::sentence(outcome).is_some() => ("Database over its capacity", "warn"),

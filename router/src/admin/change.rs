@@ -406,7 +406,7 @@ impl Reach {
         (self == Self::OnlyThisOfSeveral).then(|| {
             format!(
                 "only this router has changed the servers of pool {pool}: send the same request to every other router that uses the \
-                 pool. Until then they write to other servers, and clients may read old values"
+                 pool. Until then they write to other servers, and clients may read stale values"
             )
         })
     }
@@ -467,7 +467,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let reach = reach(&admin, &pool);
     let mut notes = admin.shared.change.progress.borrow().notes.clone();
     if let Some(note) = reach.note(&pool) {
-        warn!(note, "change of servers");
+        warn!(note, "membership change");
         notes.insert(note);
     }
     let mut document = describe(&admin.shared);

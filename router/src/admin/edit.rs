@@ -107,7 +107,7 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     let fewer_copies = edited.iter().filter_map(|(before, after)| {
         let (pool, servers, copies) = (&after.pool.name, after.pool.servers.len(), before.copies());
         (servers < copies)
-            .then(|| format!("pool {pool} will keep only {servers} of its {copies} copies of each key"))
+            .then(|| format!("pool {pool} will keep only {servers} of its {copies} replicas of each key"))
     });
     let notes = edited
         .iter()

@@ -61,7 +61,7 @@ fn uncleaned_server(shared: &Shared) -> Option<(String, &'static str)> {
             "list the servers behind it, or send flush_all through this router",
         ),
         false => (
-            format!("the server {name} has got keys back, and has refused to delete their old values"),
+            format!("the server {name} has got keys back, and has refused to delete their stale values"),
             "restart it, and allow `lru_crawler metadump` or `flush_all` there",
         ),
     })

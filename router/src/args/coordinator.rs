@@ -44,7 +44,7 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
         addresses.map(read).collect()
     };
     if service::logins::without_login(text) != text {
-        return Err("the URL cannot contain a login; for etcd, use --coordinator-login FILE".to_owned());
+        return Err("the URL cannot contain credentials; for etcd, use --coordinator-login FILE".to_owned());
     }
     if text == "own" {
         return Ok(Coordinator::Own);

@@ -55,7 +55,7 @@ pub(crate) fn of(options: &Options) -> Vec<String> {
         (
             options.warm_rate.is_some() && options.warm_for.is_zero(),
             "--migration-rate",
-            "--migration-timeout 0s copies no items",
+            "--migration-timeout 0s migrates no items",
         ),
     ];
     let without_effect = without_effect.into_iter().filter(|(applies, ..)| *applies);

@@ -208,7 +208,10 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
         }
         let mut connection = connection(server, &shared.settings.tls, patience).await?;
         if !holds_claims(&mut connection, server).await? {
-            return Ok(Outcome::Refused(format!("{} cannot take copies", server.name)));
+            return Ok(Outcome::Refused(format!(
+                "{} cannot accept migrated items",
+                server.name
+            )));
         }
         loop {
             let stats = stats_without_refused_flushes(&mut connection).await?;
@@ -249,14 +252,14 @@ pub(super) async fn clean(shared: &Shared, server: &Server, stale: StaleKeys, or
             Outcome::Done
         }
         Swept::Shared(others) => Outcome::Refused(format!(
-            "{name} has at least {others} items that this router did not store: another program seems to use it too. The router deletes its \
-             old values when {name} gets keys back. This may delete items of the other program. To prevent it, list the prefixes of your \
+            "{name} has at least {others} items that this router did not store: another application seems to use it too. The router deletes its \
+             stale values when {name} gets keys back. This may delete items of the other application. To prevent it, list the prefixes of your \
              own keys with --own-keys"
         )),
         Swept::Refused(why) => Outcome::Refused(format!(
-            "cannot delete old values from {name}, so clients may read them when it gets keys back: {why}"
+            "cannot delete stale values from {name}, so clients may read them when it gets keys back: {why}"
         )),
-        Swept::Unreached(why) => Outcome::Failed(format!("cannot delete old values from {name}: {why}")),
+        Swept::Unreached(why) => Outcome::Failed(format!("cannot delete stale values from {name}: {why}")),
         Swept::Outdated => Outcome::Outdated,
     }
 }
@@ -285,7 +288,7 @@ pub(super) async fn expect_its_own(
             are_saved: false,
         }),
         Err(error) if error.is_retryable() => Err(Outcome::Failed(format!(
-            "cannot delete old values from {name}: {error}"
+            "cannot delete stale values from {name}: {error}"
         ))),
         // A server that refuses to list its keys passes the check, because the cleanup deletes only listed
         // keys.

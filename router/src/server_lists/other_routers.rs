@@ -276,7 +276,7 @@ impl Differences {
             let routers = lasting.get(&fingerprint(&view.pool.name))?;
             let routers: Vec<&str> = routers.iter().copied().collect();
             Some(format!(
-                "pool {}: another list of servers is in use at {}. As long as the lists differ, clients may read old values. Give all \
+                "pool {}: another list of servers is in use at {}. As long as the lists differ, clients may read stale values. Give all \
                  routers the same list. With --coordinator they change together",
                 view.pool.name,
                 routers.join(", ")

@@ -116,12 +116,12 @@ fn cold(config: &Config) -> String {
     let line = |view: &PoolView| {
         let why = "its keys are placed in more than one way";
         let also = if view.copies() > 1 {
-            " and its copies are not refilled"
+            " and its replicas are not refilled"
         } else {
             ""
         };
         format!(
-            "pool {}: a change of its servers causes misses{also}, because {why}\n",
+            "pool {}: a resize causes misses{also}, because {why}\n",
             view.pool.name
         )
     };

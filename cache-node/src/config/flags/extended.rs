@@ -97,7 +97,7 @@ const MEANINGFUL: &[&str] = &[
 fn no_such_option(name: &str) -> ConfigError {
     let flag = format!("-o {name}");
     if name.starts_with("proxy_") {
-        return unsupported(&flag, "use the program `router` as the proxy");
+        return unsupported(&flag, "use the binary `router` as the proxy");
     }
     let near = match service::nearest(name, names()) {
         Some(near) => format!("did you mean `{near}`?"),

@@ -194,7 +194,7 @@ impl File {
         let lost: Vec<String> = lost;
         self.ignored.extend(
             lost.iter()
-                .map(|word| format!("{word} (its folder does not exist)")),
+                .map(|word| format!("{word} (its directory does not exist)")),
         );
         Part::Flags(words)
     }

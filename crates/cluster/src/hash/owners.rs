@@ -67,7 +67,7 @@ impl Owners {
             };
             let free = places.clone().filter(|place| !ranked.contains(place));
             let best = free.min_by_key(|place| (taken(*place), !self.score(key, *place)));
-            ranked.push(best.expect("there are no more copies than servers"));
+            ranked.push(best.expect("there are no more replicas than servers"));
         }
         ranked
     }

@@ -70,7 +70,11 @@ fn copies_are_not_lowered_while_a_server_is_down() {
     cluster.run(2);
     cluster.desired(0, "a b", |desired| desired.spread = Some(Spread::default()));
     cluster.run(1900);
-    assert!(cluster.waits_for("only full copy", false), "{:?}", cluster.story);
+    assert!(
+        cluster.waits_for("only in-sync replica", false),
+        "{:?}",
+        cluster.story
+    );
     cluster.silent.clear();
     cluster.run(10);
     assert_eq!(cluster.ring(), "steady: a b");

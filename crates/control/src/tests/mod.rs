@@ -574,7 +574,7 @@ fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() 
         cluster.silent.insert("b".to_owned());
         cluster.run(60);
         assert_eq!(cluster.ring(), "pull: a b -> a");
-        assert!(cluster.waits_for("items are still to be copied", false));
+        assert!(cluster.waits_for("items have not migrated yet", false));
         match returns {
             true => cluster.silent.clear(),
             false => cluster.desired(0, "a c", |_| {}),

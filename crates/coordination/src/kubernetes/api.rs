@@ -146,7 +146,7 @@ pub fn with_port(host: &str, port: impl std::fmt::Display) -> String {
 fn api_address(text: &str) -> Result<(String, bool), String> {
     // Check for a login in the URL first, because the next error message would show it.
     if text.contains('@') {
-        return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
+        return Err("the URL of the Kubernetes API cannot contain credentials".to_owned());
     }
     let url = Url::parse(text).ok();
     let url = url

@@ -138,7 +138,7 @@ fn proof(method: &[u8], password: &[u8], salt: &[u8]) -> io::Result<Vec<u8>> {
         }
         b"mysql_clear_password" | b"unix_socket" | b"auth_socket" => Ok(Vec::new()),
         other => Err(io::Error::other(format!(
-            "the user logs in by {}, which the router does not know: use mysql_native_password or caching_sha2_password",
+            "the user authenticates with {}, which the router does not know: use mysql_native_password or caching_sha2_password",
             String::from_utf8_lossy(other)
         ))),
     }

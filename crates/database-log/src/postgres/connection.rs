@@ -182,7 +182,7 @@ impl Connection {
                     continue;
                 }
                 _ => {
-                    let why = "the server asks for a login other than password, md5 or scram-sha-256";
+                    let why = "the server asks for an authentication method other than password, md5 or scram-sha-256";
                     return Err(io::Error::other(why));
                 }
             }

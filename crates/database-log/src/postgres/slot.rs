@@ -59,7 +59,7 @@ impl Slot<'_> {
         if let Some([Some(plugin), Some(status), Some(database)]) = found.as_deref() {
             let Some(plugin) = Plugin::named(plugin).filter(|_| database == of_database) else {
                 return Err(io::Error::other(format!(
-                    "the replication slot {slot} belongs to another program (plugin {plugin}, database {database}): add ?slot=NAME to the URL"
+                    "the replication slot {slot} belongs to another application (plugin {plugin}, database {database}): add ?slot=NAME to the URL"
                 )));
             };
             if status != "lost" {
@@ -149,7 +149,7 @@ impl Slot<'_> {
         let catalog = Catalog::read(self.queries, &self.database.rules(), slot).await?;
         if !is_known && !catalog.publications.iter().any(|known| known.name == slot) {
             return Err(io::Error::other(format!(
-                "the replication slot {slot} has no publication of its name. If it belongs to another program, \
+                "the replication slot {slot} has no publication of its name. If it belongs to another application, \
                  add ?slot=NAME to the URL. Otherwise run CREATE PUBLICATION {slot}"
             )));
         }

@@ -318,7 +318,7 @@ fn restore(state: &mut LedgerState, recovered: Recovered) -> usize {
         account.outgoing.promise(recovered.last_sequence);
     });
     if recovered.damaged {
-        state.will_empty(number, "its pending deletes in the --state folder are damaged");
+        state.will_empty(number, "its pending deletes in the --state directory are damaged");
         state.carry_over(number, EVERYTHING);
     }
     state.refresh(number);

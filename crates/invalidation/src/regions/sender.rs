@@ -62,7 +62,7 @@ impl Outbox {
             links.retain(|(region, _)| regions.contains(region));
             for region in &regions {
                 if is_damaged {
-                    let why = "their file in the --state folder is damaged";
+                    let why = "their file in the --state directory is damaged";
                     self.with_lane(&region.pool, |lane| lane.lose(&region.pool, 1, why));
                 }
                 self.adopt(ledger, region);

@@ -451,7 +451,7 @@ impl Ledger {
                 b"OLD" => {
                     return Err(io::Error::new(
                         OUTDATED,
-                        "the server knows a newer change of servers",
+                        "the server knows a newer membership change",
                     ));
                 }
                 other => return Err(io::Error::other(String::from_utf8_lossy(other))),

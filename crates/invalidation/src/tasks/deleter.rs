@@ -437,7 +437,7 @@ impl Deleter {
             error!(
                 server = %server.name,
                 "this server is a proxy, and which keys it missed deletes of is not known (it missed a flush_all, a table was truncated, \
-                 --spool-limit was reached, or the spool is damaged). It is not flushed, since that would empty every server behind it. Old \
+                 --spool-limit was reached, or the spool is damaged). It is not flushed, since that would empty every server behind it. Stale \
                  values may be read there until they expire: flush the servers behind it if that matters"
             );
             if owner.is_none() {

@@ -126,7 +126,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
             }
             warn!(
                 server = self.server.name,
-                "another program uses this server too: the router deletes only keys that its own hash placed there"
+                "another application uses this server too: the router deletes only keys that its own hash placed there"
             );
             may_flush = false;
         }

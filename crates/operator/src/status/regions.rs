@@ -88,7 +88,7 @@ pub(super) fn notes(report: &Report) -> impl Iterator<Item = String> {
     });
     old_losses.chain(report.distant_pools.iter().map(|pool| {
         format!(
-            "Pool {pool} lists the cache servers of another region. A change of its servers is unsafe: that region's routers and these do not switch together, so purges can miss. List that region's routers instead: see docs/operate/regions.md."
+            "Pool {pool} lists the cache servers of another region. Resizing it is unsafe: that region's routers and these do not switch together, so purges can miss. List that region's routers instead: see docs/operate/regions.md."
         )
     }))
 }

@@ -186,7 +186,7 @@ pub(super) fn answer(
             .map_or_else(String::new, |hash| format!(" They place keys with {hash}."));
         out += &paragraph(
             &format!(
-                "That is for clients and proxies that copy nothing.{hash} Hearth's router copies the items that \
+                "That is for clients and proxies that migrate nothing.{hash} Hearth's router migrates the items that \
                  move. Behind it, the database gets {} at first.",
                 usual(fleet).words(copied.windows[0].hit_rate)
             ),
@@ -389,7 +389,7 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> Strin
         row
     };
     let mut head = vec!["gets since", "after", "hits, reads", "database"];
-    head.extend(copied.map(|_| "with copying"));
+    head.extend(copied.map(|_| "with migration"));
     let mut rows = vec![head.into_iter().map(str::to_owned).collect()];
     for (number, window) in forecast.windows.iter().enumerate() {
         let when = [

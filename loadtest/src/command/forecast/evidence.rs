@@ -71,8 +71,8 @@ fn expect_one_copy(copies: Copies) -> Result<(), String> {
     match copies {
         Copies::One => Ok(()),
         _ => Err(format!(
-            "the servers hold {copies} copies of each key, and a forecast can only simulate one. With copies, the restart \
-             of one server costs no hits. For a change of servers or of their memory, run `{0} record` and then \
+            "the servers hold {copies} replicas of each key, and a forecast can only simulate one. With replicas, the restart \
+             of one server costs no hits. For a resize or a change of their memory, run `{0} record` and then \
              `{0} resize --trace`",
             program::name()
         )),

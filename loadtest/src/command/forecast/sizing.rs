@@ -259,10 +259,10 @@ impl Sizing<'_> {
         let down = fleet.hit_rate - busiest.hits / about.sum(|server| server.gets);
         let restart = self.model.forecast(&Change::Restart(number))?;
         let copies = match fleet.members.len() {
-            1 => "With a copy of each item on a second server, the loss costs nothing.".to_owned(),
+            1 => "With a replica of each item on a second server, the loss costs nothing.".to_owned(),
             _ => format!(
-                "With two copies of each item, the loss costs nothing. That needs twice the memory. In today's memory, \
-                 two copies hit {}{}, and the database always gets {}.",
+                "With two replicas of each item, the loss costs nothing. That needs twice the memory. In today's memory, \
+                 two replicas hit {}{}, and the database always gets {}.",
                 self.mark(0.5),
                 percent(Some(half)),
                 usual(fleet).words(half)
@@ -273,7 +273,7 @@ impl Sizing<'_> {
             database,
             &[("the busiest restarts empty".to_owned(), &restart)],
         );
-        table.add("the busiest is away".to_owned(), down.max(0.0), Back::Never);
+        table.add("the busiest is down".to_owned(), down.max(0.0), Back::Never);
         table
             .below
             .push(format!("The busiest server is {}. {copies}", busiest.name));

@@ -75,7 +75,7 @@ fn in_own_folder(args: &PlaygroundArgs) -> Result<(), String> {
     );
     let folder = std::env::temp_dir().join(name);
     let made = DirBuilder::new().mode(0o700).create(&folder);
-    made.map_err(|error| format!("cannot make the folder {}: {error}", folder.display()))?;
+    made.map_err(|error| format!("cannot create the directory {}: {error}", folder.display()))?;
     let ended = runtime.block_on(async {
         let mut processes = Vec::new();
         let ended = until_a_signal(play(args, &folder, &mut processes)).await;
@@ -200,7 +200,7 @@ A cluster with light traffic runs on this machine. Ctrl-C ends it.
   servers  {}
   spare    {}
 
-Open the page, and run these commands in another terminal, about a minute apart.
+Open the dashboard, and run these commands in another terminal, about a minute apart.
 The chart \"Why reads miss\" shows how many hits each of them costs.
 
 A server joins warm, with the items of its keys:

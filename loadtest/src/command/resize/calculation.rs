@@ -329,7 +329,7 @@ impl<'a> Calculation<'a> {
         let given = &self.args.dashboard;
         let is_assumed = given.bytes.or(given.value_size).is_none() && size >= items * 1024.0;
         let mut text = format!(
-            "Warm with {}, the router copies {}{}: {} at {speed}.",
+            "Warm with {}, the router migrates {}{}: {} at {speed}.",
             self.cold[0].name,
             bytes(size),
             if is_assumed { " of 1 KiB values" } else { "" },
@@ -367,7 +367,7 @@ impl<'a> Calculation<'a> {
     fn cold_advice(&self) -> String {
         let (from, to, hit_rate) = (self.args.from, self.args.to, self.site.hit_rate);
         if self.table.spare(hit_rate * self.memory.kept) < Some(0.0) {
-            return "Neither copying nor small steps make up for too little memory.".to_owned();
+            return "Neither migration nor small steps make up for too little memory.".to_owned();
         }
         let verb = if to > from { "add" } else { "remove" };
         let of_row = |Cold { name, spread }: &Cold| match self.cold_steps(spread) {

@@ -51,7 +51,7 @@ fn check(args: &ResizeArgs, site: &Dashboard, copies: u64, all: f64) -> Result<(
                 .value_size
                 .map_or_else(|| "any size".to_owned(), number::bytes),
             if copies > 1 {
-                format!(" in {copies} copies")
+                format!(" with {copies} replicas")
             } else {
                 String::new()
             },

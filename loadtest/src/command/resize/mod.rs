@@ -92,7 +92,7 @@ impl ResizeArgs {
             .as_ref()
             .filter(|program| !self.dashboard.no_run && !is_installed(program))
         {
-            Some(program) => Err(format!("--program {}: no such program", program.display())),
+            Some(program) => Err(format!("--program {}: no such binary", program.display())),
             None => Ok(()),
         }
     }

@@ -247,7 +247,7 @@ impl<'a> Plan<'a> {
         }
         if self.recorded_copies != Copies::One {
             notes.push(format!(
-                "The recorded servers hold {} copies of each key, and those of the runs hold {}.",
+                "The recorded servers hold {} replicas of each key, and those of the runs hold {}.",
                 self.recorded_copies, self.copies
             ));
         }
@@ -288,12 +288,12 @@ fn copies(args: &ResizeArgs, recorded: Copies) -> Result<u64, String> {
     match (args.copies, recorded) {
         (Some(copies), _) => args.checked_copies(copies, &format!("--copies {copies}")),
         (None, Copies::Several) => {
-            let why = "the recorded servers hold copies of each key, and the recording does not show how many. Add --copies N";
+            let why = "the recorded servers hold replicas of each key, and the recording does not show how many. Add --copies N";
             Err(why.to_owned())
         }
         (None, copies) => args.checked_copies(
             copies.least().into(),
-            &format!("a recording with {copies} copies"),
+            &format!("a recording with {copies} replicas"),
         ),
     }
 }

@@ -217,7 +217,7 @@ fn problems(seen: &Seen, copies: &BTreeMap<usize, usize>, shape: Shape, used: &[
     }
     if let (Some(missing), Shape::Mixed) = (copies.get(&0), shape) {
         problems.push(format!(
-            "{} keys are on none of these nodes: is one not listed, or do copies expire at once?",
+            "{} keys are on none of these nodes: is one not listed, or do replicas expire at once?",
             number(*missing)
         ));
     }
@@ -320,7 +320,7 @@ mod tests {
             &cluster_of(&["###.", "#..."]),
             Shape::Mixed,
             "of 4 keys, 1 on none, 2 on one node, 1 on 2 nodes",
-            &["1 keys are on none of these nodes: is one not listed, or do copies expire at once?"],
+            &["1 keys are on none of these nodes: is one not listed, or do replicas expire at once?"],
         );
         check(
             &cluster_of(&["####", "...."]),

@@ -119,7 +119,7 @@ impl McrouterArgs {
         if letter == 'A' {
             return Err(
                 "-A has two meanings. To keep deletes for unreachable servers, as mcrouter does, use --state DIR. \
-                 To let clients stop the program, as memcached does, use --enable-shutdown"
+                 To let clients stop the router, as memcached does, use --enable-shutdown"
                     .to_owned(),
             );
         }

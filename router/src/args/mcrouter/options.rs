@@ -211,7 +211,7 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("track-open-fds", MootSwitch(STATS)),
     ("unix-domain-sock", As("unix-socket")),
     ("upgrading-l1-exptime", No("set \"upgradingL1Exptime\" of the L1L2CacheRoute")),
-    ("use-asynclog-version2", MootSwitch("the --state folder has its own format")),
+    ("use-asynclog-version2", MootSwitch("the --state directory has its own format")),
     ("use-compact-serialization", MootSwitch(FACEBOOK)),
     ("use-mux-io-thread-pool", MootSwitch(THREADS)),
     ("use-server-index-as-pass-through-key", MootSwitch(FACEBOOK)),

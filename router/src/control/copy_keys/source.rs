@@ -149,7 +149,7 @@ impl Source {
             }) => Outcome::Failed(why),
             Ok(Copies {
                 are_refused: true, ..
-            }) => Outcome::Refused("a server does not take copies".to_owned()),
+            }) => Outcome::Refused("a server does not accept migrated items".to_owned()),
             Ok(Copies {
                 overrun: Some(name), ..
             }) => Outcome::Refused(format!(
@@ -168,7 +168,7 @@ impl Source {
             Err(InspectError::Refused(why)) => Outcome::Refused(why),
             Err(InspectError::Unreachable(error)) if invalidation::is_outdated(&error) => Outcome::Outdated,
             Err(error) => {
-                debug!(server = name, %error, "an attempt to copy has failed");
+                debug!(server = name, %error, "a migration attempt has failed");
                 Outcome::Failed(format!("{name} is down at {}", self.server.address))
             }
         }
@@ -467,7 +467,7 @@ impl Source {
                     // The cleaning would delete the copies too.
                     self.miss(
                         count,
-                        format!("{} has not deleted its old values yet", server.name),
+                        format!("{} has not deleted its stale values yet", server.name),
                         &mut all,
                     );
                     continue;
@@ -599,6 +599,6 @@ pub(crate) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Out
     }
     match is_any_read {
         true => Outcome::Done,
-        false => Outcome::Failed("no other copy can be read".to_owned()),
+        false => Outcome::Failed("no other replica can be read".to_owned()),
     }
 }

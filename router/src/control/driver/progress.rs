@@ -230,7 +230,7 @@ impl Driver {
             )),
             true if self.file.error.is_some() => Some((
                 Cause::StateUnwritable,
-                "this router cannot write to its --state folder",
+                "this router cannot write to its --state directory",
             )),
             true if self.deployment.has_coordinator && self.seen.rests_until > Some(clock::now()) => Some((
                 Cause::CoordinatorForgot,

@@ -198,9 +198,9 @@ impl Driver {
                 }
                 self.add_notes([match copying.left() {
                     Some(left) => {
-                        format!("the copy from {name} ended early: up to {left} items were left there")
+                        format!("the migration from {name} ended early: up to {left} items were left there")
                     }
-                    None => format!("the items of {name} were not copied in the background"),
+                    None => format!("the items of {name} were not migrated in the background"),
                 }]);
             }
         }
@@ -434,7 +434,7 @@ impl Driver {
         let keeps = self.moved.clean_ups().shares.at(address);
         if cleaning.of == Items::Doubted {
             let stale = self.moved.clean_ups().get(address).cloned();
-            return stale.ok_or_else(|| format!("{address} has no old values"));
+            return stale.ok_or_else(|| format!("{address} has no stale values"));
         }
         if self.layout.record_of(pool).is_none() && cleaning.of != Items::All {
             return Err(format!("the leading router has no sharded pool {pool}"));

@@ -174,7 +174,8 @@ impl<'v> Checker<'v> {
         let pool = pinned.get(&pool.name).map_or(pool, |view| &view.pool);
         expect_distinct_servers(pool)?;
         if pool.copies > 1 {
-            let why = "a replicated pool has a copy on every server: remove \"copies\", or use a PoolRoute";
+            let why =
+                "a replicated pool has a replica on every server: remove \"copies\", or use a PoolRoute";
             return Err(ConfigError::here(why));
         }
         if pool.servers.is_empty() {
@@ -251,7 +252,7 @@ impl<'v> Checker<'v> {
 /// needs its own server.
 fn expect_distinct_servers(pool: &Pool) -> Result<(), ConfigError> {
     if pool.has_routes() {
-        let why = "a replicated pool, or one with copies, can only contain servers: remove the route handles from its list";
+        let why = "a replicated pool, or one with replicas, can only contain servers: remove the route handles from its list";
         return Err(ConfigError::here(why));
     }
     let is_repeated = |(place, server): &(usize, &Arc<Server>)| {

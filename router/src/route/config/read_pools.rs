@@ -196,13 +196,12 @@ impl<'v> Checker<'v> {
         }
         let copies = given.copies.map_or(1, |copies| copies.0);
         if copies > 1 && given.auto_eject_hosts {
-            let why =
-                "a pool with copies reads another copy while a server fails: remove \"auto_eject_hosts\"";
+            let why = "a pool with replicas reads another replica while a server fails: remove \"auto_eject_hosts\"";
             return Err(self.error_in("copies", why));
         }
         if copies > found.all.len() && !found.vary && !found.all.is_empty() {
             let why = format!(
-                "the pool has only {} servers, so each key has only that many copies",
+                "the pool has only {} servers, so each key has only that many replicas",
                 found.all.len()
             );
             self.add_warning("copies", why);

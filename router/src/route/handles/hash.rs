@@ -59,7 +59,7 @@ pub(crate) fn build(settings: HashOver, checker: &mut Checker<'_>) -> Built {
         choices: Effect::each(&children),
     };
     if children.iter().any(|child| child.member_of().is_some()) {
-        let why = "hashes over the servers of a pool and other children, so a change of servers moves their keys too";
+        let why = "hashes over the servers of a pool and other children, so a resize moves their keys too";
         effect = effect.breaks(Breaks::Fresh, why, "put all these servers into one pool");
     }
     let names = (0..children.len()).map(|index| index.to_string()).collect();

@@ -38,7 +38,7 @@ pub(crate) fn build(settings: KeySplit, checker: &mut Checker<'_>) -> Built {
         } else {
             Breaks::FreshAmongRouters
         },
-        "keeps several copies of a key, and most writes change only one",
+        "keeps several replicas of a key, and most writes change only one",
         "use a pool with \"copies\"",
     );
     Ok(Blueprint::new(effect, move |builder| {
@@ -138,7 +138,7 @@ impl Route for KeySplitRoute {
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        Some(format!("KeySplitRoute: copy {} of {}", self.own, self.replicas).into())
+        Some(format!("KeySplitRoute: replica {} of {}", self.own, self.replicas).into())
     }
 
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {

@@ -103,7 +103,7 @@ pub(crate) fn blueprint(target: Blueprint, splits: BTreeMap<String, Split>, host
     let host = host.to_owned();
     let effect = Effect::to(&target).with_own_keys().breaks(
         Breaks::FreshAmongRouters,
-        "has \"shard_splits\", and a set changes only the copy of its own router",
+        "has \"shard_splits\", and a set changes only the replica of its own router",
         "use a pool with \"copies\"",
     );
     Blueprint::new(effect, move |builder| {
@@ -209,11 +209,11 @@ impl Route for ShardSplitRoute {
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         Some(match self.copies(request) {
-            None => "shard_splits: one copy".into(),
+            None => "shard_splits: one replica".into(),
             Some(Copies { numbers, .. }) if numbers.len() == 1 => {
-                format!("shard_splits: copy {}", numbers.start).into()
+                format!("shard_splits: replica {}", numbers.start).into()
             }
-            Some(Copies { numbers, .. }) => format!("shard_splits: all {} copies", numbers.len()).into(),
+            Some(Copies { numbers, .. }) => format!("shard_splits: all {} replicas", numbers.len()).into(),
         })
     }
 

@@ -93,14 +93,14 @@ impl Routes<'_> {
                 .extend(self.changes_cold(view, &neighbours).filter(|_| is_read));
         }
         if !self.setup.has_state {
-            let why = "the router has no --state, so a restart forgets its pending deletes and its changes of servers";
+            let why = "the router has no --state, so a restart forgets its pending deletes and its membership changes";
             promises
                 .fresh
                 .push(reason(why, "give each router its own --state DIR"));
         }
         if self.setup.is_cold {
             promises.warm.push(reason(
-                "--migration-timeout is 0s, so no items are copied",
+                "--migration-timeout is 0s, so no items are migrated",
                 "remove that option",
             ));
         }
@@ -155,7 +155,7 @@ impl Routes<'_> {
             return None;
         };
         Some(reason(
-            format!("pools.{name} {why}, so a change of its servers copies no items"),
+            format!("pools.{name} {why}, so a resize migrates no items"),
             instead,
         ))
     }

@@ -249,7 +249,7 @@ fn errors_give_their_path_and_suggest_the_nearest_valid_word() {
         (
             r#"{"pools": {"A": {"servers": ["h:1", "h:2", {"type": "NullRoute"}]}}, "route": "ReplicatedPoolRoute|A"}"#
                 .to_owned(),
-            "route: a replicated pool, or one with copies, can only contain servers",
+            "route: a replicated pool, or one with replicas, can only contain servers",
         ),
         (
             with_route(r#"{"type": "ModifyExptimeRoute", "target": "Pool|A", "exptime": 0}"#),

@@ -119,7 +119,9 @@ impl Core {
                     request: Request { tag, .. },
                     ..
                 }
-                | Step::Reject { tag, .. } => (Some((tag, Status::AuthFailure)), "it has to log in first"),
+                | Step::Reject { tag, .. } => {
+                    (Some((tag, Status::AuthFailure)), "it has to authenticate first")
+                }
                 Step::Close { answer: Some(answer) } => (Some(answer), "the lengths in a frame cannot be"),
                 Step::Close { answer: None } => (None, "something else than a frame"),
             };

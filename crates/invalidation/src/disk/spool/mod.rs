@@ -42,7 +42,7 @@ pub enum SpoolError {
     /// that user.
     #[error(
         "spool {path}: it belongs to user {owner}, and the router runs as user {user}: start the router as user {owner} (a container: --user \
-         {owner}:{group}), or give it the folder (chown -R {user} FOLDER)"
+         {owner}:{group}), or give it the directory (chown -R {user} DIR)"
     )]
     Denied {
         path: PathBuf,

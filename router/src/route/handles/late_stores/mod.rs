@@ -522,8 +522,8 @@ impl Route for LateStoresRoute {
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         Some(match self.keys {
-            Keys::WithRule => "markers against late stores, for keys with a rule".into(),
-            Keys::Others(_) => "markers against late stores".into(),
+            Keys::WithRule => "markers against stale sets, for keys with a rule".into(),
+            Keys::Others(_) => "markers against stale sets".into(),
         })
     }
 }
