@@ -31,13 +31,24 @@ pub(crate) fn text(outcome: &RunResult) -> String {
         sentences += &format!("Wrong and stale values\n{}", lines(example, "  "));
     }
     let parts = [
-        lines(&format!("{simulated}{}", headline(outcome)), ""),
+        lines(&format!("{simulated}{}{}", headline(outcome), fall(outcome)), ""),
         Expectations::of(outcome).rows.iter().map(threshold).collect(),
         figures(outcome),
         sentences,
         facts(outcome),
     ];
     Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("\n")
+}
+
+/// How deep the hit rate fell, because a number of lost hits alone does not show whether a change was severe.
+fn fall(outcome: &RunResult) -> String {
+    match Dip::of(outcome) {
+        Dip::Fell { before, lowest } => {
+            let [before, lowest] = [before, lowest].map(|rate| percent(Some(rate)));
+            format!(" The hit rate went from {before} to {lowest}.")
+        }
+        Dip::Unknown | Dip::Level { .. } => String::new(),
+    }
 }
 
 /// The verdict of one run among several, and the first threshold that it has not met.
@@ -230,6 +241,10 @@ mod tests {
             assert!(card.starts_with("1 of 1 expectations failed. "), "{card}");
             assert!(
                 card.contains("\n✗ Hit rate in") && card.contains("\nLowest hit rate after"),
+                "{card}"
+            );
+            assert!(
+                card.replace('\n', " ").contains("from 95.1 % to 76.0 %"),
                 "{card}"
             );
             assert!(card.contains("123,456") && !card.contains("first_5k"), "{card}");
