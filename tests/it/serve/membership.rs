@@ -90,7 +90,7 @@ fn a_machine_takes_its_place_again_after_a_crash_a_new_address_and_a_reinstall()
     site.shut_down(2);
     // No request has to find that out by a timeout.
     tests::eventually(super::site::PATIENCE, "the server is marked down", || {
-        let (_, servers) = tests::scrape::get(site.running[&3].admin(), "/servers");
+        let (_, servers) = scrape::get(site.running[&3].admin(), "/servers");
         servers.contains("hard_tko").then_some(()).ok_or(servers)
     });
     site.boot(&[(7, &site.disk_of(2))]);
