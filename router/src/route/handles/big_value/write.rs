@@ -119,6 +119,7 @@ impl BigValueRoute {
         let creates =
             request.read(|single| matches!(single, KeyRequest::MetaSet(set) if set.flags.has(b'N')));
         let creates = creates == Some(true);
+        let mut has_missed = false;
         // An index that is stored between the look and the append must not be appended to.
         for _ in 0..APPEND_TRIES {
             let Some(look) = request.read_metadata() else {
@@ -134,7 +135,12 @@ impl BigValueRoute {
             if seen.is_miss() && !creates {
                 match refuse_missing(&self.target, &request, &cx).await {
                     Some(refusal) => return refusal,
-                    None => continue,
+                    // Only some of the servers have the item, so each further look would miss too.
+                    None if has_missed => return Reply::plain(Kind::NotStored, &request),
+                    None => {
+                        has_missed = true;
+                        continue;
+                    }
                 }
             }
             let cas = seen.meta_flag(b'c').filter(|cas| *cas != 0);
