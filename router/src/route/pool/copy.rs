@@ -275,11 +275,17 @@ impl PastClaims {
     /// Runs a `replace`, `append` or `prepend` only on an item that it has seen. A claim can appear at any moment, and
     /// would become a value if something were appended to it.
     async fn change(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-        let mut refused_cas = None;
-        for read in std::iter::from_fn(|| request.read_metadata()).take(CHANGE_TRIES) {
+        let (mut refused_cas, mut seen_claim) = (None, None);
+        for (number, read) in (1..=CHANGE_TRIES).zip(std::iter::from_fn(|| request.read_metadata())) {
             let gutter_requests = cx.worker().gutter_requests.get();
             let found = cx.ask(&self.target, &Rc::new(read)).await;
-            if found.is_miss() && cx.worker().gutter_requests.get() != gutter_requests {
+            // A replicated write claims the key on a replica while the item exists. Only a write waits for its end.
+            // The last try is exempt, because an unguarded change would turn the claim into a value.
+            let claim = found
+                .meta_flag(b'c')
+                .filter(|_| found.is_claim() && number < CHANGE_TRIES);
+            let is_new_claim = claim.is_some() && std::mem::replace(&mut seen_claim, claim) != claim;
+            if is_new_claim || found.is_miss() && cx.worker().gutter_requests.get() != gutter_requests {
                 match refuse_missing(&self.target, request, cx).await {
                     Some(refusal) => return refusal,
                     None => continue,
