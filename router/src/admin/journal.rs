@@ -193,10 +193,10 @@ impl Drop for Stories {
     fn drop(&mut self) {
         for (server, story) in self.1.values() {
             let Some(span) = story.down else { continue };
-            let (at, last) = story.seen[0];
+            let (_, last) = story.seen[0];
             let failed_requests = failed_requests(&self.0, server).max(last.failed_requests);
             let line = EventLine {
-                seconds: Some(span.length(at).as_secs()),
+                seconds: Some(span.length(clock::now()).as_secs()),
                 failed_requests: Some(span.failed_requests(Facts {
                     failed_requests,
                     ..last
