@@ -308,9 +308,16 @@ mod tests {
     fn nothing_is_appended_to_a_claim() {
         let play = |l1: &[&str]| tree(&route("")).play("append k 0 0 1~x~", &[("a", l1)]);
         assert_eq!(play(&["EN~"]), "a: mg k c f s~\n=> NOT_STORED~");
+        // No item has the largest cas unique, so that append only waits for the writes before it.
+        let claim = "HD c6 f1213355080 s0~";
+        let twice = "a: mg k c f s~\na: ms k 1 MA C18446744073709551615~x~\na: mg k c f s~\n";
         assert_eq!(
-            play(&["HD c5 f0 s1~", "EX~", "HD c6 f1213355080 s0~"]),
-            "a: mg k c f s~\na: ms k 1 MA C5~x~\na: mg k c f s~\n=> NOT_STORED~"
+            play(&["HD c5 f0 s1~", "EX~", claim, "EX~", claim]),
+            format!("a: mg k c f s~\na: ms k 1 MA C5~x~\n{twice}=> NOT_STORED~")
+        );
+        assert_eq!(
+            play(&[claim, "EX~", "HD c7 f0 s1~", "HD~"]),
+            format!("{twice}a: ms k 1 MA C7~x~\n=> STORED~")
         );
         assert_eq!(
             play(&["HD c5 f0 s1~", "HD~"]),
