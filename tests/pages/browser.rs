@@ -126,3 +126,9 @@ pub(crate) fn figures(page: &str, chart: &str) -> Vec<(Option<f64>, String)> {
     })
     .collect()
 }
+
+/// Whether the chart of these hit rates has a point at 100 %. The first step can end a moment after the readers have
+/// begun, and the chart leaves out a step with so few reads. The second step is always whole.
+pub(crate) fn shows_only_hits(rates: &[f64]) -> bool {
+    rates.iter().filter(|rate| **rate >= 1.0).count() >= 2
+}

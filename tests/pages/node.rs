@@ -80,7 +80,9 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
     let readers = Readers::start(server);
     eventually(PATIENCE, "the hit rate is on the chart", || {
         let rates = hit_rates(admin);
-        rates.contains(&1.0).then_some(()).ok_or(format!("{rates:?}"))
+        browser::shows_only_hits(&rates)
+            .then_some(())
+            .ok_or(format!("{rates:?}"))
     });
     client.exchange("flush_all\r\n", "OK\r\n");
     eventually(PATIENCE, "the fall is on the chart", || {
@@ -95,7 +97,8 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
             .iter()
             .position(|(_, events)| events.contains("flush_all"))
             .expect("the reason");
-        let (before, after) = figures.split_at(reason);
+        // A row covers ten seconds, so the event can stand in the last good row or in the first bad one.
+        let (before, after) = (&figures[..=reason], &figures[reason..]);
         assert!(before.iter().any(|(rate, _)| *rate == Some(100.0)), "{figures:?}");
         assert!(
             after.iter().any(|(rate, _)| rate.is_some_and(|rate| rate < 50.0)),

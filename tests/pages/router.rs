@@ -104,7 +104,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         "the hit rate and the servers' memory are on the chart",
         || {
             let history = history(admin);
-            let full = values(&history, "", "hit_rate").contains(&1.0);
+            let full = browser::shows_only_hits(&values(&history, "", "hit_rate"));
             let memory = values(&history, "n0", "memory_bytes");
             (full && memory.iter().any(|bytes| *bytes > 0.0))
                 .then_some(())
@@ -123,7 +123,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         let rates = values(&history(admin), "", "hit_rate");
         rates
             .iter()
-            .any(|rate| *rate < 0.9)
+            .any(|rate| *rate < 0.89)
             .then_some(())
             .ok_or(format!("{rates:?}"))
     };
