@@ -102,6 +102,52 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
 
 #[test]
 #[ignore = "slow"]
+fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster() {
+    for copies in [1, 2] {
+        let (mut servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+        let state = folder.path().join("state");
+        let start = |listed: Vec<String>| {
+            let pool = serde_json::json!({"servers": listed, "hash": "rendezvous", "copies": copies});
+            let config = serde_json::json!({"pools": {"A": pool}, "route": "PoolRoute|A"});
+            let state = state.to_str().expect("a plain path");
+            let args = ["--coordinator", "own", "--state", state, "--server-timeout", "8s"];
+            let router = Process::start_router(folder.path(), &config.to_string(), &args);
+            eventually(PATIENCE, "the router serves", || {
+                let reply = Client::connect(router.addr()).ask("incr absent 1");
+                (reply == "NOT_FOUND").then_some(()).ok_or(reply)
+            });
+            router
+        };
+        let mut router = start(named(&servers, &[0, 1]));
+        fill(&mut Client::connect(router.addr()), "key-");
+        router.signal(Signal::TERM);
+        assert!(router.wait(PATIENCE).success());
+
+        let router = start(Vec::new());
+        change(&router, &named(&servers, &[1, 2]));
+        eventually(PATIENCE, "the new server is in use", || {
+            let listed = told(&router, "/topology").to_string();
+            listed.contains("\"n2").then_some(()).ok_or(listed)
+        });
+        is_over(&router);
+        assert_eq!(
+            count(&mut Client::connect(router.addr()), "key-"),
+            KEYS,
+            "{copies}"
+        );
+        if copies == 2 {
+            servers[2].kill();
+            servers[2] = Process::restart_node(servers[2].addr());
+            eventually(PATIENCE, "the restarted server is refilled", || {
+                let items = count(&mut Client::connect(servers[2].addr()), "key-");
+                (items == KEYS).then_some(()).ok_or(format!("{items} items"))
+            });
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn nothing_behind_a_proxy_is_deleted() {
     let server = nodes(1).remove(0);
     let address = server.addr().to_string();

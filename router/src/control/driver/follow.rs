@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
 use control::internal::role::Stale;
-use control::{Job, Move, Offer};
+use control::{Job, Move, Offer, Pool};
 use coordination::records::{DesiredState, PoolRecord};
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
@@ -601,12 +601,22 @@ impl Driver {
             .keys()
             .filter(|pool| self.layout.record_of(pool) == Some(pool));
         let pools = pools.filter_map(|pool| {
-            own.pools
-                .get_key_value(pool)
+            let configured = (own.pools.get(pool))
                 .filter(|_| own.kind_of(pool) == self.layout.kind_of(pool))
-                .or(self.layout.pools.get_key_value(pool))
+                .or(self.layout.pools.get(pool));
+            // A router whose own list is empty serves by the cluster's. As leader it must migrate and refill that pool.
+            let adopted = || {
+                let record = self.seen.followed.get(pool).filter(|_| deployment.has_peers)?;
+                Some(Pool {
+                    hash: record.hash.clone(),
+                    servers: record.new.clone(),
+                    spread: record.spread.clone(),
+                    is_discovered: false,
+                })
+            };
+            Some((pool.clone(), configured.cloned().or_else(adopted)?))
         });
-        self.seen.pools = pools.map(|(name, pool)| (name.clone(), pool.clone())).collect();
+        self.seen.pools = pools.collect();
         let in_use = if self.serving.has_records() {
             &self.layout
         } else {
