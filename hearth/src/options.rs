@@ -18,10 +18,10 @@ const NAME_MAX_BYTES: usize = 63;
     args_override_self = true,
     help_template = "{usage-heading} {usage}\n{options}{after-help}",
     override_usage = "hearth serve [--join A,B,C --admin-token FILE] [OPTIONS]",
-    after_help = "Run it on each machine, then `hearth init` once. Manual: docs/operate/serve.md"
+    after_help = "Then `hearth init` once. Dashboard: port 9311. Manual: docs/operate/serve.md"
 )]
 pub(crate) struct Options {
-    /// The first machines [default: this one alone]
+    /// Some or all machines [default: only this one]
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', num_args = 1.., value_parser = machine)]
     join: Vec<String>,
     /// Secret that all machines share. --join needs it
@@ -39,7 +39,7 @@ pub(crate) struct Options {
     /// Name of this machine [default: its host name]
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub name: Option<String>,
-    /// Its address for the others [default: by route]
+    /// Address for other members [default: detected]
     #[arg(long, value_name = "IP[:PORT]", value_parser = advertised)]
     pub advertise: Option<SocketAddr>,
     /// Run only a router, as autoscaled machines do
@@ -48,7 +48,7 @@ pub(crate) struct Options {
     /// Replicas of each key
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=16))]
     pub copies: u8,
-    /// Its identity [default: ~/.local/state/hearth]
+    /// State directory [default: ~/.local/state/hearth]
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
     /// Items across restarts [default: in /dev/shm]

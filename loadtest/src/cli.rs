@@ -142,7 +142,7 @@ enum Command {
     Demo,
     /// Start a small cluster with traffic on this machine, to try the commands
     Playground(command::playground::PlaygroundArgs),
-    /// Measure what another number of servers costs, cold and warm
+    /// Estimate what a resize would cost, cold and warm. Your cluster is not changed
     Resize(command::resize::ResizeArgs),
     /// Run a scenario, and write a report to ./runs/
     Run(Box<command::run::RunCommand>),
@@ -171,7 +171,7 @@ enum Command {
     Explain(command::explain::ExplainArgs),
     /// Send a request to an admin address, for health checks. Exit code 0 means success
     Ask(command::ask::AskArgs),
-    /// Remove a server from its router, and wait until its items have migrated
+    /// Like `remove`, for the shutdown hook of a server that is about to stop
     Leave(command::ask::LeaveArgs),
     /// Print completions for a shell
     Completions(command::completions::CompletionsArgs),

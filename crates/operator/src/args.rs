@@ -215,7 +215,7 @@ pub struct Delete {
     pub(crate) target: Target,
 }
 
-/// Found the cluster of the machines that run `hearth serve`. Do this once
+/// Create the cluster from the machines that run `hearth serve`. Do this once
 #[derive(Debug, clap::Parser)]
 #[command(name = "init")]
 pub struct Init {

@@ -228,7 +228,7 @@ mod tests {
         let replaced = simulated(r#"{ at = "after", do = "replace_node" }"#, &settings);
         let card = flowing(&end_card(&replaced[0].runs[0]));
         assert!(
-            card.contains("router copy") && !card.contains("--copies"),
+            card.contains("router migrate") && !card.contains("--copies"),
             "{card}"
         );
         assert!(

@@ -37,7 +37,7 @@ pub struct RecordArgs {
     /// Client library or hash that places the keys, such as pymemcache, dalli or ketama [default: detected]
     #[arg(long, value_name = "NAME")]
     pub client: Option<HashKind>,
-    /// Duration. Meanwhile, the servers need about 50 % more CPU time. Example: --for 5m
+    /// Duration. Meanwhile, the servers need up to 70 % more CPU time. Example: --for 5m
     #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "60s", value_parser = quantity::time)]
     pub length: Duration,
     /// Share of the keys to record. `resize` and `forecast` then use that share of the memory. Example: --keep 0.1

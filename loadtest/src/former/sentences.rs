@@ -102,7 +102,9 @@ fn cluster(text: &str) -> ClusterFacts {
 /// Reports weigh only two remedies against each other.
 fn remedy(remedy: &Remedy) -> RemedyKind {
     match &remedy.advice {
-        advice if advice.contains("router copy") => RemedyKind::CopyItems,
+        advice if advice.contains("router migrate") || advice.contains("router copy") => {
+            RemedyKind::CopyItems
+        }
         advice if advice.contains("--copies 2") => RemedyKind::SecondCopy,
         _ => RemedyKind::Other,
     }

@@ -20,7 +20,7 @@ pub(crate) enum RemedyKind {
 impl RemedyKind {
     pub(crate) const fn advice(self) -> &'static str {
         match self {
-            Self::CopyItems => "Let Hearth's router copy the items to their new server.",
+            Self::CopyItems => "Let Hearth's router migrate the items to their new server.",
             Self::SecondCopy => {
                 "Keep two replicas of each item (`hearth router --copies 2`), so that another server can answer."
             }

@@ -219,7 +219,7 @@ fn improvement(outcome: &RunResult) -> Vec<String> {
     advice
 }
 
-/// The remedy that lets the router copy the items, if it saves about as many database reads as a second copy does.
+/// The remedy that lets the router migrate the items, if it saves about as many database reads as a second replica does.
 pub(super) fn copying_for(outcome: &RunResult, second_copy_saves: f64) -> Option<&Remedy> {
     let (_, copying) = outcome
         .remedies()
@@ -328,7 +328,7 @@ fn by_events(outcome: &RunResult) -> Vec<String> {
     });
     // After evictions, a warm change looks like a cold one.
     let was_cold = is_many(totals.misses_by_reason.remapped) && totals.misses_by_reason.evicted == 0;
-    let cold = was_cold.then(|| "Keys moved without their values. Let Hearth's router copy the items, as `hearth add` and `hearth remove` do.".to_owned());
+    let cold = was_cold.then(|| "Keys moved without their values. Let Hearth's router migrate the items, as `hearth add` and `hearth remove` do.".to_owned());
     outages.chain(cold).collect()
 }
 

@@ -981,7 +981,7 @@ impl Comparison {
             let [own, best] = [other, winner].map(|group| change::all_extra_reads(&group.runs[0]));
             let copying = copying_for(&other.runs[0], own - best)?;
             Some(format!(
-                "Keep “{}”, and let Hearth's router copy the items to their new server, as it does by default. The \
+                "Keep “{}”, and let Hearth's router migrate the items to their new server, as it does by default. The \
                  change was cold in these runs, and “{}” made up for that with more memory. In a simulation, the \
                  migration saves {} of the {} extra database reads.",
                 other.name,

@@ -455,8 +455,8 @@ mod tests {
             );
             assert_eq!(card.contains("No hits were lost"), difference < 0.0, "{card}");
             assert!(
-                !(warm && card.contains("copy the items")),
-                "the router copies already: {card}"
+                !(warm && card.contains("migrate the items")),
+                "the router migrates already: {card}"
             );
             assert!(card.contains("twice the memory"), "{card}");
         }

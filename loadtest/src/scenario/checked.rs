@@ -777,7 +777,7 @@ fn addresses(
     if cluster.router.is_none() && (cluster.has_copies() || cluster.fails_over()) {
         return Err((
             "router",
-            "a replicated pool, copies, a failover and a gutter need a router".to_owned(),
+            "a replicated pool, replicas, a failover and a gutter need a router".to_owned(),
             "expected router = {}",
         ));
     }

@@ -148,6 +148,8 @@ pub struct Options {
     pub advertise: Advertise,
     /// How long a stopping router waits until clients have their replies
     ///
+    /// A client that has just taken a lock with `add` also gets up to 1 s to release it.
+    ///
     /// Example: --drain-timeout 30s
     #[arg(long, default_value = "10s", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CLIENTS, hide_short_help = true)]
@@ -460,9 +462,9 @@ pub struct Options {
     pub cross_region_timeout: Duration,
     /// Timeouts in a row after which a server is marked down
     ///
-    /// With the default timeout of 2 s, one timeout is enough, unless you give this option or the server answers other
-    /// requests. A server that is down gets only probes until it answers one. Against a server that keeps failing and returning,
-    /// add --probe-timeout-initial TIME. The server then stays down for at least that time.
+    /// If you give neither this option nor --server-timeout, a server without replicas or failover is marked down after
+    /// 2 s without any reply, which is its first timeout. A server that is down gets only probes until it answers one.
+    /// If a server flaps, add --probe-timeout-initial TIME, so that it stays down for at least that time.
     ///
     /// Example: --timeouts-until-tko 10
     #[arg(long, default_value_t = 3, value_name = "N", help_heading = heading::FAILURES, hide_short_help = true)]
@@ -569,9 +571,9 @@ pub struct Options {
     pub lost_router_after: Duration,
     /// How often routers without a coordinator check each other's pending deletes
     ///
-    /// This applies to pools with replicas. The first write of an outage waits for up to this time. While most servers
-    /// answer more slowly, gets miss. Use the same value for all routers of a pool. 0ms means that there is only one
-    /// router.
+    /// A router reads a replica only if it has checked within this time that no other router has a pending delete for
+    /// it. So the first write that misses a replica waits for up to this time, and gets miss while most servers need
+    /// longer to answer. Use the same value for all routers of a pool, and 0ms if there is only one router.
     ///
     /// Example: --replica-read-lease 0ms
     #[arg(long = "replica-read-lease", alias = "read-lease", default_value = "300ms", value_parser = amount::time, value_name = "TIME")]
@@ -691,7 +693,7 @@ pub struct Options {
 
     /// Largest value that is accepted
     ///
-    /// In bytes with a unit, such as 64KiB or 1m.
+    /// In bytes with a unit, such as 64KiB or 1m. The servers' own -I applies too, and is 1 MiB by default.
     ///
     /// Example: -I 1MiB
     #[arg(short = 'I', long, default_value = "16MiB", value_parser = bytes, value_name = "SIZE")]
@@ -872,10 +874,11 @@ fn command() -> Command {
         .long(STRICT)
         .action(ArgAction::SetTrue)
         .requires("check_config");
-    let about_strict = "Let --check-config fail if a promise is not kept";
+    let about_strict = "Let --check-config fail on stale reads or cold resizes";
     let printed = [
         strict.hide_short_help(true).help(about_strict).long_help(format!(
-            "{about_strict}\n\nThe exit code is 1 if the check says `fresh: no` or `warm: no`.\n\n\
+            "{about_strict}\n\nThe exit code is 1 if the configuration allows either: the check then says \
+             `fresh: no` or `warm: no`.\n\n\
              Example: -c router.json --state /var/lib/hearth --check-config --strict"
         )),
         help.help("Print help: -h in short, --help in full"),

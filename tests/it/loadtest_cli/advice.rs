@@ -71,7 +71,7 @@ fn a_longer_time_to_live_is_advised_wherever_the_waves_fall() {
 #[test]
 #[ignore = "slow"]
 fn copying_is_advised_however_many_other_misses_follow() {
-    let expected = ["Let Hearth's router copy", "warm=true"];
+    let expected = ["Let Hearth's router migrate", "warm=true"];
     let remove = r#"event = [{ at = "after", do = "remove_node" }]"#;
     for (workload, lengths) in [
         ("lone_get = 0.3", &[3.0, 100.0][..]),
@@ -86,7 +86,12 @@ fn copying_is_advised_however_many_other_misses_follow() {
 fn the_hash_that_moves_fewer_keys_is_advised_cold_and_warm() {
     let add = r#"event = [{ at = "after", do = "add_node" }]"#;
     let vary = "cluster.hash=modulo,rendezvous";
-    expect(add, vary, &[3.0], ["Let Hearth's router copy", "hash=rendezvous"]);
+    expect(
+        add,
+        vary,
+        &[3.0],
+        ["Let Hearth's router migrate", "hash=rendezvous"],
+    );
     let args = [
         "run",
         "builtin:resize",

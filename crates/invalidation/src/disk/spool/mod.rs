@@ -204,7 +204,7 @@ pub(crate) fn folder_name(server: &str) -> String {
 /// When pending deletes are forced to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum SyncPolicy {
-    /// Within seconds. They survive a crash of the router, but not a power failure.
+    /// Not before the reply, but within seconds. They survive a crash of the router, but a power failure can lose the latest.
     Off,
     /// Before the client gets its reply. They survive a power failure too.
     Each,
