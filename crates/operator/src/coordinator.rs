@@ -31,7 +31,10 @@ pub(crate) fn plan(plan: &Promotion) -> Result<String, String> {
         }
     };
     if !plan.unreachable.is_empty() {
-        facts += &paragraph("No answer from: ", &plan.unreachable.join(", "));
+        facts += &paragraph(
+            "Present or former routers that do not answer: ",
+            &plan.unreachable.join(", "),
+        );
     }
     if !plan.still_following.is_empty() {
         let routers = plan.still_following.join(", ");

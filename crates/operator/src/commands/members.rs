@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::preview;
 use crate::session::{Failure, Session, read};
-use crate::status::Cluster as _;
 use crate::status::members::{member_of, members, share_machine};
+use crate::status::{Cluster as _, way_to_coordinator};
 use crate::text::paragraph;
 
 /// The cluster, if the router is a part of `hearth serve`.
@@ -26,7 +26,7 @@ impl Members {
             Err(_no_member) => return Ok(Self(None)),
         };
         let own = cluster.routers.first().and_then(|router| router.report.as_ref());
-        match own.and_then(|own| own.change.cluster.as_ref()?.way_without_coordinating_router()) {
+        match own.and_then(|own| way_to_coordinator(&cluster, own)) {
             Some(way) => Err(Failure::Failed(format!(
                 "nothing was changed, because the coordinator is unreachable. {way}"
             ))),

@@ -78,10 +78,10 @@ fn port(address: &str) -> &str {
 
 /// What to do if the machine of `server` does not return. Nothing can be removed without a coordinator.
 fn removal(cluster: &Overview, server: &Server) -> String {
-    let coordinator = cluster.change().cluster.and_then(|it| it.coordinator?.address);
+    let coordinator = super::overview::coordinator(cluster).and_then(|it| it.address.as_deref());
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
-    let first = match coordinator.is_some_and(|admin| host(&admin) == host(&server.address)) {
-        true => "`hearth promote` and then ",
+    let first = match coordinator.is_some_and(|admin| host(admin) == host(&server.address)) {
+        true => "`hearth promote` on another machine, and then ",
         false => "",
     };
     format!(
@@ -185,6 +185,35 @@ mod tests {
     }
 
     #[test]
+    fn a_running_coordinator_is_neither_restarted_nor_replaced() {
+        let role = |number, term| json!({"name": format!("web{number}:9311"), "address": format!("10.0.0.{number}:9311"), "term": term});
+        // web2 is dead. web1 still names it, names web3 already, or nobody has taken over.
+        for (of_web1, of_web3, is_running) in [
+            (role(2, 1), role(3, 2), true),
+            (role(3, 2), role(3, 2), true),
+            (role(2, 1), role(2, 1), false),
+        ] {
+            let mut cluster = cluster(3);
+            cluster["pools"][0]["servers"][1]["error"] = json!("timed out");
+            cluster["routers"][1] = json!({"name": "web2:9311", "contact": "lost"});
+            cluster["routers"][0]["report"]["change"]["cluster"] = json!({
+                "trouble": "timed out", "trouble_code": "coordinator",
+                "coordinating_router": of_web1["address"], "coordinator": of_web1,
+            });
+            cluster["routers"][2]["report"]["change"]["cluster"] = json!({
+                "coordinating_router": (!is_running).then_some("10.0.0.2:9311"), "coordinator": of_web3,
+            });
+            let found = problems(&from_value(cluster).unwrap());
+            let advises = |words| found.iter().any(|problem| problem.cure.contains(words));
+            assert_eq!(
+                (advises("web3:9311 is running"), advises("hearth promote")),
+                (is_running, !is_running),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
     fn status_speaks_of_machines() {
         const SERVER: &str = "/pools/0/servers/1";
         const ROUTER: &str = "/routers/1";
@@ -219,7 +248,7 @@ mod tests {
                     coordinates("/routers/2/report/change/cluster"),
                 ],
                 2,
-                "run `hearth promote` and then `hearth remove web2`",
+                "run `hearth promote` on another machine, and then `hearth remove web2`",
             ),
             (3, vec![(MEMBER, json!({"copies": 3}))], 1, "web1 has --copies 3"),
             (

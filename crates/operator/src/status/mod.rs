@@ -18,7 +18,7 @@ use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server, Unused}
 use admin_api::overload::AtServer;
 pub(crate) use backlog::pending_deletes;
 use overview::hit_rate_at;
-pub(crate) use overview::{Cluster, hit_rate, why_reads_miss};
+pub(crate) use overview::{Cluster, hit_rate, way_to_coordinator, why_reads_miss};
 pub(crate) use problem::Problem;
 pub(crate) use problems::{notes, problems};
 
@@ -71,7 +71,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     );
     let mut out = match &change.cluster {
         Some(known) => {
-            let role = known.coordinator.as_ref().filter(|_| routers.len() > 1);
+            let role = overview::coordinator(cluster).filter(|_| routers.len() > 1);
             let role = role
                 .map(|it| format!(", coordinator on {}", it.name))
                 .unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Report, Router, Unused};
+use admin_api::coordinator::Coordinator;
 use admin_api::overload::Recent;
 use miss_reason::ByReason;
 use miss_reason::internal::{Causes, add_causes, sentence};
@@ -45,6 +46,37 @@ pub(crate) fn why_reads_miss(cluster: &Overview) -> Option<String> {
 
 pub(crate) const fn has_just_started(report: &Report) -> bool {
     report.uptime_seconds < STARTING_SECONDS
+}
+
+/// The router that has the coordinator's role. After a promotion, some routers name the former one for a few seconds.
+pub(super) fn coordinator(cluster: &Overview) -> Option<&Coordinator> {
+    let known = cluster
+        .reports()
+        .filter_map(|(_, report)| report.change.cluster.as_ref());
+    known
+        .filter_map(|known| known.coordinator.as_ref())
+        .max_by_key(|it| it.term)
+}
+
+/// The fix for a router whose coordinator is another router, and does not answer it. A coordinator that has answered
+/// for this overview must be neither restarted nor replaced.
+pub(crate) fn way_to_coordinator(cluster: &Overview, report: &Report) -> Option<String> {
+    let way = report
+        .change
+        .cluster
+        .as_ref()?
+        .way_without_coordinating_router()?;
+    let has_role = |it: &&Coordinator| {
+        let mut known = (cluster.reports()).filter_map(|(_, report)| report.change.cluster.as_ref());
+        known.any(|known| known.coordinating_router.is_none() && known.coordinator.as_ref() == Some(it))
+    };
+    let running = coordinator(cluster).filter(has_role);
+    Some(running.map_or(way, |it| {
+        format!(
+            "The coordinator {} is running. If it has just taken over or started, wait a few seconds. Otherwise repair the network between the two routers.",
+            it.name
+        )
+    }))
 }
 
 /// Whether a server answers that a router does not read from yet. That usually ends within a second.

@@ -67,7 +67,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         if let Some(copies) = copies.filter(|_| change.phase == Phase::Steady || has_silent) {
             let cure = match copies.filling.join(", ") {
                 _ if pool.servers.len() < copies.wanted && possible.is_none() => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
-                _ if has_silent => "Bring back the servers that are down. Restart no other server.".to_owned(),
+                _ if has_silent => "Bring back the servers that are down, or replace them. Restart no other server.".to_owned(),
                 _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their replica there, so restart no other server.".to_owned(),
                 _ if let Some(cure) = without_refill(cluster, &pool.name) => cure,
                 names if !names.is_empty() => format!("Wait until the refill of {names} has ended. Restart no other server."),

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::change::{Cluster, Trouble};
+use admin_api::change::Trouble;
 use admin_api::checks::{MovedName, Overview, Report, Unready, Unused};
 
-use super::overview::{Cluster as _, has_just_started};
+use super::overview::{Cluster as _, has_just_started, way_to_coordinator};
 use super::problem::{Problem, problem};
 use super::regions;
 use crate::cures;
@@ -19,7 +19,7 @@ const LOG_BEHIND_MAX_SECONDS: f64 = 10.0;
 /// The problems that one router reports. Those of the `silent` servers are known already.
 pub(super) fn of_router(cluster: &Overview, report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
     [
-        of_readiness(report),
+        of_readiness(cluster, report),
         of_change(report),
         of_unused_servers(report, silent),
         of_pending_deletes(cluster, report, silent),
@@ -38,7 +38,7 @@ fn trouble(report: &Report) -> Option<&String> {
 }
 
 /// Why the router does not serve.
-fn of_readiness(report: &Report) -> Vec<Problem> {
+fn of_readiness(cluster: &Overview, report: &Report) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut add = |code, what: String, cure: &str| found.push(problem(code, &what, cure));
     let change = &report.change;
@@ -53,12 +53,7 @@ fn of_readiness(report: &Report) -> Vec<Problem> {
             format!("the router does not serve: {why}"),
             "Correct the file of this router, or those of the others.",
         ),
-        (Some(why), _)
-            if let Some(way) = change
-                .cluster
-                .as_ref()
-                .and_then(Cluster::way_without_coordinating_router) =>
-        {
+        (Some(why), _) if let Some(way) = way_to_coordinator(cluster, report) => {
             add(
                 "coordinator_unusable",
                 format!("the router cannot use its coordinator: {why}"),
