@@ -125,9 +125,9 @@ impl Memory {
             memory.lasting_hit_rate[1] += gain;
             let best = share(site.hit_rate + gain);
             memory.gain = (best != share(site.hit_rate)).then(|| match evicts {
-                Some(_) => format!("The new memory gains from nothing up to a hit rate of {best}."),
+                Some(_) => format!("The new memory can raise the hit rate to {best} at most."),
                 None => {
-                    format!("If servers evict, the new memory gains from nothing up to a hit rate of {best}.")
+                    format!("If servers evict, the new memory can raise the hit rate to {best} at most.")
                 }
             });
         }

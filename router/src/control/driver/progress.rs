@@ -234,7 +234,7 @@ impl Driver {
             )),
             true if self.deployment.has_coordinator && self.seen.rests_until > Some(clock::now()) => Some((
                 Cause::CoordinatorForgot,
-                "the coordinator may have forgotten routers: they get a few seconds to notice",
+                "the coordinator may have lost its list of routers, which get a few seconds to register again",
             )),
             _ => None,
         };
