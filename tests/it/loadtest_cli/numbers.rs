@@ -100,7 +100,7 @@ fn each_option_changes_its_rows_and_its_advice() {
         ),
         (
             "--from 8 --to 10 --evictions 100",
-            &["up to a hit rate of 95.5 %"],
+            &["can raise the hit rate to 95.5 %"],
         ),
         (
             "--from 8 --to 8 --database 7k",
