@@ -84,6 +84,10 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
             .then_some(())
             .ok_or(format!("{rates:?}"))
     });
+    // Afterwards, the headline names the fall as soon as enough steps show what is usual.
+    if let Some(page) = browser::open(admin) {
+        assert!(page.contains("Ready · Hearth cache-node on "), "{page}");
+    }
     client.exchange("flush_all\r\n", "OK\r\n");
     eventually(PATIENCE, "the fall is on the chart", || {
         let rates = hit_rates(admin);
@@ -104,12 +108,7 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
             after.iter().any(|(rate, _)| rate.is_some_and(|rate| rate < 50.0)),
             "{figures:?}"
         );
-        for words in [
-            "Hit rate",
-            "Ready",
-            "What fills the memory",
-            "Started without items",
-        ] {
+        for words in ["Hit rate", "What fills the memory", "Started without items"] {
             assert!(page.contains(words), "{words}: {page}");
         }
         assert!(!page.contains("cache_node_"), "a raw name");
