@@ -108,7 +108,11 @@ fn rendered(page: &Path) -> Option<Seen> {
     ]);
     let output = browser.arg(phone).output().ok()?;
     let log = String::from_utf8_lossy(&output.stderr);
-    let complaints: Vec<&str> = log.lines().filter(|line| line.contains("CONSOLE")).collect();
+    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
+    let complaints: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
+        .collect();
     assert!(complaints.is_empty(), "{}: {complaints:#?}", page.display());
     let dom = String::from_utf8_lossy(&output.stdout);
     let found = dom.split("data-found=\"").nth(1).expect("the page was read");

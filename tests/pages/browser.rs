@@ -93,9 +93,10 @@ fn render(url: &str, options: &[&str]) -> Option<(String, Vec<String>)> {
         return None;
     };
     let log = String::from_utf8_lossy(&output.stderr);
+    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
     let messages = log
         .lines()
-        .filter(|line| line.contains("CONSOLE"))
+        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
         .map(str::to_owned);
     Some((
         String::from_utf8_lossy(&output.stdout).into_owned(),

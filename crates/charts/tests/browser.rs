@@ -73,7 +73,11 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         return;
     };
     let log = String::from_utf8_lossy(&output.stderr);
-    let complaints: Vec<&str> = log.lines().filter(|line| line.contains("CONSOLE")).collect();
+    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
+    let complaints: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
+        .collect();
     assert!(complaints.is_empty(), "{complaints:#?}");
     let dom = String::from_utf8_lossy(&output.stdout);
     let found = dom.split("data-found=\"").nth(1).expect("the steps were done");

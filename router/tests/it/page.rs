@@ -31,7 +31,11 @@ fn rendered(url: &str) -> String {
         .output()
         .expect("the browser runs");
     let log = String::from_utf8_lossy(&output.stderr);
-    let complaints: Vec<&str> = log.lines().filter(|line| line.contains("CONSOLE")).collect();
+    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
+    let complaints: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
+        .collect();
     assert!(complaints.is_empty(), "{complaints:#?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
