@@ -187,7 +187,8 @@ mod tests {
     #[test]
     fn a_running_coordinator_is_neither_restarted_nor_replaced() {
         let role = |number, term| json!({"name": format!("web{number}:9311"), "address": format!("10.0.0.{number}:9311"), "term": term});
-        // web2 is dead. web1 still names it, names web3 already, or nobody has taken over.
+        // The coordinator web2 has died, and web1 reaches no coordinator. In the first two rows, web3 was promoted, and
+        // web1 has learnt that only in the second. In the last row, no router was promoted.
         for (of_web1, of_web3, is_running) in [
             (role(2, 1), role(3, 2), true),
             (role(3, 2), role(3, 2), true),
