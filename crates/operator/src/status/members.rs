@@ -76,8 +76,8 @@ fn port(address: &str) -> &str {
     address.rsplit(':').next().unwrap_or_default()
 }
 
-/// What to do if the machine of `server` does not return. Nothing can be removed without a coordinator.
-fn removal(cluster: &Overview, server: &Server) -> String {
+/// The fix for the machine of `server`, which is down. Nothing can be removed without a coordinator.
+fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
     let coordinator = super::overview::coordinator(cluster).and_then(|it| it.address.as_deref());
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     let first = match coordinator.is_some_and(|admin| host(admin) == host(&server.address)) {
@@ -85,8 +85,8 @@ fn removal(cluster: &Overview, server: &Server) -> String {
         false => "",
     };
     format!(
-        "If it is gone for good, run {first}`hearth remove {}`.",
-        server.name
+        "Start the machine {name}, which takes its place again by itself. If it is gone for good, run {first}`hearth remove {name}`.",
+        name = server.name
     )
 }
 
@@ -100,10 +100,7 @@ pub(super) fn cure_of_server(cluster: &Overview, server: &Server) -> Option<Stri
             port(&server.address),
             own.name
         ),
-        None => format!(
-            "Start its machine, which takes its place again by itself. {}",
-            removal(cluster, server)
-        ),
+        None => cure_of_machine(cluster, server),
     })
 }
 
@@ -113,7 +110,7 @@ pub(super) fn cure_of_router(cluster: &Overview, router: &Router) -> Option<Stri
     let mut servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
     let server = servers.find(|server| share_machine(router, server))?;
     Some(match (&server.error, router.contact) {
-        (Some(_), _) => format!("Start its machine. {}", removal(cluster, server)),
+        (Some(_), _) => cure_of_machine(cluster, server),
         (None, Contact::Lost) => format!(
             "Its server answers, so the machine runs. Open TCP port {} between all machines, and run `hearth status` there.",
             port(&own.admin)
@@ -211,6 +208,30 @@ mod tests {
                 (is_running, !is_running),
                 "{found:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_machine_that_is_down_gets_one_fix_and_keeps_its_row() {
+        let mut cluster = cluster(3);
+        cluster["pools"][0]["servers"][1]["error"] = json!("timed out");
+        cluster["routers"][1] = json!({"name": "web2:9311", "contact": "lost"});
+        // The router that was asked comes first in its answer.
+        cluster["routers"].as_array_mut().unwrap().rotate_right(1);
+        let cluster = from_value(cluster).unwrap();
+        let screen = text(&cluster, &problems(&cluster), &notes(&cluster));
+        let routers = screen
+            .lines()
+            .filter_map(|line| line.strip_prefix("web")?.split_once(":9311  "));
+        assert!(routers.map(|(number, _)| number).eq(["1", "2", "3"]), "{screen}");
+        let screen = Vec::from_iter(screen.split_whitespace()).join(" ");
+        for words in [
+            "Problem:",
+            "server web2 is down",
+            "web2:9311 has no session",
+            "Fix:",
+        ] {
+            assert_eq!(screen.matches(words).count(), 1, "{words}: {screen}");
         }
     }
 

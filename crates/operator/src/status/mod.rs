@@ -63,12 +63,13 @@ pub(crate) fn text(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<St
 
 fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, server_rows: usize) -> String {
     let change = cluster.change();
-    let routers = Vec::from_iter(
+    let mut routers = Vec::from_iter(
         cluster
             .routers
             .iter()
             .filter(|router| !cluster.is_restarted(router)),
     );
+    routers.sort_by_key(|router| &router.name);
     let mut out = match &change.cluster {
         Some(known) => {
             let role = overview::coordinator(cluster).filter(|_| routers.len() > 1);
@@ -127,9 +128,17 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     out + &list(problems) + &last_line(cluster, Verdict::of(cluster, problems))
 }
 
+/// Problems with the same fix share a paragraph, as do the server and the router of a machine that is down.
 fn list(problems: &[Problem]) -> String {
-    let text = |it: &Problem| paragraph("Problem: ", &it.what) + &paragraph("    Fix: ", &it.cure);
-    problems.iter().map(text).collect()
+    let mut joined = Vec::<(String, &str)>::new();
+    for problem in problems {
+        match joined.iter_mut().find(|(_, fix)| *fix == problem.cure) {
+            Some((what, _)) => *what = format!("{what} {}", problem.what),
+            None => joined.push((problem.what.clone(), &problem.cure)),
+        }
+    }
+    let text = |(what, fix): &(String, &str)| paragraph("Problem: ", what) + &paragraph("    Fix: ", fix);
+    joined.iter().map(text).collect()
 }
 
 /// The verdict, with what a reader of this line alone must not miss. It is never wrapped, so that `tail -n 1` has it all.
