@@ -260,11 +260,12 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
     let command = matches
         .and_then(|matches| Cli::read(&matches))
         .map_or_else(|error| with_hint(error, &typed).exit(), |cli| cli.command);
+    let serve = |service, args| process::serve_as(&format!("{} {service}", program::name()), service, args);
     let exit = match command {
         Command::Operator(command) => return operator::run(&command),
         Command::Promote(args) => return operator::internal::run_promote(&args),
-        Command::CacheNode(service) => return process::serve("cache-node", service.args),
-        Command::Router(service) => return process::serve("router", service.args),
+        Command::CacheNode(service) => return serve("cache-node", service.args),
+        Command::Router(service) => return serve("router", service.args),
         Command::Demo => command::both_ways::main(),
         Command::Playground(args) => command::playground::main(&args),
         Command::Resize(args) => command::resize::main(&args),

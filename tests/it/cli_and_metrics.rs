@@ -95,6 +95,20 @@ fn version_and_help_are_on_stdout() {
 }
 
 #[test]
+fn a_usage_line_names_the_command_that_was_typed() {
+    for (program, args, usage) in [
+        (Program::Router, &["--help"][..], "router"),
+        (Program::CacheNode, &["--help"], "cache-node"),
+        (Program::Hearth, &["router", "--help"], "hearth router"),
+        (Program::Hearth, &["cache-node", "--help"], "hearth cache-node"),
+        (Program::Loadtest, &["router", "-h"], "loadtest router"),
+    ] {
+        let (_, help, _) = run_to_end(program, args);
+        assert!(help.contains(&format!("Usage: {usage} [")), "{usage}: {help}");
+    }
+}
+
+#[test]
 fn programs_metrics_status_chart_and_changelog_name_the_same_release() {
     let release = env!("CARGO_PKG_VERSION");
     let has =

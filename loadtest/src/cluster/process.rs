@@ -227,13 +227,18 @@ pub fn free_port() -> io::Result<u16> {
 /// Runs `cache-node` or `router` as this process's main program, so that a single binary can start a cluster.
 /// `args` are the arguments after the service's name.
 pub fn serve(service: &'static str, args: Vec<OsString>) -> ExitCode {
+    serve_as(service, service, args)
+}
+
+/// Like [`serve`], for a service whose usage line begins with `command`.
+pub(crate) fn serve_as(command: &str, service: &'static str, args: Vec<OsString>) -> ExitCode {
     #[cfg(target_os = "linux")]
     if std::env::var_os(OWNED).is_some() {
         // Have the kernel terminate this service if its parent is killed first. If the call fails, only that
         // protection is missing.
         let _ = rustix::process::set_parent_process_death_signal(Some(Signal::TERM));
     }
-    let args = std::iter::once(OsString::from(service))
+    let args = std::iter::once(OsString::from(command))
         .chain(args)
         .collect::<Vec<_>>();
     match service {
