@@ -92,29 +92,7 @@ struct Seen {
 fn rendered(page: &Path) -> Option<Seen> {
     let phone = page.with_file_name("phone.html");
     std::fs::write(&phone, PHONE.replace("PAGE", page.file_name()?.to_str()?)).unwrap();
-    let profile = tempfile::tempdir().unwrap();
-    let mut browser = Command::new("chromium");
-    browser.args(["--headless", "--disable-gpu", "--disable-background-networking"]);
-    browser.args(["--no-first-run", "--enable-logging=stderr", "--log-level=0"]);
-    if rustix::process::geteuid().is_root() {
-        // Chromium does not start as root with its sandbox.
-        browser.arg("--no-sandbox");
-    }
-    browser.arg(format!("--user-data-dir={}", profile.path().display()));
-    browser.args([
-        "--allow-file-access-from-files",
-        "--virtual-time-budget=5000",
-        "--dump-dom",
-    ]);
-    let output = browser.arg(phone).output().ok()?;
-    let log = String::from_utf8_lossy(&output.stderr);
-    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
-    let complaints: Vec<&str> = log
-        .lines()
-        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
-        .collect();
-    assert!(complaints.is_empty(), "{}: {complaints:#?}", page.display());
-    let dom = String::from_utf8_lossy(&output.stdout);
+    let dom = browser::render(phone, &["--allow-file-access-from-files"])?.without_messages();
     let found = dom.split("data-found=\"").nth(1).expect("the page was read");
     let found = found.split('"').next().unwrap().replace("&quot;", "\"");
     Some(serde_json::from_str(&found).unwrap())

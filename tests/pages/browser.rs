@@ -1,7 +1,8 @@
 //! Renders a status page in headless Chromium, if it is installed.
 
-use std::{fs, net::SocketAddr, process::Command};
+use std::{fs, net::SocketAddr};
 
+use browser::{Rendered, render};
 use tests::scrape;
 
 /// Returns a page's HTML after its scripts have run for a few seconds, or `None` without a browser. Any
@@ -14,8 +15,7 @@ pub(crate) fn open(admin: SocketAddr) -> Option<String> {
 /// Like [`open`], for an address with a `fragment`, at which the page must show the figures of `range`.
 #[track_caller]
 pub(crate) fn open_at(admin: SocketAddr, fragment: &str, range: &str) -> Option<String> {
-    let (dom, complaints) = render(&format!("http://{admin}/{fragment}"), &[])?;
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    let dom = render(format!("http://{admin}/{fragment}"), &[])?.without_messages();
     // Cut off the scripts, because their source contains the words that the checks search for.
     let (shown, _) = dom.split_once("<script").expect("a page with a script");
     assert!(
@@ -55,53 +55,12 @@ pub(crate) fn expect_to_fit_a_phone(admin: SocketAddr) {
         r#"<iframe src="page.html" width="400" height="800"></iframe>"#,
     )
     .expect("written");
-    if let Some((_, messages)) = render(
-        &format!("file://{}", frame.display()),
-        &["--disable-web-security"],
-    ) {
+    if let Some(Rendered { messages, .. }) = render(&frame, &["--disable-web-security"]) {
         assert!(
             messages.concat().contains("drawn: yes, too wide: []"),
             "{messages:#?}"
         );
     }
-}
-
-/// Returns the HTML and the console messages of a page, or `None` without a browser.
-fn render(url: &str, options: &[&str]) -> Option<(String, Vec<String>)> {
-    let profile = tempfile::tempdir().expect("a folder");
-    let mut browser = Command::new("chromium");
-    browser.args([
-        "--headless",
-        "--disable-gpu",
-        "--disable-quic",
-        "--disable-background-networking",
-        "--disable-component-update",
-        "--disable-sync",
-        "--no-first-run",
-        "--enable-logging=stderr",
-        "--log-level=0",
-        "--virtual-time-budget=5000",
-        "--dump-dom",
-    ]);
-    if rustix::process::geteuid().is_root() {
-        // Chromium's sandbox does not work as root.
-        browser.arg("--no-sandbox");
-    }
-    browser.arg(format!("--user-data-dir={}", profile.path().display()));
-    let Ok(output) = browser.args(options).arg(url).output() else {
-        eprintln!("skipped: no chromium on PATH");
-        return None;
-    };
-    let log = String::from_utf8_lossy(&output.stderr);
-    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
-    let messages = log
-        .lines()
-        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
-        .map(str::to_owned);
-    Some((
-        String::from_utf8_lossy(&output.stdout).into_owned(),
-        messages.collect(),
-    ))
 }
 
 /// Reads a chart's table for screen readers. Returns `(value, events)` for each time step, with the value of

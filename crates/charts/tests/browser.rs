@@ -1,7 +1,5 @@
 //! Tests the charts in headless Chromium, if it is installed.
 
-use std::process::Command;
-
 use charts::Page;
 
 /// A script that operates the example page like a user and records the results.
@@ -53,33 +51,10 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
     let file = folder.path().join("page.html");
     let servers = ["cache1", "cache2", "<b>cache3</b>", "cache4"];
     std::fs::write(&file, page.html(&serde_json::json!({"servers": servers}))).unwrap();
-    let mut browser = Command::new("chromium");
-    browser.args(["--headless", "--disable-gpu", "--disable-background-networking"]);
-    browser.args(["--no-first-run", "--enable-logging=stderr", "--log-level=0"]);
-    if Command::new("id")
-        .arg("-u")
-        .output()
-        .is_ok_and(|id| id.stdout == b"0\n")
-    {
-        // Chromium does not start as root with its sandbox.
-        browser.arg("--no-sandbox");
-    }
-    browser.arg(format!("--user-data-dir={}", folder.path().display()));
-    browser
-        .args(["--virtual-time-budget=5000", "--dump-dom"])
-        .arg(&file);
-    let Ok(output) = browser.output() else {
-        eprintln!("skipped: no chromium on PATH");
+    let Some(rendered) = browser::render(&file, &[]) else {
         return;
     };
-    let log = String::from_utf8_lossy(&output.stderr);
-    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
-    let complaints: Vec<&str> = log
-        .lines()
-        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
-        .collect();
-    assert!(complaints.is_empty(), "{complaints:#?}");
-    let dom = String::from_utf8_lossy(&output.stdout);
+    let dom = rendered.without_messages();
     let found = dom.split("data-found=\"").nth(1).expect("the steps were done");
     let found = found.split('"').next().unwrap().replace("&quot;", "\"");
     let found = found.replace("&lt;", "<").replace("&gt;", ">");

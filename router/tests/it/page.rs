@@ -1,44 +1,6 @@
 //! Tests of the status page in a real browser: headless Chromium, if it is installed.
 
-use std::path::Path;
-use std::process::Command;
-
 use crate::support::{Client, Nodes, http, router};
-
-const CHROMIUM: &str = "/usr/bin/chromium";
-
-/// Returns the page's DOM after its scripts have run, and checks that the browser's console shows no errors.
-fn rendered(url: &str) -> String {
-    let profile = tempfile::tempdir().expect("a folder");
-    let output = Command::new(CHROMIUM)
-        .args([
-            "--headless",
-            "--no-sandbox",
-            "--disable-gpu",
-            "--disable-background-networking",
-        ])
-        .args([
-            "--no-first-run",
-            "--dump-dom",
-            "--virtual-time-budget=5000",
-            "--enable-logging=stderr",
-        ])
-        .args([
-            "--log-level=0",
-            &format!("--user-data-dir={}", profile.path().display()),
-            url,
-        ])
-        .output()
-        .expect("the browser runs");
-    let log = String::from_utf8_lossy(&output.stderr);
-    // Chromium's own pages log to the same console, for example when a busy machine delays their fonts.
-    let complaints: Vec<&str> = log
-        .lines()
-        .filter(|line| line.contains("CONSOLE") && !line.contains("source: chrome://"))
-        .collect();
-    assert!(complaints.is_empty(), "{complaints:#?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
 
 #[test]
 #[ignore = "needs chromium"]
@@ -62,11 +24,10 @@ fn the_page_shows_servers_shares_and_health() {
         body.contains("\"share\": 0.25") && body.contains("\"hot_keys\""),
         "{body}"
     );
-    if !Path::new(CHROMIUM).exists() {
-        eprintln!("skipped: no {CHROMIUM}");
+    let Some(rendered) = browser::render(format!("http://{admin}/"), &[]) else {
         return;
-    }
-    let dom = rendered(&format!("http://{admin}/"));
+    };
+    let dom = rendered.without_messages();
     assert!(dom.contains("data-state=\"yes\""), "{dom}");
     let dom = dom.split("<script").next().expect("the part before the script");
     for words in ["Pool main", "rendezvous", "n0", "25.0 %", "is down"] {
@@ -96,11 +57,10 @@ fn the_page_shows_what_is_known_of_the_database() {
     let event = r#"{"op": "d", "source": {"schema": "public", "table": "users"}, "before": {"id": 7}}"#;
     let (status, said) = http(admin, "POST", "/changes", event);
     assert_eq!(status, 200, "{said}");
-    if !Path::new(CHROMIUM).exists() {
-        eprintln!("skipped: no {CHROMIUM}");
+    let Some(rendered) = browser::render(format!("http://{admin}/"), &[]) else {
         return;
-    }
-    let dom = rendered(&format!("http://{admin}/"));
+    };
+    let dom = rendered.without_messages();
     let dom = dom.split("<script").next().expect("the part before the script");
     assert!(dom.contains("Rows that changed"), "{dom}");
     assert!(!dom.contains("NaN") && !dom.contains("undefined"), "{dom}");
