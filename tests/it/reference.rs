@@ -32,6 +32,7 @@ const WRITTEN: &str = "<!-- `just reference` writes this page from the programs.
 const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
 /// The heading of the options that several commands of `loadtest` end with.
 const SHARED_GROUP: &str = "Authentication and TLS:";
+const SERVICES: [&str; 2] = ["cache-node", "router"];
 /// The commands that `loadtest` lacks.
 const OF_MEMBERS: [&str; 2] = ["serve", "init"];
 /// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.
@@ -69,7 +70,7 @@ fn assert_page(name: &str, text: &str) {
 
 /// The help of a command of `hearth`, such as `router`, `status` or `trace convert`.
 fn help(command: &str) -> String {
-    let program = match OF_MEMBERS.contains(&command) {
+    let program = match OF_MEMBERS.contains(&command) || SERVICES.contains(&command) {
         true => Program::Hearth,
         false => Program::Loadtest,
     };
@@ -128,7 +129,7 @@ fn without_repeats(command: &str, printed: &mut BTreeMap<String, String>) -> Str
 #[test]
 fn the_pages_of_options_are_the_help_texts() {
     let page = |name: &str, help: &str| format!("# Options of {name}\n\n{WRITTEN}\n\n```text\n{help}```\n");
-    for server in ["cache-node", "router"] {
+    for server in SERVICES {
         assert_page(server, &page(server, &help(server)));
     }
     assert_page("serve", &page("serve and init", &OF_MEMBERS.map(help).join("\n")));
