@@ -170,7 +170,7 @@ fn failures(outcome: &RunResult) -> Vec<String> {
 fn protection(outcome: &RunResult) -> String {
     const CAUSE: &str =
         "The database stayed overloaded after the cause was gone, so the cache could not fill again.";
-    const PROTECT: &str = "Start the routers with `--protect-database error`. Clients must not read the database after that error.";
+    const PROTECT: &str = "Start the routers with `--protect-database error`. Clients must not read the database after that error, and Dalli 5 must use `miss` instead.";
     match outcome
         .protected
         .as_ref()

@@ -274,7 +274,7 @@ impl<'a> Calculation<'a> {
         }
         advice.push(match self.copies {
             1 => "A server that stays down keeps the database at its worst figure.".to_owned(),
-            copies => format!("{copies} servers that stay down keep the database at their worst figure."),
+            copies => format!("{copies} servers that stay down keep the database at its worst figure."),
         });
         advice.push("A cache that is filled only by writes does not recover by itself.".to_owned());
         advice.extend(self.site.ttl_seconds.filter(|_| self.site.has_waves()).map(|ttl| {
@@ -405,7 +405,7 @@ impl<'a> Calculation<'a> {
             None if all != self.args.from => format!("After the change, no restart is safe {fleet}."),
             None => format!(
                 "Not even one server may be lost {fleet}. Keep replicas (`hearth router --copies {}`), or limit the \
-                 misses with `hearth router --protect-database error`.",
+                 misses with `hearth router --protect-database error` (not with Dalli 5).",
                 self.copies + 1
             ),
         }
