@@ -133,7 +133,7 @@ impl Session {
             }
             RequestError::Io { source, .. } if !self.is_named => {
                 return Failure::Unavailable(format!(
-                    "no router answers at {address}: {source}. Name the admin address of a router with --router HOST:PORT, or HEARTH_ROUTER=HOST:PORT"
+                    "no router answers at {address}: {source}. Start `hearth serve` or the router on this machine, or name the admin address of a router with --router HOST:PORT, or HEARTH_ROUTER=HOST:PORT"
                 ));
             }
             RequestError::Io { source, .. } => {
