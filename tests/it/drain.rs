@@ -96,6 +96,48 @@ fn a_router_that_stops_lets_a_client_release_its_lock() {
 }
 
 #[test]
+fn a_stalled_server_does_not_use_up_the_time_for_releasing_a_lock() {
+    const STALL: Duration = Duration::from_millis(1200);
+    for stops_during_the_stall in [true, false] {
+        let mut cluster = Cluster::routed(
+            Layout::Sharded,
+            Program::CacheNode,
+            1,
+            &["--server-timeout", "10s"],
+        );
+        let (mut holder, mut idle) = (cluster.client(), cluster.client());
+        let mut router = cluster.router.take().expect("a router");
+        idle.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
+        idle.exchange("delete lock\r\n", "DELETED\r\n");
+        let began = tests::clock::now();
+        holder.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
+        cluster.servers[0].freeze();
+        holder.send("get session\r\n");
+        let mut stop = || {
+            router.signal(Signal::TERM);
+            idle.expect_closed();
+        };
+        if stops_during_the_stall {
+            stop();
+        }
+        tests::clock::pause(STALL);
+        cluster.servers[0].signal(Signal::CONT);
+        holder.expect("END\r\n");
+        if !stops_during_the_stall {
+            stop();
+        }
+        let is_released =
+            holder.try_send(b"delete lock\r\n").is_ok() && holder.try_expect(b"DELETED\r\n").is_ok();
+        // The router waits only for a second, and a busy machine can need longer.
+        assert!(
+            is_released || began.elapsed() >= STALL + Duration::from_secs(1),
+            "stops during the stall: {stops_during_the_stall}"
+        );
+        assert_eq!(router.wait(EXIT_DEADLINE).code(), Some(0));
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn idle_connections_and_half_requests_do_not_hold_an_exit_up() {
     let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);

@@ -266,6 +266,11 @@ impl Core {
         }
         let written = client.flush(&mut self.sessions.buffers);
         self.sessions.counters.bytes_written.add(written as u64);
+        if let Some(lock) = &mut client.lock
+            && client.queue.is_empty()
+        {
+            lock.note_replies(self.now);
+        }
         let usage = client.usage();
         if usage.request_bytes + usage.reply_bytes != 0 || !client.memory.is_empty() {
             client.memory.note_transfer(written, self.now);

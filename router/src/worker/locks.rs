@@ -10,7 +10,7 @@ use servers::clock::Micros;
 
 use super::core::Core;
 use super::sessions::Client;
-use crate::timeouts::LOCK_HOLD_MAX;
+use super::sessions::lock::Lock;
 use crate::wire::ids::ClientId;
 use crate::wire::request::Op;
 
@@ -21,15 +21,15 @@ impl Core {
             return;
         };
         match client.lock {
-            Some((held, _)) if op == Op::Delete && held == key => {
+            Some(held) if op == Op::Delete && held.key == key => {
                 client.lock = None;
                 if !self.common.has_seen_lock.load(Relaxed) {
                     self.common.has_seen_lock.store(true, Relaxed);
                 }
             }
             // The holder of a lock may add other keys.
-            Some((held, _)) if held != key && holds_lock(client, self.now) => {}
-            _ if op == Op::Add => client.lock = Some((key, self.now)),
+            Some(held) if held.key != key && held.is_held(self.now) => {}
+            _ if op == Op::Add => client.lock = Some(Lock::new(key, self.now)),
             _ => {}
         }
     }
@@ -37,13 +37,6 @@ impl Core {
     /// Whether a worker that began to stop at `since` goes on reading from this client.
     pub(super) fn awaits_release(&self, client: &Client, since: Micros) -> bool {
         self.common.has_seen_lock.load(Relaxed)
-            && holds_lock(client, self.now)
-            && self.now < since.after(LOCK_HOLD_MAX)
+            && client.lock.is_some_and(|lock| lock.delays_stop(since, self.now))
     }
-}
-
-fn holds_lock(client: &Client, now: Micros) -> bool {
-    client
-        .lock
-        .is_some_and(|(_, taken)| now < taken.after(LOCK_HOLD_MAX))
 }

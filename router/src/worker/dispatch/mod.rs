@@ -49,8 +49,13 @@ impl Core {
     /// Parses the requests in `input` and dispatches them.
     pub(crate) fn requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
-        if (self.sessions.clients.get(id)).is_some_and(|client| client.sender.is_some()) {
-            self.check_sender(id);
+        if let Some(client) = self.sessions.clients.get_mut(id) {
+            if let Some(lock) = &mut client.lock {
+                lock.note_request(self.now);
+            }
+            if client.sender.is_some() {
+                self.check_sender(id);
+            }
         }
         loop {
             let Some(client) = self.sessions.clients.get_mut(id) else {

@@ -9,6 +9,7 @@ pub(crate) mod dropped;
 pub(crate) mod flow;
 pub(crate) mod follower;
 mod keeping;
+pub(crate) mod lock;
 pub(crate) mod meter;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;

@@ -6,7 +6,6 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
-use servers::clock::Micros;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -14,6 +13,7 @@ use super::binary::conversation::Conversation;
 use super::dropped::Dropped;
 use super::flow::{Flow, Hold, Resume};
 use super::follower::Followed;
+use super::lock::Lock;
 use super::meter::{Booking, Usage};
 use super::multiget_keys::{Earlier, Rest};
 use super::reads::OpenGets;
@@ -116,8 +116,8 @@ pub(crate) struct Client {
     pub expected_bytes: usize,
     /// The hash of the key whose store the router has dropped last, unless a get of the client was shed since.
     pub dropped_store: Cell<Option<u64>>,
-    /// The hash of a key that the client has added and not deleted yet, and the time of that `add`.
-    pub lock: Option<(u64, Micros)>,
+    /// A key that the client has added and not deleted yet.
+    pub lock: Option<Lock>,
 }
 
 impl Client {
