@@ -13,6 +13,10 @@ use std::{
 /// The reply timeout. A slower reply counts as a hang.
 pub const REPLY_DEADLINE: Duration = Duration::from_secs(10);
 
+/// The reply to a replicated write that has missed one replica, and whose lease has ended early on another. A busy machine
+/// causes that, and so does memcached's clock, which now and then advances by two seconds at once.
+const LEASE_ENDED: &str = "SERVER_ERROR the write has taken too long: try again";
+
 /// A blocking connection to a server or router.
 #[derive(Debug)]
 pub struct Client {
@@ -304,9 +308,14 @@ impl Client {
         Ok(String::from_utf8_lossy(&self.try_read_line()?).into_owned())
     }
 
+    /// Stores an item, and expects `STORED`. If a router asks for it, the request is repeated once.
     #[track_caller]
     pub fn set(&mut self, key: &str, value: impl AsRef<[u8]>) {
-        match self.try_set(key, 0, value.as_ref()) {
+        let reply = match self.try_set(key, 0, value.as_ref()) {
+            Ok(reply) if reply == LEASE_ENDED => self.try_set(key, 0, value.as_ref()),
+            reply => reply,
+        };
+        match reply {
             Ok(reply) => assert_eq!(reply, "STORED", "set {key}"),
             Err(error) => panic!("set {key}: {error}"),
         }

@@ -20,7 +20,8 @@ use crate::route::engine::task::Subrequest;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, TURN_LEASE};
 
-/// Servers count whole seconds, so the lease is certain to last only this long.
+/// Servers count whole seconds, so a lease can be this short. It is even shorter if memcached's clock skips a second,
+/// which the release then shows.
 const STANDS: Duration = TURN_LEASE.saturating_sub(Duration::from_secs(1));
 
 /// Requests for the turn that are under way.
