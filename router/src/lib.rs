@@ -5,6 +5,16 @@
 //!
 //! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.
 
+/// Like `debug_assert!`, but also checked in the simulation. That is built without debug assertions, because the standard
+/// library's checks of its own unsafe code are slow to compile and to run.
+macro_rules! invariant {
+    ($($arguments:tt)+) => {
+        if cfg!(any(test, debug_assertions)) {
+            assert!($($arguments)+);
+        }
+    };
+}
+
 mod timeouts;
 
 mod args;

@@ -11,9 +11,9 @@ pub(in crate::admin) fn typed<T: Serialize + DeserializeOwned + Default>(
     added: &[&str],
 ) -> T {
     let read = T::deserialize(written);
-    debug_assert!(read.is_ok(), "{written}");
+    invariant!(read.is_ok(), "{written}");
     let read = read.unwrap_or_default();
-    debug_assert!(
+    invariant!(
         has_all(written, &json!(read), added),
         "a field is missing in {written}"
     );

@@ -30,8 +30,16 @@ fn needs(plan: &Plan, rule: Rule) -> bool {
 fn the_plan_of_each_rule_fails_without_it() {
     let unnoticed = side_by_side(RULES.into_iter(), |(rule, _)| {
         let plan = read(&file_of(rule));
-        let is_noticed = (0..TIMINGS).any(|timing| needs(&plan.clone().with_timing(timing), rule));
-        (!is_noticed).then_some(rule)
+        let mut timings = (0..TIMINGS).map(|timing| plan.clone().with_timing(timing));
+        let noticed = timings.find(|plan| needs(plan, rule));
+        if let Some(seed) = noticed
+            .as_ref()
+            .map(|noticed| noticed.seed)
+            .filter(|seed| *seed != plan.seed)
+        {
+            println!("{rule:?} is noticed sooner if its plan has `seed: {seed}`");
+        }
+        noticed.is_none().then_some(rule)
     });
     let unnoticed = Vec::from_iter(unnoticed.into_iter().flatten());
     assert!(

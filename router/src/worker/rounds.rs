@@ -127,7 +127,7 @@ impl Core {
             return;
         };
         // Only a client's own requests pause it, so the requests of the others in the round have not.
-        debug_assert!(readable(client).is_some());
+        invariant!(readable(client).is_some());
         client.ready.taken();
         self.batch_delay.sent(&mut client.sent_in);
         let is_drained = bytes.len() < READ_BYTES && {

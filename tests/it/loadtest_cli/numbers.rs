@@ -83,7 +83,7 @@ fn each_option_changes_its_rows_and_its_advice() {
         ("--from 8 --to 10 --ttl 1h", &["second wave", "jitter"]),
         (
             "--from 8 --to 10 --database 2k",
-            &["no step is safe", "--copies", "--protect-database"],
+            &["no step is safe", "--copies", "--protect-database", "Dalli 5"],
         ),
         ("--from 8 --to 10 --database 900", &["before any change"]),
         (

@@ -115,9 +115,9 @@ impl InUse {
     fn check(&self, entries: &Entries) {
         for (address, ips) in self.used.iter().filter(|(_, ips)| !ips.is_empty()) {
             let recorded = entries.machine(address).map(|machine| &machine.ips);
-            debug_assert_eq!(recorded, Some(ips), "{address} is at the machine in its entry");
+            invariant!(recorded == Some(ips), "{address} is at the machine in its entry");
         }
-        debug_assert!(self.left.values().all(|ips| ips.len() <= LEFT_MAX));
+        invariant!(self.left.values().all(|ips| ips.len() <= LEFT_MAX));
     }
 
     fn late_writes(&self, facts: &Facts<'_>, next: &Machines) -> Vec<Effect> {

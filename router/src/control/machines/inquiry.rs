@@ -171,7 +171,7 @@ impl Inquiry {
             }
         }
         self.hold_back_switches(facts, in_use, now);
-        debug_assert!(
+        invariant!(
             self.switches
                 .keys()
                 .all(|address| !replaced.contains_key(address))

@@ -43,7 +43,7 @@ pub(crate) trait Route {
 
     /// Handles the request asynchronously, after this handle's `step` has returned [`Step::Task`].
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, _cx: TaskContext) -> Answer {
-        debug_assert!(false, "no step of it is a task");
+        invariant!(false, "no step of it is a task");
         ready_reply(Reply::nothing(&request))
     }
 

@@ -97,7 +97,7 @@ impl ReplyQueue {
             return true;
         }
         let Some(place) = self.places.get_mut(at) else {
-            debug_assert!(false, "a place is filled once");
+            invariant!(false, "a place is filled once");
             return false;
         };
         let start = self.stash.len();

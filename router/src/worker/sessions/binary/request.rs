@@ -49,7 +49,7 @@ impl Spelling {
         );
         let Step::Request { request: line, .. } = RequestDecoder::new(RequestLimits::default()).next(&self.0)
         else {
-            debug_assert!(false, "what we spell is a request");
+            invariant!(false, "what we spell is a request");
             return None;
         };
         match (KeyRequest::of(&line)?, command) {
