@@ -26,4 +26,11 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install -y python3-venv
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/hearth-ci
+          key: builds-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          restore-keys: builds-
       - run: .ci/run
+        env:
+          HEARTH_CI_CACHE: /var/cache/hearth-ci

@@ -5,6 +5,10 @@
 //!
 //! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.
 
+#[cfg(all(test, feature = "only-ignored-tests"))]
+#[macro_use]
+extern crate only_ignored;
+
 /// Like `debug_assert!`, but also checked in the simulation. That is built without debug assertions, because the standard
 /// library's checks of its own unsafe code are slow to compile and to run.
 macro_rules! invariant {
