@@ -11,6 +11,7 @@ use tests::{
 };
 
 use crate::dns::{PATIENCE, has_servers};
+use crate::production::status_says;
 use crate::rejoining_servers::{read, write};
 
 fn file(folder: &TempDir, name: &str, text: &str) -> String {
@@ -100,4 +101,29 @@ fn a_file_without_a_user_stops_the_start() {
         code != Some(0) && errors.contains("--server-login") && !errors.contains("secret"),
         "{errors}"
     );
+}
+
+#[test]
+fn a_server_that_demands_credentials_is_down_and_status_says_why() {
+    let folder = TempDir::new().expect("a folder");
+    let users = file(&folder, "users", "router:right\n");
+    let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1", "-Y", &users]);
+    let without = Process::start(
+        Program::Router,
+        &["--sharded", &format!("a={}", server.addr()), "-t", "1"],
+    );
+    for router in [
+        without,
+        router(&server, &file(&folder, "login", "router:mistyped\n")),
+    ] {
+        let mut client = Client::connect(router.addr());
+        let reply = client.try_set("key", 0, b"v").expect("a reply");
+        assert!(reply.starts_with("SERVER_ERROR Server unavailable"), "{reply}");
+        client.exchange("get key\r\n", "END\r\n");
+        let said = status_says(&router, 1, "refuses the router's credentials");
+        assert!(
+            said.contains("--server-login") && !said.contains("Start it again"),
+            "{said}"
+        );
+    }
 }

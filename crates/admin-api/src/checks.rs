@@ -45,6 +45,8 @@ pub struct Server {
     pub error: Option<String>,
     /// Whether that error is a timeout, so that the server may still run.
     pub has_timed_out: bool,
+    /// Whether it refuses the credentials of the router that has asked, or demands some.
+    pub refuses_credentials: bool,
     /// Whether it has restarted or was flushed, and still counts as a full copy.
     pub restart_unnoticed: bool,
     pub items: Option<u64>,
@@ -223,6 +225,8 @@ impl Unready {
 pub enum Unused {
     Drained,
     Ejected,
+    /// It is down, because it refuses the router's credentials, or demands some.
+    Unauthenticated,
     #[default]
     #[serde(other)]
     Down,

@@ -25,12 +25,14 @@
 
 pub use host::clock;
 
+mod authentication;
 mod beat;
 mod host_name;
-pub mod login;
 mod process;
 mod reply_times;
 pub mod stream;
+
+pub mod login;
 
 pub mod tls;
 
@@ -57,6 +59,11 @@ pub mod internal {
     pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
     pub use crate::reply_times::ReplyTimes;
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
+
+    /// Servers that demand credentials.
+    pub mod authentication {
+        pub use crate::authentication::{has_caused, is_demanded_by, refused};
+    }
 
     /// What a server's statistics mean.
     pub mod figures {

@@ -72,7 +72,7 @@ impl Login {
                 "a server refuses the credentials: check --server-login, and the server's file of users"
             );
         }
-        Err(io::Error::other(format!("authentication failed: {reply}")))
+        Err(crate::authentication::refused(&reply))
     }
 }
 

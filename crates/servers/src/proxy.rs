@@ -11,6 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use super::plain::connection;
+use crate::authentication;
 use crate::server::Server;
 use crate::tls::Tls;
 
@@ -57,7 +58,10 @@ async fn probe_kind(server: &Server, tls: &Tls) -> io::Result<Seen> {
         // The reply to the get is neither a hit nor a miss, so it is an error. For example, the server may be
         // at its connection limit.
         let text = String::from_utf8_lossy(&line).into_owned();
-        return Err(io::Error::other(text));
+        return Err(match authentication::is_demanded_by(&line) {
+            true => authentication::refused(&text),
+            false => io::Error::other(text),
+        });
     }
     connection.ask_for_lines(b"stats\r\n").await?;
     match connection.line().await {

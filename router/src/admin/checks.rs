@@ -38,6 +38,11 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         let why = match shared.registry.state(&server.name) {
             _ if drained.contains(&server.name) => Unused::Drained,
             _ if ejected.get(pool).is_some_and(|out| out.contains(&server.name)) => Unused::Ejected,
+            ServerState::SoftTko | ServerState::HardTko
+                if shared.registry.refuses_credentials(&server.name) =>
+            {
+                Unused::Unauthenticated
+            }
             ServerState::SoftTko | ServerState::HardTko => Unused::Down,
             _ => return None,
         };
@@ -230,6 +235,7 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
         match probe(shared, &used).await {
             Err(error) => {
                 server.has_timed_out = error.kind() == std::io::ErrorKind::TimedOut;
+                server.refuses_credentials = servers::internal::authentication::has_caused(&error);
                 server.error = Some(error.to_string());
             }
             Ok(contents) => {

@@ -263,6 +263,8 @@ pub(crate) struct ServerCounters {
     pub closing: AtomicU64,
     /// The connection's [`ServerState`], stored as a number.
     pub state: Counter,
+    /// 1 if the last attempt to connect has failed because the server refuses the router's credentials, or their lack.
+    pub refuses_credentials: Counter,
     /// When the server was last marked down, in the worker's microseconds.
     pub down_at: Counter,
     /// Since when the server had owed a reply at that time.
@@ -562,6 +564,12 @@ impl Registry {
                 ServerState::HardTko => 4,
             })
             .unwrap_or(ServerState::New)
+    }
+
+    pub(crate) fn refuses_credentials(&self, name: &str) -> bool {
+        let destinations = self.destinations.lock();
+        let mut connections = destinations.get(name).into_iter().flatten();
+        connections.any(|counted| counted.counters.refuses_credentials.get() > 0)
     }
 }
 

@@ -17,7 +17,8 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::sleep;
 
 use super::capacity::Capacity;
-use super::plan::ServerKind;
+use super::error_replies::Refusal;
+use super::plan::{ErrorReply, ServerKind};
 
 pub(super) const PORT: u16 = 11211;
 const LONG_REPLY_BYTES: usize = 16 << 10;
@@ -30,7 +31,7 @@ const CRAWLER_PAUSE: Duration = Duration::from_millis(350);
 
 /// A handle to a simulated cache server's process. It is empty until the process has started.
 #[derive(Clone, Default)]
-pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>);
+pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>, Rc<Cell<Option<ErrorReply>>>);
 
 struct Running {
     server: CacheServer,
@@ -117,6 +118,11 @@ impl CacheServer {
         server
     }
 
+    /// Begins or ends the answers with an error.
+    pub(super) fn answer_with(&self, error: Option<ErrorReply>) {
+        self.1.set(error);
+    }
+
     pub(super) fn save(&self) -> Option<Saved> {
         self.0.borrow().as_ref().map(Process::save)
     }
@@ -125,8 +131,18 @@ impl CacheServer {
 impl Running {
     async fn serve(self: Rc<Self>, mut stream: Stream) {
         let (mut connection, mut input, mut out) = (Connection::default(), BytesMut::new(), BytesMut::new());
+        // It changes only between two requests.
+        let mut error = None::<ErrorReply>;
         loop {
-            if self.kind == ServerKind::Memcached && input.starts_with(LIST) && input.contains(&b'\n') {
+            let refusal = error.map_or(Refusal::None, |error| error.refuse(&mut input, &mut out));
+            if refusal == Refusal::Answered {
+                continue;
+            }
+            if refusal == Refusal::None
+                && self.kind == ServerKind::Memcached
+                && input.starts_with(LIST)
+                && input.contains(&b'\n')
+            {
                 if self
                     .crawl(&mut connection, &mut input, &mut out, &mut stream)
                     .await
@@ -137,7 +153,8 @@ impl Running {
                 continue;
             }
             let unread = input.len();
-            let served = self.execute(&mut connection, &mut input, &mut out);
+            let waits = refusal == Refusal::Waits;
+            let served = (!waits).then(|| self.execute(&mut connection, &mut input, &mut out));
             self.capacity.receive(unread - input.len()).await;
             match self.capacity.send(&out, &mut stream).await {
                 Ok(true) => out.clear(),
@@ -146,7 +163,7 @@ impl Running {
             }
             // Sometimes yield between pipelined requests. A real server has several threads, so other
             // connections' requests can run in between.
-            if served == Served::More && !input.is_empty() {
+            if served == Some(Served::More) && !input.is_empty() {
                 // The node goes on only when long replies have left.
                 if out.len() >= LONG_REPLY_BYTES && stream.write_all(&out.split()).await.is_err() {
                     return;
@@ -156,15 +173,19 @@ impl Running {
                 }
                 continue;
             }
-            if !out.is_empty() && stream.write_all(&out).await.is_err() || served == Served::Closed {
+            if !out.is_empty() && stream.write_all(&out).await.is_err() || served == Some(Served::Closed) {
                 return;
             }
             out.clear();
             input.reserve(1024);
+            let is_between_requests = input.is_empty();
             tokio::select! {
                 biased;
                 read = stream.read_buf(&mut input) => if !matches!(read, Ok(1..)) { return },
                 () = self.fenced.notified() => {}
+            }
+            if is_between_requests {
+                error = self.server.1.get();
             }
             if random::below(4) == 0 {
                 yield_now().await;

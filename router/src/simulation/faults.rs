@@ -10,7 +10,7 @@ use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, Trap, elapsed}
 use tokio::time::sleep;
 
 use super::impossible::Situation;
-use super::plan::{End, Extra, FaultProfile, Folder, Process, Request, ServerKind};
+use super::plan::{End, ErrorReply, Extra, FaultProfile, Folder, Process, Request, ServerKind};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
@@ -149,6 +149,16 @@ impl Faults {
             machine.resume();
         };
         self.while_away(process, pause).await;
+    }
+
+    pub(super) async fn answer_with_errors(&self, server: usize, reply: ErrorReply, lasts: Duration) {
+        let errors = async {
+            let process = self.world.servers[server].process.borrow().clone();
+            process.answer_with(Some(reply));
+            sleep(lasts).await;
+            process.answer_with(None);
+        };
+        self.while_away(Process::Server(server), errors).await;
     }
 
     pub(super) async fn restart(

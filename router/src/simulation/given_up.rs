@@ -167,6 +167,31 @@ fn a_silent_server_costs_each_write_of_a_key_one_timeout() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn a_held_write_costs_one_timeout_whenever_the_silence_ends_the_read_lease() {
+    for timeout_ms in (3000..=6000).step_by(250) {
+        let cluster = Cluster {
+            coordinator: Coordinator::FirstRouter,
+            server_timeout: timeout_ms * MS,
+            ..cluster(1, 1)
+        };
+        in_cluster(cluster, async move |world| {
+            fill(&world, 0, "session").await;
+            (0..3).for_each(|server| world.machine(Process::Server(server)).pause());
+            let save = async |after_ms: u32| {
+                sleep(after_ms * MS).await;
+                Talk::with(&world, 0).await.ask("set k0 0 0 1~x~", 1).await.1
+            };
+            let took = join_all([100, 300, 700].map(save)).await;
+            assert!(
+                took.iter().all(|took| *took < (timeout_ms + 300) * MS),
+                "{took:?} for {timeout_ms} ms"
+            );
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn a_held_write_is_sent_if_its_server_returns_within_its_own_timeout() {
     in_cluster(with_workers(1, 1, Extra::Nothing), async |world| {
         // A connection that was idle is closed at its first timeout, so all must have been used.

@@ -14,6 +14,7 @@ mod layouts;
 mod plan_text;
 
 mod capacity;
+mod error_replies;
 mod roles;
 
 mod cache_server;

@@ -183,8 +183,20 @@ pub(super) enum Request {
     Claims,
 }
 
+/// What a server answers in place of executing a command: any command, or only those that change items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ErrorReply {
+    Unauthenticated,
+    Error,
+    ClientError,
+    ErrorForWrites,
+    ClientErrorForWrites,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum What {
+    /// This server answers with errors.
+    Errors(usize, ErrorReply),
     Restart(Process, End, Folder),
     Pause(Process),
     Disk(usize, DiskState),

@@ -11,8 +11,8 @@ use std::time::Duration;
 use host::simulation::{Direction, DiskState, Link};
 
 use super::plan::{
-    Cluster, Coordinator, Edit, End, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Pool, Process,
-    Request, ServerKind, Stores, Way, What,
+    Cluster, Coordinator, Edit, End, ErrorReply, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Pool,
+    Process, Request, ServerKind, Stores, Way, What,
 };
 use crate::{OnPartition, SyncPolicy};
 
@@ -180,7 +180,8 @@ enums! {
     Edit: Harmless, OtherKindOfPool;
     Stores: Awaited, NoReply;
     OldMachine: Runs, IsLostBy(usize), Ends, HandsOver;
-    What: Restart(Process, End, Folder), Pause(Process), Disk(usize, DiskState), Spike { times },
+    ErrorReply: Unauthenticated, Error, ClientError, ErrorForWrites, ClientErrorForWrites;
+    What: Errors(usize, ErrorReply), Restart(Process, End, Folder), Pause(Process), Disk(usize, DiskState), Spike { times },
         StoringSpike { times, stores, meets_change }, ShareKeys, Stall(Process),
         SlowReplies { server, least_ms, most_ms },
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),

@@ -8,7 +8,7 @@ use host::simulation::{Dice, Link, elapsed};
 use tokio::time::sleep;
 
 use super::operator::Operator;
-use super::plan::{Cluster, Extra, Plan, Process, Way};
+use super::plan::{Cluster, ErrorReply, Extra, Plan, Process, Way};
 use super::script::{SECOND, cluster, in_cluster, in_cluster_without, in_edited_cluster, set_links};
 use super::talk::Talk;
 
@@ -158,4 +158,64 @@ fn a_long_gat_stops_when_its_client_has_gone() {
         assert_eq!(talk.ask("mg last t~", 1).await.0, ["HD t-1"]);
         assert_ne!(talk.ask("mg k t~", 1).await.0, ["HD t-1"]);
     });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn no_value_returns_from_a_server_that_has_answered_writes_with_errors() {
+    use ErrorReply::{ClientError, ClientErrorForWrites, Error, ErrorForWrites, Unauthenticated};
+    const KEYS: usize = 30;
+    // Returns how many old values are read, and how many of the keys that nobody has written.
+    let found = |without: Option<&str>, copies, reply| {
+        let setup = (cluster(2, copies), (|_| {}) as fn(&mut _));
+        in_edited_cluster(without.map(str::to_owned), setup, async move |world| {
+            let ask = async |router, request: &str| {
+                let mut replies = Vec::new();
+                for key in 0..KEYS {
+                    let request = request.replace('#', &key.to_string());
+                    replies.extend(Talk::with(&world, router).await.ask(&request, 1).await.0);
+                }
+                replies
+            };
+            for kind in ["set", "ms", "delete", "md", "kept"] {
+                assert_eq!(ask(0, &format!("ms {kind}# 1 F1~x~")).await, ["HD"; KEYS]);
+            }
+            let server = world.servers[0].process.borrow().clone();
+            server.answer_with(Some(reply));
+            for write in [
+                "delete delete#~",
+                "set set# 2 0 1~y~",
+                "ms ms# 1 F2~y~",
+                "md md#~",
+            ] {
+                ask(0, write).await;
+            }
+            server.answer_with(None);
+            sleep(10 * SECOND).await;
+            let mut found = [0; 2];
+            for kind in ["set", "ms", "delete", "md", "kept"] {
+                let replies = ask(1, &format!("mg {kind}# f~")).await;
+                found[usize::from(kind == "kept")] +=
+                    replies.iter().filter(|reply| *reply == "HD f1").count();
+            }
+            found
+        })
+    };
+    for copies in [1, 2] {
+        for reply in [
+            Unauthenticated,
+            Error,
+            ClientError,
+            ErrorForWrites,
+            ClientErrorForWrites,
+        ] {
+            assert_eq!(
+                found(None, copies, reply),
+                [0, KEYS],
+                "{reply:?}, {copies} replicas"
+            );
+        }
+        let [old, _] = found(Some("ErrorsAreNoConfirmations"), copies, ClientError);
+        assert!(old > 0, "{copies} replicas");
+    }
 }

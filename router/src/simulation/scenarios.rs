@@ -44,6 +44,7 @@ impl Plan {
         plan.draw_slow();
         plan.draw_roles();
         plan.draw_layout();
+        plan.draw_error_replies();
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
         plan

@@ -382,6 +382,7 @@ impl Story {
                 faults.restart(process, (end, folder), lasts, Dice(seed)).await;
                 may_forget.then(|| operator.doubt());
             }
+            What::Errors(server, reply) => faults.answer_with_errors(server, reply, lasts).await,
             What::Pause(process) => faults.pause(process, lasts).await,
             What::Disk(router, state) => {
                 faults.spoil_disk(router, state, lasts).await;

@@ -26,6 +26,7 @@ use invalidation::{Ending, FIRST_CONTACT_MAX, Ledger, NamedConnection, ServerBac
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{self, Change, Health, Outcome};
+use servers::internal::authentication;
 use servers::server::Server;
 use servers::tls::Tls;
 use tracing::{debug, warn};
@@ -50,6 +51,8 @@ use crate::wire::request::{Op, ReplyFormat};
 
 /// The error text for a connection that the server rejected at its connection limit.
 pub(super) const FULL: &str = "the server is at its limit of connections";
+/// The same for a connection on which the server demands credentials.
+pub(super) const UNAUTHENTICATED: &str = "the server demands credentials";
 
 /// Requests with `noreply` may take up one part in this many of `--max-inflight`.
 const SILENT_PART: usize = 4;
@@ -126,6 +129,8 @@ pub(crate) struct ServerConnection {
     /// The key of the write that the server has just answered with an error, if the server may still hold its
     /// stale value.
     pub(super) refused_key: Vec<u8>,
+    /// Whether the last `ERROR` or `CLIENT_ERROR` [fails its request](super::error_replies).
+    pub(super) has_failed_by_error: bool,
     /// The keys of the get that was just answered, if some may have missed and a route handle watches for
     /// misses.
     pub(super) watched_keys: Vec<u8>,
@@ -235,6 +240,7 @@ impl ServerConnection {
             partial: BytesMut::new(),
             failures: Failures::default(),
             refused_key: Vec::new(),
+            has_failed_by_error: false,
             watched_keys: Vec::new(),
             has_watchers: false,
             next_attempt_late: None,
@@ -548,6 +554,9 @@ impl ServerConnection {
             debug!(server = %self.destination.name, "the server is at its limit of connections");
             return self.connect_failed(now);
         }
+        if why == UNAUTHENTICATED {
+            return self.credentials_refused(now);
+        }
         warn!(server = %self.destination.name, why, "connection closed: the server sent an invalid reply");
         self.broke(UpstreamError::Protocol, now);
     }
@@ -570,7 +579,26 @@ impl ServerConnection {
         self.abandon(error, now);
     }
 
+    /// Handles the failure of the connect, the authentication or the handshake.
+    pub(super) fn open_failed(&mut self, error: &io::Error, now: Micros) {
+        debug!(server = %self.destination.name, %error, "connect failed");
+        match authentication::has_caused(error) {
+            true => self.credentials_refused(now),
+            false => self.connect_failed(now),
+        }
+    }
+
+    /// The server has executed nothing on this connection, so it is down like one that refuses connections.
+    fn credentials_refused(&mut self, now: Micros) {
+        if self.counters.refuses_credentials.get() == 0 {
+            warn!(server = %self.destination.name, "the server is down, because it demands credentials that this router lacks: see `hearth status`");
+        }
+        self.connect_failed(now);
+        self.counters.refuses_credentials.set(1);
+    }
+
     pub(super) fn connect_failed(&mut self, now: Micros) {
+        self.counters.refuses_credentials.set(0);
         self.counters.failures.add(1);
         let change = self.health.on(Outcome::ConnectFailed);
         self.reset(ConnectionState::Idle);

@@ -3,6 +3,7 @@
 mod backlog;
 mod closing;
 pub(crate) mod connection;
+pub(crate) mod error_replies;
 mod greet;
 mod idle;
 mod key_counts;

@@ -6,12 +6,15 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use client::internal::{FirstValues, split_reply};
 use client::{ParsedReply, ValueAt, without_placeholders};
+use invalidation::NamedConnection;
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{Change, Outcome};
+use servers::internal::authentication;
 use tracing::debug;
 
-use super::connection::{ConnectionState, FULL, ServerConnection};
+use super::connection::{ConnectionState, FULL, ServerConnection, UNAUTHENTICATED};
+use super::error_replies::{self, Peer};
 use super::{Entry, PendingRequest, late_replies};
 use crate::counters::large_keys::LARGE_BYTES;
 use crate::net::socket::Read;
@@ -77,8 +80,7 @@ impl ServerConnection {
                         Received::Connected
                     }
                     Poll::Ready(Err(error)) => {
-                        debug!(server = %self.destination.name, %error, "connect failed");
-                        self.connect_failed(now);
+                        self.open_failed(&error, now);
                         Received::Nothing
                     }
                 };
@@ -90,8 +92,7 @@ impl ServerConnection {
                 match greeted {
                     Ok((socket, named)) => self.greeted(socket, named, now),
                     Err(error) => {
-                        debug!(server = %self.destination.name, %error, "connect failed");
-                        self.connect_failed(now);
+                        self.open_failed(&error, now);
                     }
                 }
                 return Received::Connected;
@@ -151,10 +152,10 @@ impl ServerConnection {
         now: Micros,
     ) -> ParsedReply<'a, PendingRequest, Micros> {
         // Two letters rule out the usual replies without a function call.
-        if matches!(input, [b'E', b'R', ..]) && input.starts_with(TOO_MANY) {
-            // memcached sends "Too many open connections" before it reads any request, and then closes the
-            // connection.
-            return ParsedReply::Broken(FULL);
+        if matches!(input, [b'E', b'R', ..] | [b'C', b'L', ..])
+            && let Some(why) = self.note_error(input)
+        {
+            return ParsedReply::Broken(why);
         }
         if matches!(input, [b'S', b'E', ..]) && input.starts_with(SERVER_ERROR) {
             // Save the request's key now, because matching the reply to the request discards it.
@@ -212,15 +213,46 @@ impl ServerConnection {
                 }
                 self.counters.latency.record(entry.tag.op.family(), micros);
             }
-            if *kind == Kind::UnknownCommand
+            if (*kind == Kind::UnknownCommand || self.is_failure(*kind))
                 && matches!(entry.tag.expect, ReplyFormat::Store | ReplyFormat::MetaSet)
             {
-                // The server will parse the data block as commands, so later replies cannot be matched to
+                // The server may parse the data block as commands, so later replies cannot be matched to
                 // requests.
                 self.lost_count = true;
             }
         }
         matched
+    }
+
+    /// Examines `ERROR` or `CLIENT_ERROR` before it is matched to its request, which discards the key. Returns a reason
+    /// if the server takes no command at all on this connection.
+    #[cold]
+    fn note_error(&mut self, input: &[u8]) -> Option<&'static str> {
+        if input.starts_with(TOO_MANY) {
+            return Some(FULL);
+        }
+        if host::without("ErrorsAreNoConfirmations") {
+            return None;
+        }
+        if authentication::is_demanded_by(input) {
+            return Some(UNAUTHENTICATED);
+        }
+        let peer = match self.named.as_ref().is_some_and(NamedConnection::is_to_cache) {
+            true => Peer::Cache,
+            false if self.account.is_router() => Peer::Router,
+            false => Peer::Other,
+        };
+        let (asked, key) = self.flight.head()?;
+        self.has_failed_by_error = error_replies::is_failure(input, asked.expect, peer);
+        self.refused_key.clear();
+        self.refused_key.extend_from_slice(key);
+        None
+    }
+
+    /// Whether the last reply, which is of this `kind`, [fails its request](error_replies).
+    #[inline]
+    pub(crate) const fn is_failure(&self, kind: Kind) -> bool {
+        matches!(kind, Kind::UnknownCommand | Kind::ClientError) && self.has_failed_by_error
     }
 
     #[cold]
@@ -318,16 +350,17 @@ impl ServerConnection {
         is_refused.then_some(&self.refused_key)
     }
 
-    /// Reports such an `add`, or a delete that the server has just answered with an error, as if no reply had arrived.
-    pub(crate) fn fail_refused(&mut self, entry: Entry) {
+    /// Reports such an `add`, or a request that the server has just answered with an error, as if no reply had arrived.
+    pub(crate) fn fail_refused(&mut self, entry: Entry, kind: Kind) {
         let error = match entry.tag.op {
-            Op::Add => {
+            Op::Add if kind == Kind::Stored => {
                 // The server may have run the pending delete before this `add`. The lock would then stay, although its
                 // client gets an error and never releases it. So the router deletes the key again.
                 self.ledger.miss(&self.destination, &self.refused_key);
                 UpstreamError::Timeout
             }
-            _ => UpstreamError::Refused,
+            Op::Delete => UpstreamError::Refused,
+            _ => UpstreamError::Protocol,
         };
         self.failures.push(entry.tag, &self.refused_key, error);
     }
@@ -367,8 +400,9 @@ impl ServerConnection {
 
     #[inline]
     fn still_agrees(&mut self) -> Result<(), &'static str> {
+        self.has_failed_by_error = false;
         if std::mem::take(&mut self.lost_count) {
-            return Err("a storage command that the server does not support");
+            return Err("an error in reply to a storage command");
         }
         Ok(())
     }
@@ -380,7 +414,7 @@ impl ServerConnection {
             }
             return;
         }
-        if kind == Kind::ServerError {
+        if kind == Kind::ServerError || self.is_failure(kind) {
             // The server is alive but cannot serve requests, so the probe fails.
             self.lost_count = true;
             return;
@@ -393,6 +427,7 @@ impl ServerConnection {
                 std::mem::replace(&mut self.link, ConnectionState::Idle)
         {
             self.link = ConnectionState::Open(socket);
+            self.counters.refuses_credentials.set(0);
             self.counters.state.set(ServerState::Up as u64);
         }
     }

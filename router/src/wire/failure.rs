@@ -28,9 +28,9 @@ pub(crate) enum UpstreamError {
     Timeout,
     /// The connection closed before the reply. The request may have been executed.
     Closed,
-    /// The server sent an invalid reply. The request may have been executed.
+    /// The server sent an invalid reply, or an error that the request has not caused. The request may have been executed.
     Protocol,
-    /// The server replied to a delete with `SERVER_ERROR`, so it may still have the item.
+    /// The server replied to a delete with an error, so it may still have the item.
     Refused,
     /// A get timed out in the router, and must not add its load to another server. Nothing was sent.
     Shed,

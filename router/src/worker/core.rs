@@ -98,8 +98,6 @@ pub(crate) struct Core {
     pub(super) writing: Option<ServerId>,
     /// The client whose `noreply` request is being routed.
     pub serving: Option<ClientId>,
-    /// The server for which the write that is being routed has already waited a whole timeout.
-    pub(super) silent_server: Option<Arc<servers::server::Server>>,
     pub(super) clean_up: Rc<CleanUp>,
     /// The task that runs the next batch of `clean_up`.
     pub(super) cleaner: Option<TaskId>,
@@ -188,7 +186,6 @@ impl Core {
             client_memory: ClientMemory::default(),
             writing: None,
             serving: None,
-            silent_server: None,
             cleaner: None,
             overwrites: Overwrites::default(),
             own_writes: OwnWrites::default(),

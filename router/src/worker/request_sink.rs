@@ -101,7 +101,9 @@ impl RequestSink for Core {
             return Err(refusal);
         }
         if request.op == Op::Set && self.calls.worker.sheds_set.get()
-            || self.silent_server.as_ref() == Some(&upstream.destination)
+            || self
+                .own_writes
+                .has_waited_for(&upstream.destination, || self.calls.recipient(to))
         {
             let refusal = refused(upstream, UpstreamError::Late, request, &self.shared.invalidations);
             self.missed(server, (request.op, request.key, to), UpstreamError::Late);
@@ -528,7 +530,8 @@ impl Core {
                         body,
                         found_placeholder: upstream.found_placeholder(),
                     };
-                    let mut is_missed = !given_up && upstream.has_added_in_vain(&entry, kind);
+                    let mut is_missed =
+                        !given_up && (upstream.has_added_in_vain(&entry, kind) || upstream.is_failure(kind));
                     if !given_up && let Some(key) = upstream.refused_write(&entry, kind) {
                         is_missed =
                             entry.tag.op == Op::Delete && self.shared.invalidations.stand_for_deletes();
@@ -540,7 +543,7 @@ impl Core {
                     }
                     let gets = upstream.destination.get_errors;
                     let done = if is_missed {
-                        upstream.fail_refused(entry);
+                        upstream.fail_refused(entry, kind);
                         upstream.one_reply_done()
                     } else if upstream.has_watched_keys() {
                         let (values, keys) = (upstream.take_values(), upstream.take_watched());

@@ -203,9 +203,16 @@ impl Core {
             Ended::InTurn => self.send_write((client, ticket), &root, request, whom),
             // The write fails at that server without being sent, so a failover route still goes on to its next child.
             Ended::SilentServer => {
-                self.silent_server = self.clean_up.way_of(request).servers().first().cloned();
+                let server = self.clean_up.way_of(request).servers().first().cloned();
+                self.own_writes
+                    .silent_servers
+                    .extend(recipient(whom.0).zip(server));
+                // The silence has also ended the read lease, for which this write must not wait in addition.
+                let root = match self.shared.gate.is_open() {
+                    true => Rc::clone(&self.closed.routes.borrow()),
+                    false => root,
+                };
                 self.send_write((client, ticket), &root, request, whom);
-                self.silent_server = None;
             }
             Ended::Stuck => self.fail_stuck(ticket, request, whom),
         }
@@ -230,7 +237,7 @@ impl Core {
     /// Ends the write whose reply goes to `to`, if it is one.
     #[inline]
     pub(super) fn end_write(&mut self, to: ReplyTo, kind: Kind) {
-        let Some(own) = recipient(to).and_then(|to| self.own_writes.by_recipient.remove(&to)) else {
+        let Some(own) = self.own_writes.remove(to) else {
             return;
         };
         if let Some(refused) = own.replaces.filter(|_| kind == Kind::Stored) {
@@ -252,7 +259,7 @@ impl Core {
     #[cold]
     pub(super) fn forget_writes(&mut self) {
         let now_us = self.now_us();
-        self.silent_server = None;
+        self.own_writes.silent_servers.clear();
         for (_, own) in self.own_writes.by_recipient.extract_if(|_, own| !own.is_held) {
             self.common.writes.open.end(own.ticket, Kind::ServerError, now_us);
         }

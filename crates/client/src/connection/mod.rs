@@ -167,6 +167,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Requests the server's version. Returns `None` if the reply is not a memcached version number.
     pub async fn version(&mut self) -> io::Result<Option<Version>> {
         let reply = self.ask(&Request::Version).await?;
+        // A proxy may lack the command, but `version` has no arguments that could be wrong.
+        if reply.kind == ReplyKind::ClientError {
+            return Err(reply.unexpected());
+        }
         Ok(reply.bytes.strip_prefix(b"VERSION ").and_then(Version::read))
     }
 

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use servers::clock;
+use servers::internal::authentication;
 use servers::plain::{self, Connection};
 use servers::server::Server;
 use tokio::time::timeout;
@@ -105,7 +106,10 @@ impl Greeting {
         } = &self.connection;
         ledger.state.lock().accounts[gate.number].to_identify = Some(Arc::clone(server));
         ledger.wakers.supervisor.notify_one();
-        io::Error::other(format!("no greeting: {why}"))
+        match authentication::is_demanded_by(why.as_bytes()) {
+            true => authentication::refused(why),
+            false => io::Error::other(format!("no greeting: {why}")),
+        }
     }
 
     /// Ends the handshake and checks whether the server came back with unexpected contents. The connection may
@@ -202,6 +206,12 @@ impl NamedConnection {
 
     pub const fn can_be_fenced(&self) -> bool {
         matches!(self.identity, Some(Identity::Node { .. }))
+    }
+
+    /// Whether the handshake has shown a `cache-node` or memcached.
+    #[doc(hidden)]
+    pub const fn is_to_cache(&self) -> bool {
+        self.identity.is_some()
     }
 
     /// Whether the server had to be emptied when the connection opened.
@@ -413,11 +423,19 @@ impl Ledger {
         if let Some(kind) = kind_by_stats(&mut open().await?, &gate).await? {
             return Ok(kind);
         }
-        // The server closed the connection after `stats`. Try a `get` to tell a proxy that rejects `stats` from
-        // a TCP proxy whose server is down.
+        // A `get` tells a proxy that rejects `stats` from a TCP proxy whose server is down, and from a server that
+        // refuses every command.
         let mut connection = open().await?;
         connection.ask_for_lines(b"get hearth.debts.lock\r\n").await?;
-        while !matches!(&connection.line().await?[..], b"END" | [b'S', b'E', ..]) {}
+        loop {
+            match &connection.line().await?[..] {
+                b"END" | [b'S', b'E', ..] => break,
+                refusal @ ([b'E', b'R', ..] | [b'C', b'L', ..]) => {
+                    return Err(io::Error::other(String::from_utf8_lossy(refusal)));
+                }
+                _ => {}
+            }
+        }
         let kind = kind_by_stats(&mut connection, &gate).await?;
         if kind.is_none() {
             gate.router.set_is_router(false);
@@ -486,7 +504,7 @@ impl Ledger {
     }
 }
 
-/// Returns `None` if the server closes the connection.
+/// Returns `None` if the server rejects `stats`, or closes the connection.
 async fn kind_by_stats(connection: &mut Connection, gate: &ServerBacklog) -> io::Result<Option<Kind>> {
     let stats = connection.stats().await;
     if let Ok(stats) = &stats {
@@ -497,7 +515,9 @@ async fn kind_by_stats(connection: &mut Connection, gate: &ServerBacklog) -> io:
         Err(error) if error.kind() == io::ErrorKind::TimedOut || error.to_string().contains("Too many") => {
             Err(error)
         }
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(Kind::Other)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Ok(host::without("ErrorsAreNoConfirmations").then_some(Kind::Other))
+        }
         // The connection broke during the reply to `stats`. That is a real error, not a proxy that rejects
         // the command.
         Err(error) if connection.has_partial_reply() => Err(error),

@@ -480,8 +480,7 @@ async fn send_deletes<'k>(
         let reply = connection.reply().await?;
         match reply.kind {
             ReplyKind::Deleted | ReplyKind::NotFound => {}
-            ReplyKind::ServerError => refused.push((key, reply)),
-            _ => return Err(reply.unexpected()),
+            _ => refused.push((key, reply)),
         }
     }
     Ok(refused)

@@ -92,7 +92,8 @@ fn has_returning_server(cluster: &Overview) -> bool {
         let is_closed = pending.any(|pending| {
             pending.closed && !pending.stuck && pending.refusal.is_none() && pending.server == server.name
         });
-        let is_returning = is_closed || unused.any(|why| *why == Unused::Down);
+        let is_returning =
+            is_closed || unused.any(|why| matches!(why, Unused::Down | Unused::Unauthenticated));
         server.error.is_none() && is_returning && !cluster.is_set_aside(&server.name)
     })
 }

@@ -7,7 +7,7 @@ use admin_api::checks::{Contact, Overview, Report, Server};
 
 use super::overview::{Cluster as _, period};
 use super::problem::{Problem, problem};
-use super::router_problems::of_router;
+use super::router_problems::{CREDENTIALS_FIX, of_router};
 use super::{members, regions, slow, unwritten};
 use crate::text::{millis, percent, sentence, several};
 
@@ -183,6 +183,11 @@ fn of_silent_server(
             &format!("the server {name} has reached its limit of connections, and refuses new ones"),
             "Find the clients that connect to it directly, and let them use the router. Give it a larger -c at its next start.",
         );
+    }
+    if server.refuses_credentials {
+        let what =
+            format!("the server {name} is down at {address}, because it refuses the router's credentials");
+        return problem("server_refuses_credentials", &what, CREDENTIALS_FIX);
     }
     let is_new = change.pools.values().any(|lists| {
         lists.old.iter().all(|old| old.address != *address)

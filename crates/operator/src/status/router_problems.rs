@@ -92,6 +92,8 @@ fn of_change(report: &Report) -> Vec<Problem> {
     delays.collect()
 }
 
+pub(super) const CREDENTIALS_FIX: &str = "Give each router a --server-login that the server's -Y file accepts. Members of `hearth serve` need the same -Y file: restart those that lack it.";
+
 /// Servers that answer, but that the router does not use.
 fn of_unused_servers(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
     let mut found = Vec::new();
@@ -101,6 +103,13 @@ fn of_unused_servers(report: &Report, silent: &BTreeSet<&str>) -> Vec<Problem> {
         .iter()
         .filter(|(server, _)| !silent.contains(server.as_str()) && !report.unknown_contents.contains(server))
     {
+        if *why == Unused::Unauthenticated {
+            let what = format!(
+                "the server {server} is down for the router, because it refuses the router's credentials"
+            );
+            add("server_refuses_credentials", what, CREDENTIALS_FIX);
+            continue;
+        }
         let state = match why {
             Unused::Drained => "drained",
             Unused::Ejected => "ejected",

@@ -24,6 +24,7 @@ use crate::route::engine::task::unix;
 use crate::route::pool::dialect::CONDITIONAL_DELETES;
 use crate::route::pool::held::LAST_SECONDS;
 use crate::route::pool::transition::Moving;
+use crate::upstream::error_replies::{Peer, is_failure};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{
     Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_ask_for_turn, write_claim, write_meta_get,
@@ -441,14 +442,18 @@ async fn ask_each<T>(
         wire.clear();
         let expect = request(subject, &mut wire)?;
         connection.queue_spelled(&wire, expect);
-        Some(())
+        Some(expect)
     }));
     let mut replies = Vec::with_capacity(asked.len());
     for asked in asked {
         replies.push(match asked {
-            Some(()) => {
-                let client::Reply { kind, bytes } = connection.reply().await?;
-                Some(Reply::encoded(kind, bytes))
+            Some(expect) => {
+                let reply = connection.reply().await?;
+                // Such an error would pass for a missing item, or for a key whose lease is free.
+                if is_failure(&reply.bytes, expect, Peer::Cache) {
+                    return Err(reply.unexpected());
+                }
+                Some(Reply::encoded(reply.kind, reply.bytes))
             }
             None => None,
         });

@@ -234,12 +234,19 @@ impl RequestTable {
 
     /// Returns the recipient of the original request, on whose behalf suspended requests and tasks have sent
     /// this one.
-    pub(crate) fn origin(&self, to: ReplyTo) -> ReplyTo {
+    pub(crate) fn recipient(&self, to: ReplyTo) -> ReplyTo {
         match self.end(to) {
             ReplyTo::Task { id, .. } => match self.tasks.get(id) {
-                Some(task) => self.origin(task.to),
+                Some(task) => self.recipient(task.to),
                 None => ReplyTo::Discard,
             },
+            to => to,
+        }
+    }
+
+    /// The same, with one value for all requests whose replies nobody reads.
+    pub(crate) fn origin(&self, to: ReplyTo) -> ReplyTo {
+        match self.recipient(to) {
             ReplyTo::Unread { .. } => ReplyTo::Discard,
             to => to,
         }

@@ -1,6 +1,9 @@
 //! Finds a worker's [open write](super::open_writes) when its reply comes. This module does no I/O.
 
+use std::sync::Arc;
+
 use ahash::AHashMap;
+use servers::server::Server;
 
 use super::open_writes::Ticket;
 use super::refused_writes::Refused;
@@ -10,6 +13,8 @@ use crate::wire::ids::{ClientId, ReplyTo};
 #[derive(Default)]
 pub(crate) struct OwnWrites {
     pub by_recipient: AHashMap<u128, OwnWrite>,
+    /// Those that have already waited a whole timeout for a silent server, with that server.
+    pub silent_servers: AHashMap<u128, Arc<Server>>,
     pub last_unread: u32,
 }
 
@@ -40,6 +45,22 @@ impl OwnWrites {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.by_recipient.is_empty()
+    }
+
+    /// Whether the write that replies to `to` has already waited a whole timeout for `server`.
+    #[inline]
+    pub(crate) fn has_waited_for(&self, server: &Arc<Server>, to: impl FnOnce() -> ReplyTo) -> bool {
+        !self.silent_servers.is_empty()
+            && recipient(to()).and_then(|to| self.silent_servers.get(&to)) == Some(server)
+    }
+
+    #[inline]
+    pub(crate) fn remove(&mut self, to: ReplyTo) -> Option<OwnWrite> {
+        let to = recipient(to)?;
+        if !self.silent_servers.is_empty() {
+            self.silent_servers.remove(&to);
+        }
+        self.by_recipient.remove(&to)
     }
 
     pub(crate) fn get_mut(&mut self, to: ReplyTo) -> Option<&mut OwnWrite> {

@@ -168,7 +168,7 @@ async fn take_back<'m>(
     for (member, reply) in Vec::from_iter(written.iter().filter_map(ask)) {
         let reply = reply.await;
         is_gone.get_or_insert(matches!(reply.kind(), Kind::Deleted | Kind::NotFound));
-        if reply.failed() {
+        if !matches!(reply.kind(), Kind::Deleted | Kind::NotFound | Kind::Exists) {
             missed.add(member, reply);
         }
     }

@@ -130,7 +130,7 @@ pub(super) async fn confirm<'m>(
     }
 }
 
-/// Deletes the key on one server. Returns whether it had an item, or `None` if it did not answer.
+/// Deletes the key on one server. Returns whether it had an item, or `None` if it did not confirm the delete.
 pub(super) async fn delete<'m>(
     member: &'m Member,
     request: &OwnedRequest,
@@ -138,7 +138,7 @@ pub(super) async fn delete<'m>(
     cx: &TaskContext,
 ) -> Option<bool> {
     let reply = member.ask(&Rc::new(request.delete()?), cx).await;
-    if reply.failed() {
+    if reply.failed() || !reply.settles_delete() && !host::without("ErrorsAreNoConfirmations") {
         missed.add(member, reply);
         return None;
     }
