@@ -14,7 +14,7 @@ pub(crate) const SENDING_TIMEOUTS: u32 = 10;
 /// A router that stops waits for the late reply to an `add` until that request is this many timeouts old.
 pub(crate) const LATE_ADD_TIMEOUTS: u32 = 2;
 /// A router that stops serves a client this long after it has taken a lock, or after a server has stalled a request of
-/// that client. No new client is accepted meanwhile.
+/// that client.
 pub(crate) const LOCK_HOLD_MAX: Duration = Duration::from_secs(1);
 /// However often a server stalls, a lock delays a stop by this time at most.
 pub(crate) const STALLED_LOCK_HOLD_MAX: Duration = LOCK_HOLD_MAX.saturating_add(LONG_DEFAULT);

@@ -9,7 +9,9 @@ use tests::{
     cluster::{Cluster, Layout},
     eventually,
     load::{Load, Plan},
+    ports,
     process::{Process, Program},
+    scrape,
 };
 
 const EXIT_DEADLINE: Duration = Duration::from_secs(15);
@@ -73,26 +75,78 @@ fn a_router_answers_requests_sent_before_the_signal() {
     what_was_asked_is_answered(cluster.router.as_mut().expect("a router"));
 }
 
+/// Whether `client` gets this reply.
+fn gets(client: &mut Client, request: &str, reply: &str) -> bool {
+    client.try_send(request.as_bytes()).is_ok() && client.try_expect(reply.as_bytes()).is_ok()
+}
+
 #[test]
-fn a_router_that_stops_lets_a_client_release_its_lock() {
-    let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &["-t", "1"]);
-    let (mut holder, mut idle) = (cluster.client(), cluster.client());
-    let mut router = cluster.router.take().expect("a router");
-    idle.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
-    idle.exchange("delete lock\r\n", "DELETED\r\n");
-    let began = tests::clock::now();
-    holder.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
-    router.signal(Signal::TERM);
-    idle.expect_closed();
-    let is_saved = holder.try_set("session", 0, b"v").is_ok();
-    let is_released =
-        is_saved && holder.try_send(b"delete lock\r\n").is_ok() && holder.try_expect(b"DELETED\r\n").is_ok();
-    // The router waits only for a second, and a busy machine can need longer.
-    assert!(is_released || began.elapsed() >= Duration::from_secs(1));
-    assert_eq!(router.wait(EXIT_DEADLINE).code(), Some(0));
-    if is_released {
-        cluster.server_client(0).exchange("get lock\r\n", "END\r\n");
+fn a_router_that_stops_serves_all_clients_until_a_lock_is_released() {
+    for is_taken_over in [false, true] {
+        let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+        let (list, port) = (server.addr().to_string(), ports::unused().to_string());
+        let admin = format!("127.0.0.1:{}", ports::unused());
+        let args = [
+            "--sharded",
+            &list,
+            "-t",
+            "2",
+            "-l",
+            "127.0.0.1",
+            "-p",
+            &port,
+            "--admin",
+            &admin,
+        ];
+        let mut router = Process::start(Program::Router, &args);
+        let [mut holder, mut other] = [(); 2].map(|()| Client::connect(router.addr()));
+        other.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
+        other.exchange("delete lock\r\n", "DELETED\r\n");
+        let began = tests::clock::now();
+        holder.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
+        let _successor = std::thread::scope(|threads| {
+            let take_over =
+                || Process::start(Program::Router, &[&args[..], &["--take-over", &admin]].concat());
+            let successor = is_taken_over.then(|| threads.spawn(take_over));
+            if !is_taken_over {
+                router.signal(Signal::TERM);
+            }
+            tests::clock::pause(Duration::from_millis(400));
+            let is_served = |client: &mut Client| gets(client, "get page\r\n", "END\r\n");
+            let connect = || Client::try_connect(router.addr(), EXIT_DEADLINE);
+            let are_served =
+                is_served(&mut other) && (0..8).all(|_| connect().is_ok_and(|mut new| is_served(&mut new)));
+            let is_released = gets(&mut holder, "delete lock\r\n", "DELETED\r\n");
+            // The router waits only for a second, and a busy machine can need longer.
+            assert!(
+                are_served && is_released || began.elapsed() >= Duration::from_secs(1),
+                "taken over: {is_taken_over}, served: {are_served}, released: {is_released}"
+            );
+            successor.map(|successor| successor.join().expect("it starts"))
+        });
+        assert_eq!(router.wait(EXIT_DEADLINE).code(), Some(0));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_that_only_fills_the_cache_with_add_is_not_waited_for() {
+    let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &["-t", "1"]);
+    let (mut filler, mut router) = (cluster.client(), cluster.router.take().expect("a router"));
+    filler.exchange("add post 0 30 1\r\n1\r\n", "STORED\r\n");
+    filler.exchange("delete post\r\n", "DELETED\r\n");
+    for (key, pause_ms) in [("a", 1100), ("b", 1100), ("c", 0)] {
+        filler.exchange(format!("add {key} 0 30 1\r\n1\r\n"), "STORED\r\n");
+        tests::clock::pause(Duration::from_millis(pause_ms));
+    }
+    // The drain closes each connection that holds no lock, and it has begun when the first one is closed.
+    let mut idle = Client::connect(router.addr());
+    idle.exchange("get page\r\n", "END\r\n");
+    assert_eq!(scrape::post(router.admin(), "/drain", "").0, 202);
+    idle.expect_closed();
+    tests::clock::pause(Duration::from_millis(100));
+    assert!(!gets(&mut filler, "get page\r\n", "END\r\n"));
+    assert_eq!(router.wait(EXIT_DEADLINE).code(), Some(0));
 }
 
 #[test]
@@ -113,9 +167,9 @@ fn a_stalled_server_does_not_use_up_the_time_for_releasing_a_lock() {
         holder.exchange("add lock 0 30 1\r\n1\r\n", "STORED\r\n");
         cluster.servers[0].freeze();
         holder.send("get session\r\n");
-        let mut stop = || {
+        let stop = || {
             router.signal(Signal::TERM);
-            idle.expect_closed();
+            tests::clock::pause(Duration::from_millis(100));
         };
         if stops_during_the_stall {
             stop();

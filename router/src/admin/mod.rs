@@ -45,6 +45,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use config_file::error::unknown;
+use futures_util::future::BoxFuture;
 use invalidation::internal::FailoverMark;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -74,6 +75,8 @@ pub(crate) struct Admin {
     pub draining: Arc<AtomicBool>,
     /// Drains and stops this router, so that a new router can take over.
     pub leave: Arc<dyn Fn() + Send + Sync>,
+    /// Waits briefly for a moment in which no client holds a lock.
+    pub await_lock_holders: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     /// The TCP addresses at which clients connect, without TLS and with it.
     pub listeners: [Option<SocketAddr>; 2],
     /// Other routers show their keys only to a request with this token.
@@ -147,6 +150,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/keys/delete", post(delete::by_prefix))
         .route("/keys/delete-one", post(delete_key::delete))
         .route("/drain", post(leave))
+        .route("/drain/prepare", post(prepare_to_leave))
         .route("/invalidations", get(spool))
         .route("/invalidations/discard", post(discard))
         // Aliases for the former path names.
@@ -167,7 +171,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 41] = [
+const PATHS: [&str; 42] = [
     "/",
     "/history",
     "/traffic",
@@ -207,6 +211,7 @@ const PATHS: [&str; 41] = [
     "/keys/delete",
     "/keys/delete-one",
     "/drain",
+    "/drain/prepare",
     "/invalidations",
     "/invalidations/discard",
 ];
@@ -485,6 +490,11 @@ fn order(State(admin): State<Admin>, body: &Posted, order: AdminState) -> Answer
     }
     admin.control.order_server(&named.server, order);
     Ok(answer(StatusCode::ACCEPTED, &json!({"server": named.server})))
+}
+
+async fn prepare_to_leave(State(admin): State<Admin>) -> Response {
+    (admin.await_lock_holders)().await;
+    (StatusCode::OK, "prepared\n").into_response()
 }
 
 async fn leave(State(admin): State<Admin>) -> Response {

@@ -75,12 +75,16 @@ impl Background {
         let regions = host::spawn(send_to_regions(Arc::clone(&self.shared), self.stop.clone()));
         host::spawn(journal::write(Arc::clone(&self.shared)));
         if !self.admin.is_empty() {
-            let stop = self.stop.clone();
+            let (stop, waiting) = (self.stop.clone(), self.stop.clone());
             let admin = Admin {
                 shared: Arc::clone(&self.shared),
                 control: control.clone(),
                 draining: Arc::clone(&self.stop.draining),
                 leave: Arc::new(move || stop.leave()),
+                await_lock_holders: Arc::new(move || {
+                    let stop = waiting.clone();
+                    Box::pin(async move { stop.await_lock_holders().await })
+                }),
                 listeners: self.listeners,
                 token: self.access.token.clone(),
             };
@@ -208,9 +212,14 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control) {
             }
         }
     }
-    stop.drain();
+    let _ = stop.drained_since.set(clock::now());
+    let drained = async {
+        stop.await_lock_holders().await;
+        stop.drain();
+        std::future::pending::<()>().await;
+    };
     tokio::select! {
-        () = tokio::time::sleep(stop.drain_timeout) => {}
+        _ = tokio::time::timeout(stop.drain_timeout, drained) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }

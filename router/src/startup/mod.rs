@@ -53,6 +53,9 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
         token: options.admin_token.as_deref().map(Token::new).transpose()?,
         hosts: options.admin_host.clone(),
     };
+    if let Some(predecessor) = &options.take_over {
+        takeover::prepare(predecessor, access.token.as_ref());
+    }
     let sockets = sockets::listen(&options, threads)?;
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
     // the old router drains.

@@ -9,9 +9,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use servers::clock;
+use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
+use crate::timeouts::STALLED_LOCK_HOLD_MAX;
 use crate::worker::{Control, WorkerHandle};
 
 /// Whether this router handles the process's signals.
@@ -25,6 +28,9 @@ pub(crate) enum Signals {
 const LAST_GRACE: Duration = Duration::from_secs(1);
 /// Poll interval while waiting for a thread to stop.
 const END_TICK: Duration = Duration::from_millis(2);
+
+/// How often a router that is about to stop looks for clients that hold a lock.
+const LOCK_TICK: Duration = Duration::from_millis(5);
 
 /// Guards essential threads. If one panics, the router exits with an error, so that its supervisor restarts
 /// it.
@@ -116,6 +122,31 @@ impl Stop {
             drained_since: Arc::default(),
             ended: watch::Sender::new(false),
         }
+    }
+
+    /// Waits briefly for a moment in which no client holds a lock. The router serves as usual meanwhile, whereas a
+    /// [drain](Self::drain) serves only the holders.
+    pub(crate) async fn await_lock_holders(&self) {
+        let began = clock::now();
+        let has_holder = async || {
+            let (answer, mut answers) = unbounded_channel();
+            for worker in &self.workers {
+                worker.send(Control::HasLockHolder(clock::since(began), answer.clone()));
+            }
+            drop(answer);
+            while let Some(has_holder) = answers.recv().await {
+                if has_holder {
+                    return true;
+                }
+            }
+            false
+        };
+        let released = async {
+            while has_holder().await {
+                sleep(LOCK_TICK).await;
+            }
+        };
+        let _ = timeout(STALLED_LOCK_HOLD_MAX.min(self.drain_timeout / 2), released).await;
     }
 
     pub(crate) fn drain(&self) {

@@ -1,6 +1,7 @@
 //! Takes over from a running router without refusing any client.
 //!
-//! The new router binds the same ports (`SO_REUSEPORT`) and asks the old one to drain. It then waits for the
+//! The new router first lets the old one wait for its lock holders, while that one still gets all clients. It then
+//! binds the same ports (`SO_REUSEPORT`), asks the old one to drain, and waits for the
 //! state folder and the admin port, which only one router can hold. New clients wait in its accept queue
 //! meanwhile. The old router answers its open requests and exits.
 
@@ -8,9 +9,10 @@ use std::time::Duration;
 
 use servers::clock;
 use service::admin::Token;
-use service::admin::client::{RequestError, request};
+use service::admin::client::{RequestError, request, request_within};
 
 use super::error::StartError;
+use crate::timeouts::STALLED_LOCK_HOLD_MAX;
 
 /// Extra time, beyond its drain timeout, that the old router gets to exit during a takeover.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
@@ -19,6 +21,13 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Admin paths that make a router drain and exit. Earlier releases use the second.
 const LEAVE_PATHS: [&str; 2] = ["/drain", "/leave"];
+
+/// Waits until the router with the admin address `predecessor` can stop without a delay. Releases up to 0.4.0 lack the
+/// path, and [`ask_to_leave`] reports any other error.
+pub(crate) fn prepare(predecessor: &str, token: Option<&Token>) {
+    let patience = STALLED_LOCK_HOLD_MAX + Duration::from_secs(1);
+    let _ = request_within(patience, "POST", predecessor, "/drain/prepare", "", token);
+}
 
 /// Asks the router with the admin address `predecessor` to drain and exit.
 pub(crate) fn ask_to_leave(predecessor: &str, token: Option<&Token>) -> Result<(), RequestError> {

@@ -93,6 +93,8 @@ pub(crate) enum Control {
     /// In a simulation, the worker must accept this client connection by calling the given function.
     #[cfg(test)]
     Simulated(host::simulation::Stream, fn(&mut Core, Socket)),
+    /// Report whether a stop that has waited this long must go on waiting for a client that holds a lock.
+    HasLockHolder(Duration, UnboundedSender<bool>),
     /// The worker must stop accepting clients, and exit once the existing ones have their replies.
     Drain,
     /// The worker must exit immediately.
@@ -367,6 +369,9 @@ impl Worker {
                 }
                 #[cfg(test)]
                 Control::Simulated(..) => {}
+                Control::HasLockHolder(waited, requester) => {
+                    let _ = requester.send(self.core.has_lock_holder(waited));
+                }
                 Control::Drain => {
                     // Accept the backlog first, because closing the listener would drop those connections.
                     self.accept();

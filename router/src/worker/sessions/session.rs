@@ -118,6 +118,8 @@ pub(crate) struct Client {
     pub dropped_store: Cell<Option<u64>>,
     /// A key that the client has added and not deleted yet.
     pub lock: Option<Lock>,
+    /// How many locks in a row the client has not released.
+    pub unreleased_locks: u8,
 }
 
 impl Client {
@@ -154,6 +156,7 @@ impl Client {
             expected_bytes: 0,
             dropped_store: Cell::new(None),
             lock: None,
+            unreleased_locks: 0,
         }
     }
 
