@@ -1,9 +1,9 @@
 //! Decides which other processes in the records are earlier ones of this router, so that nothing waits for them.
 //!
-//! A state directory gets a new router id whenever it starts in another place, because it may be a copy. It succeeds its
+//! A state directory gets a new router id whenever it starts in another place, because it may be a copy. It succeeds each
 //! former id only if no router with that id turns out to be running.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use coordination::records::View;
@@ -16,9 +16,10 @@ const RUNS_AFTER: Duration = SESSION_TTL.saturating_add(Duration::from_secs(2));
 
 #[derive(Debug, Default)]
 pub struct Predecessors {
-    /// The id that the state directory had in its former place, until it is clear whether that router runs.
-    former: Option<String>,
-    former_seen_since: Option<Instant>,
+    /// The ids that the state directory had in its former places, until it is clear whether those routers run. Each
+    /// has the time since which it seems to.
+    former: BTreeMap<String, Option<Instant>>,
+    succeeded: Vec<String>,
     /// The other processes with this router's id: those in the last view, and those that have gone from it.
     listed: BTreeSet<String>,
     removed: BTreeSet<String>,
@@ -28,10 +29,10 @@ pub struct Predecessors {
 pub struct Findings {
     /// The lost processes that this one replaces.
     pub ended: Vec<String>,
-    /// The former id, once: this router takes over what that one has left.
-    pub succeeds: Option<String>,
-    /// The name of the running router from which the state directory was copied, once.
-    pub original: Option<String>,
+    /// Former ids, each once: this router takes over what those have left.
+    pub succeeds: Vec<String>,
+    /// The id and the name of each running router from which the state directory was copied, once.
+    pub originals: Vec<(String, String)>,
     /// The name of a running router with the same id. Only a directory that no release with this rule has used can cause that.
     pub twin: Option<String>,
 }
@@ -55,11 +56,16 @@ pub fn deposed(
 }
 
 impl Predecessors {
-    pub fn new(former: Option<String>) -> Self {
+    pub fn new(former: Vec<String>) -> Self {
         Self {
-            former,
+            former: former.into_iter().map(|id| (id, None)).collect(),
             ..Self::default()
         }
+    }
+
+    /// Whether a process had this router's state directory in another place, and is not known to be running.
+    pub fn include(&self, process: &str) -> bool {
+        (self.former.keys().chain(&self.succeeded)).any(|id| process.starts_with(id))
     }
 
     /// Looks at a current `view`. The processes in `out_of_touch` run without a session.
@@ -88,24 +94,21 @@ impl Predecessors {
             .ended
             .extend(replaced.map(|(id, _)| id.clone()).filter(|id| !runs(id)));
 
-        if let Some(former) = self.former.clone() {
-            let processes = || {
-                view.routers
-                    .keys()
-                    .chain(out_of_touch)
-                    .filter(|id| id.starts_with(&former))
-            };
+        self.former.retain(|former, seen_since| {
+            let processes = || (view.routers.keys().chain(out_of_touch)).filter(|id| id.starts_with(former));
             match processes().find(|id| runs(id)) {
                 None => {
                     found.ended.extend(processes().cloned());
-                    found.succeeds = self.former.take();
+                    found.succeeds.push(former.clone());
                 }
-                Some(id) if *self.former_seen_since.get_or_insert(now) + RUNS_AFTER <= now => {
-                    (found.original, self.former) = (Some(name_of(id)), None);
+                Some(id) if *seen_since.get_or_insert(now) + RUNS_AFTER <= now => {
+                    found.originals.push((former.clone(), name_of(id)));
                 }
-                Some(_) => {}
+                Some(_) => return true,
             }
-        }
+            false
+        });
+        self.succeeded.extend(found.succeeds.iter().cloned());
 
         // A process that has ended does not register again.
         let listed = BTreeSet::from_iter(

@@ -183,10 +183,10 @@ pub struct Ledger {
     pub limits: BacklogConfig,
     /// The id in the `--state` folder. Empty without a folder.
     pub router_id: String,
-    /// The id that the folder had before this start, if it has got a new one.
-    former_id: Option<String>,
-    /// That id, from when its router is known to have ended until its notices are taken over.
-    pub(crate) succeeded: Mutex<Option<String>>,
+    /// The ids that the folder had in other places, and that no earlier process has succeeded.
+    former_ids: Vec<String>,
+    /// Those ids, from when their routers are known to have ended until their notices are taken over.
+    pub(crate) succeeded: Mutex<Vec<String>>,
     pub(crate) bulletin: OnceLock<Arc<dyn Bulletin>>,
     /// The boot id of the machine, unless each write to that folder is synced.
     pub(crate) boot_id: Option<String>,
@@ -233,7 +233,7 @@ impl Ledger {
             let (mut storage, unassigned) =
                 Storage::open(config.disk.files(), folder, config.sync, ledger.state.get_mut())?;
             if let Some(home) = home {
-                ledger.former_id = storage.move_to(config.disk.files(), home)?;
+                ledger.former_ids = storage.move_to(config.disk.files(), home)?;
             }
             ledger.lists_folder.clone_from(folder);
             ledger.router_id.clone_from(&storage.router_id);
@@ -275,7 +275,7 @@ impl Ledger {
             wakers: Arc::clone(&state.wakers),
             state: Mutex::new(state),
             router_id: String::new(),
-            former_id: None,
+            former_ids: Vec::new(),
             succeeded: Mutex::default(),
             bulletin: OnceLock::new(),
             boot_id: None,
@@ -846,13 +846,18 @@ pub(crate) mod identity {
         Ledger::open_at(config, home)
     }
 
-    pub fn former_id(ledger: &Ledger) -> Option<String> {
-        ledger.former_id.clone()
+    pub fn former_ids(ledger: &Ledger) -> Vec<String> {
+        ledger.former_ids.clone()
+    }
+
+    /// Notes that the router `former` runs, so that no later process of this copy of its folder succeeds it.
+    pub fn disown(ledger: &Ledger, former: String) {
+        ledger.state.lock().forget_former_id(former);
     }
 
     /// Takes over the notices of the router `former`, whose folder this router has.
     pub fn succeed(ledger: &Ledger, former: String) {
-        *ledger.succeeded.lock() = Some(former);
+        ledger.succeeded.lock().push(former);
         ledger.wakers.coordinator.notify_one();
     }
 

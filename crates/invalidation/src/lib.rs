@@ -63,11 +63,12 @@ pub mod internal {
     pub use crate::failover_mark::FailoverMark;
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::turns::{is_turn, turn_of};
-    pub use crate::ledger::identity::{former_id, open_at, set_bulletin, succeed};
+    pub use crate::ledger::identity::{disown, former_ids, open_at, set_bulletin, succeed};
     pub use crate::notices::bulletin::Bulletin;
     pub use crate::pending::gate::{RENEWAL_LATE_MAX, awaits_renewal, is_catching_up, may_need_refill};
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
     pub use crate::tasks::connections::withdraw_oldest;
+    pub use crate::tasks::on_servers::read_bulletin;
 
     /// When the router's read lease for a copy ends, in the microseconds of the clock. 0 if it has none.
     pub fn lease_end(server: &crate::ServerBacklog) -> u64 {

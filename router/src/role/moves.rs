@@ -12,7 +12,7 @@ use servers::clock;
 use tracing::{info, warn};
 
 use super::file::Saved;
-use super::state::{Contact, Role, Seat, digest};
+use super::state::{Contact, Role, Seat, digest, unix_ms};
 
 /// What the file holds, as the guard of the turn has it.
 pub(super) type Written = Option<Saved>;
@@ -74,6 +74,7 @@ impl Role {
             return None;
         };
         warn!(coordinator, term, "this router is no longer the coordinator");
+        self.state.lock().leads_since_unix_ms = None;
         let table = close(&own).await;
         let held = &mut self.state.lock().held;
         (held.snapshot, held.read_in) = (table.read(&self.setup.prefix), before.map(|it| it.term));
@@ -149,6 +150,36 @@ impl Role {
         }
     }
 
+    /// Takes the role that `claim` gives to this state directory, although no router has confirmed that its former one
+    /// has ended.
+    pub(super) async fn presume(&self, claim: &Claim, heard: &Heard, written: &mut Written) {
+        warn!(
+            former = claim.name,
+            "no other router answers: this router takes the coordinator's place again, with the records of its state directory"
+        );
+        let newest = self.newest(Some(claim), heard).await;
+        let claim = Claim {
+            presumed_unix_ms: Some(unix_ms()),
+            ..claim.resumed(&self.own().report, false)
+        };
+        self.state.lock().presumed = Some(claim.term.clone());
+        self.begin_line(claim, newest, written).await;
+    }
+
+    /// Keeps the role and all records, although a clone has made the claim `presumed`. The clone then follows.
+    pub(super) async fn outbid(&self, presumed: &Claim, written: &mut Written) {
+        let (Seat::Here(own, _), me) = (self.seat(), self.own().report) else {
+            return;
+        };
+        warn!(
+            clone = presumed.name,
+            "a copy of this router's state directory has taken the coordinator's role: this router keeps it"
+        );
+        self.seat.send_replace(Seat::Pending);
+        self.lead(presumed.resumed(&me, false), close(&own).await, written)
+            .await;
+    }
+
     /// Takes the role from a coordinator that does not hand over, or founds a cluster if the router knows none.
     pub(super) async fn take_over(&self, heard: &Heard, written: &mut Written) {
         let me = self.own().report;
@@ -163,8 +194,7 @@ impl Role {
                 former.promoted(&me)
             }
             None => {
-                let unix_ms = u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX);
-                let id = format!("{:016x}", host::random::u64());
+                let (unix_ms, id) = (unix_ms(), format!("{:016x}", host::random::u64()));
                 role::founding(&me, Origin { unix_ms, id })
             }
         };
@@ -204,6 +234,7 @@ impl Role {
             let is_news = state.saved.held.as_ref() != Some(&claim);
             (state.saved.claim, state.saved.held) = (Some(claim.clone()), Some(claim.clone()));
             (state.saved.via, state.held.table, state.has_news) = (None, None, is_news);
+            state.leads_since_unix_ms.get_or_insert_with(unix_ms);
             is_news
         };
         // A store that cannot be saved refuses all writes, and so reports the fault itself.

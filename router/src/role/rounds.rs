@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use admin_api::build;
 use admin_api::coordinator::{self as api, How};
-use control::internal::role::{self, ADDRESSES_MAX, Answer, Heard, Order, Promotion, Report, Step};
+use control::internal::role::{self, ADDRESSES_MAX, Answer, Heard, Order, Post, Promotion, Report, Step};
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use invalidation::internal::read_bulletin;
 use servers::clock;
-use tokio::time::{sleep, sleep_until, timeout_at};
+use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::warn;
 
 use super::moves::{Written, why_not};
@@ -68,13 +70,10 @@ impl Role {
     pub(crate) async fn run(self: Arc<Self>) {
         for number in 0.. {
             let began = clock::now();
-            let round = self
-                .ask(if number == 0 {
-                    Scope::Start
-                } else {
-                    Scope::Needed(number)
-                })
-                .await;
+            let round = match number {
+                0 => self.ask(Scope::Start).await,
+                _ => tokio::join!(biased; self.ask(Scope::Needed(number)), self.ask_servers()).0,
+            };
             let mut written = self.turn.lock().await;
             self.carry_out(&round.heard, &mut written).await;
             self.conclude(&round);
@@ -84,6 +83,31 @@ impl Role {
             sleep(ROUND_PAUSE_MIN).await;
             if !round.is_outdated {
                 let _ = timeout_at((began + ROUND_EVERY).into(), self.wake.notified()).await;
+            }
+        }
+    }
+
+    /// While the router awaits a witness: finds out whether it reaches a server, and which routers are named there.
+    async fn ask_servers(&self) {
+        let ledger = self
+            .setup
+            .ledger
+            .upgrade()
+            .filter(|_| self.own().awaits_witness());
+        let Some(ledger) = ledger else {
+            self.state.lock().reaches_server_since = None;
+            return;
+        };
+        let servers = self.state.lock().possible_servers.clone();
+        let read = |server| timeout(ASK_MAX, read_bulletin(&ledger, &self.setup.prefix, server));
+        let items = join_all(servers.iter().map(|server| read(server))).await;
+        let (mut state, now) = (self.state.lock(), clock::now());
+        let since = state.reaches_server_since.take().unwrap_or(now);
+        for (server, item) in servers.iter().zip(items) {
+            let Ok(Ok(item)) = item else { continue };
+            state.reaches_server_since = Some(since);
+            if let Some(post) = item.and_then(|item| self.seal.open::<Post>(&item)) {
+                state.posts.insert(server.address.to_string(), (post, now));
             }
         }
     }
@@ -103,7 +127,8 @@ impl Role {
             asked.extend(post.claim.address.clone());
             others.extend(post.routers.iter().cloned());
         }
-        let asks_all = !matches!(scope, Scope::Needed(_)) || state.has_news;
+        let asks_all =
+            !matches!(scope, Scope::Needed(_)) || state.has_news || state.reaches_server_since.is_some();
         if asks_all || !me.is_in_touch() {
             let kin = role::witnesses(me, me.claim.as_ref(), heard).map(|answer| &answer.report);
             let named = heard.answers.iter().filter(|it| it.is_named).map(|it| &it.report);
@@ -235,6 +260,8 @@ impl Role {
                     self.follow(None, self.setup.named.first().cloned()).await;
                 }
                 Some(Step::Resume(claim)) => self.resume(&claim, heard, written).await,
+                Some(Step::Presume(claim)) => self.presume(&claim, heard, written).await,
+                Some(Step::Outbid(claim)) => self.outbid(&claim, written).await,
                 Some(Step::Found) => self.take_over(heard, written).await,
                 Some(Step::Promote) => {
                     self.end_order();
@@ -285,7 +312,7 @@ impl Role {
         state.vacancy = match &own.report.claim {
             None => format!("no router that this one reaches has a cluster{reasons}"),
             Some(_) => format!(
-                "this router is in the coordinator's place, and waits for another one that has the records{reasons}"
+                "this router is in the coordinator's place, and waits for another one that has the records, or for 10 s in which only servers answer{reasons}"
             ),
         };
         state.is_starting = false;

@@ -3,20 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use admin_api::build;
 use admin_api::coordinator as api;
+use control::internal::Predecessors;
 use control::internal::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Report, Standing};
 use coordination::internal::{TableFile, Term};
 use coordination::records::{PoolRecord, View, fingerprint};
 use coordination::store::{Revision, Store};
 use host::disk::Disk;
+use invalidation::Ledger;
 use invalidation::internal::Bulletin;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use servers::clock;
+use servers::server::Server;
 use service::admin::Token;
 use tokio::sync::{Notify, watch};
 
@@ -38,6 +41,8 @@ pub(crate) struct Setup {
     pub named: Vec<String>,
     pub token: Option<Token>,
     pub network: Arc<dyn Network>,
+    /// It holds the role in its turn.
+    pub ledger: Weak<Ledger>,
     pub disk: Disk,
     pub folder: Option<PathBuf>,
 }
@@ -98,6 +103,14 @@ pub(super) struct State {
     pub rival: Option<(String, Instant)>,
     /// The id of the coordinator from which this router has taken over, and when.
     pub deposed: Option<(String, Instant)>,
+    /// The servers that a router asks while it [awaits a witness](Own::awaits_witness), and since when one has answered.
+    pub possible_servers: Vec<Arc<Server>>,
+    pub reaches_server_since: Option<Instant>,
+    /// When the servers last showed another router that reaches a coordinator.
+    router_in_touch_at: Option<Instant>,
+    pub leads_since_unix_ms: Option<u64>,
+    /// The term in which this process has taken the role without a witness.
+    pub presumed: Option<Term>,
 }
 
 pub(crate) struct Role {
@@ -117,6 +130,10 @@ impl fmt::Debug for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Role")
     }
+}
+
+pub(super) fn unix_ms() -> u64 {
+    u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(super) fn digest(claim: &Claim) -> String {
@@ -178,6 +195,11 @@ impl Role {
                 has_polled: false,
                 rival: None,
                 deposed: None,
+                possible_servers: Vec::new(),
+                reaches_server_since: None,
+                router_in_touch_at: None,
+                leads_since_unix_ms: None,
+                presumed: None,
             }),
             seat: watch::Sender::new(Seat::Pending),
             turn: tokio::sync::Mutex::new(written),
@@ -215,13 +237,12 @@ impl Role {
             _ => Standing::Stranded,
         };
         let (setup, claim) = (&self.setup, state.saved.claim.clone());
-        let unix_ms = u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX);
         Report {
             cluster: setup.cluster.clone(),
             router: setup.router.clone(),
             name: setup.name.clone(),
             address: setup.address.clone(),
-            is_established: role::is_established(claim.as_ref(), standing, unix_ms),
+            is_established: role::is_established(claim.as_ref(), standing, unix_ms()),
             claim,
             standing,
             has_records: !state.held.followed.is_empty(),
@@ -231,8 +252,13 @@ impl Role {
     }
 
     pub(super) fn own(&self) -> Own {
-        let state = self.state.lock();
+        let (state, now) = (self.state.lock(), clock::now());
+        // The entry of a router that has ended looks alive for a few seconds, so it only delays the end of the silence.
+        let has_coordinator = state.router_in_touch_at.is_some_and(|at| now < at + NEWS_LAST);
+        let silent_since = state.reaches_server_since.filter(|_| !has_coordinator);
         Own {
+            silence: silent_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since)),
+            leads_since_unix_ms: state.leads_since_unix_ms,
             report: self.report_of(&state),
             may_found: self.setup.named.is_empty(),
             order: state.order,
@@ -296,6 +322,11 @@ impl Role {
         control::internal::deposed(router, since, view, out_of_touch).inspect(|_| state.deposed = None)
     }
 
+    /// Whether this process has begun `line` without a witness, and no router has followed it.
+    pub(crate) fn has_presumed_alone(&self, line: &Term) -> bool {
+        self.state.lock().presumed.as_ref() == Some(line) && *self.read_by_follower.borrow() == 0
+    }
+
     /// Whether the router is still looking for its coordinator for the first time.
     pub(crate) fn is_starting(&self) -> bool {
         self.state.lock().is_starting
@@ -310,9 +341,16 @@ impl Role {
         (held.followed, held.line) = (followed, line);
     }
 
-    pub(crate) fn note_routers(&self, view: &View) {
+    pub(crate) fn note_possible_servers(&self, mut servers: Vec<Arc<Server>>) {
+        servers.sort_by_cached_key(|server| server.address.to_string());
+        servers.dedup();
+        self.state.lock().possible_servers = servers;
+    }
+
+    pub(crate) fn note_routers(&self, view: &View, predecessors: &Predecessors) {
         let mut listed = BTreeMap::new();
-        for router in view.routers() {
+        let others = view.routers.iter().filter(|(id, _)| !predecessors.include(id));
+        for router in others.map(|(_, it)| &it.record) {
             let address = router.addresses.admin.map(|address| address.to_string());
             if let Some(address) = address.filter(|address| Some(address) != self.setup.address.as_ref()) {
                 *listed.entry(address).or_default() |= view.is_alive(router);
@@ -364,6 +402,10 @@ impl Bulletin for Role {
         drop(state);
         self.seal
             .close(&role::post(&me, found.as_ref()).filter(|_| may_write)?)
+    }
+
+    fn note_router_in_touch(&self) {
+        self.state.lock().router_in_touch_at = Some(clock::now());
     }
 
     fn note_all_polled(&self) {

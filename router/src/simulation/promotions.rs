@@ -13,6 +13,7 @@ use super::script::{SECOND, cluster, in_edited_cluster};
 use super::story::two_coordinators;
 use super::talk::Talk;
 use super::world::World;
+use crate::args::Options;
 
 const KEYS: usize = 30;
 const FIRST: Process = Process::Router(0);
@@ -270,4 +271,179 @@ fn a_router_that_starts_without_its_coordinator_lets_gets_wait() {
     };
     let [with, without] = with_and_without("StartingRoutersWait", three(2), script);
     assert!(with == KEYS && without < KEYS, "{with} {without}");
+}
+
+/// Gives every router `--coordinator own`, so that the first one's directory can boot on any machine.
+fn all_have_own(options: &mut Options) {
+    options.coordinator = Some(crate::args::Coordinator::Own);
+}
+
+fn is_coordinator(world: &World, router: usize) -> bool {
+    let role = world
+        .running(router)
+        .and_then(|running| running.shared.role.clone());
+    role.is_some_and(|role| role.answer(None).is_coordinator)
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_moved_coordinator_resumes_without_a_witness_once_it_reaches_a_server() {
+    let script = async |world: Rc<World>| {
+        store(&world, 1, 1).await;
+        (0..3).for_each(|router| world.routers[router].machine.kill());
+        world.edit_options.set(all_have_own);
+        let moved = Process::Router(2);
+        partition(&world, &[moved], Link::Holds);
+        restart_with(&world, moved, world.machine(FIRST).disk_image());
+        sleep(30 * SECOND).await;
+        partition(&world, &[moved], Link::Open);
+        sleep(9 * SECOND).await;
+        assert!(!is_coordinator(&world, 2), "the silence begins at a server");
+        sleep(6 * SECOND).await;
+        if !is_coordinator(&world, 2) {
+            return None;
+        }
+        world.start(Process::Router(1), None);
+        sleep(10 * SECOND).await;
+        assert_eq!(two_coordinators(&world), None);
+        Some(count(&world, 1, 1).await)
+    };
+    let found = with_and_without("MovedCoordinatorsResume", three(1), script);
+    assert_eq!(found, [Some(KEYS), None]);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_single_router_that_keeps_moving_does_not_wait_for_its_former_addresses() {
+    let found = in_edited_cluster(None, (three(1), |_| {}), async |world: Rc<World>| {
+        store(&world, 0, 1).await;
+        (0..3).for_each(|router| world.routers[router].machine.kill());
+        world.edit_options.set(all_have_own);
+        // Its first start has an empty directory, so it knows no other router.
+        let mut image = DiskImage::default();
+        for router in [0, 1, 2, 0, 1] {
+            restart_with(&world, Process::Router(router), image);
+            sleep(3 * SECOND).await;
+            assert!(is_coordinator(&world, router), "on machine {router}");
+            world.routers[router].machine.kill();
+            image = world.routers[router].machine.disk_image();
+        }
+        restart_with(&world, FIRST, image);
+        sleep(15 * SECOND).await;
+        store(&world, 0, 2).await;
+        count(&world, 0, 2).await
+    });
+    assert_eq!(found, KEYS);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_clone_that_reaches_only_the_servers_sees_its_original_there() {
+    in_edited_cluster(None, (three(1), |_| {}), async |world: Rc<World>| {
+        let clone = Process::Router(2);
+        for other in [0, 1].map(|router| world.routers[router].machine) {
+            world.machine(clone).set_link(other, Link::Holds);
+            other.set_link(world.machine(clone), Link::Holds);
+        }
+        world.edit_options.set(all_have_own);
+        restart_with(&world, clone, world.machine(FIRST).disk_image());
+        for _ in 0..400 {
+            sleep(SECOND / 10).await;
+            assert!(!is_coordinator(&world, 2));
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_clone_that_has_taken_the_role_yields_to_its_original_at_no_cost() {
+    let script = async |world: Rc<World>| {
+        let image = world.machine(FIRST).disk_image();
+        // The image has an outdated list, and its clone reaches only the server that has left since.
+        remove_server(&world, 0, 2).await;
+        store(&world, 1, 1).await;
+        let side = [Process::Router(2), Process::Server(2)];
+        world.machine(side[0]).kill();
+        partition(&world, &side, Link::Holds);
+        world.edit_options.set(all_have_own);
+        restart_with(&world, side[0], image);
+        sleep(30 * SECOND).await;
+        assert!(is_coordinator(&world, 0) && is_coordinator(&world, 2));
+        partition(&world, &side, Link::Open);
+        sleep(20 * SECOND).await;
+        assert_eq!(two_coordinators(&world), None);
+        (is_coordinator(&world, 0), count(&world, 1, 1).await)
+    };
+    let [with, without] = with_and_without("ClonesYield", three(1), script);
+    assert_eq!((with, without.0), ((true, KEYS), false));
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_router_that_moves_twice_within_seconds_empties_no_server() {
+    let script = async |world: Rc<World>| {
+        store(&world, 0, 1).await;
+        world.routers[2].machine.kill();
+        partition(&world, &[Process::Server(0)], Link::Refuses);
+        // So many pending deletes block the whole server.
+        let mut talk = Talk::with(&world, 1).await;
+        for _ in 0..2 {
+            let deletes = String::from_iter((0..3000).map(|key| format!("delete other{key}~")));
+            talk.ask(&deletes, 3000).await;
+            sleep(2 * SECOND).await;
+        }
+        for (from, to) in [(1, 2), (2, 1)] {
+            world.routers[from].machine.kill();
+            restart_with(
+                &world,
+                Process::Router(to),
+                world.routers[from].machine.disk_image(),
+            );
+            sleep(2 * SECOND).await;
+        }
+        sleep(40 * SECOND).await;
+        partition(&world, &[Process::Server(0)], Link::Open);
+        sleep(20 * SECOND).await;
+        count(&world, 0, 1).await
+    };
+    let cluster = Cluster {
+        router_dead_after: 10 * SECOND,
+        ..three(1)
+    };
+    let [with, without] = with_and_without("FormerIdsAreSaved", cluster, script);
+    assert!(with == KEYS && without < KEYS, "{with} {without}");
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn no_value_returns_when_a_router_is_restored_while_a_server_is_blocked() {
+    // The backup is from before the outage or from its middle, and any router may be the one.
+    for (router, is_in_outage) in [(1, false), (1, true), (0, false)] {
+        let script = async move |world: Rc<World>| {
+            let machine = world.routers[router].machine;
+            store(&world, router, 1).await;
+            let mut backup = machine.disk_image();
+            partition(&world, &[Process::Server(0)], Link::Refuses);
+            let mut talk = Talk::with(&world, router).await;
+            for key in 0..60 {
+                talk.ask(&format!("delete other{key}~"), 1).await;
+                sleep(SECOND / 10).await;
+            }
+            if is_in_outage {
+                backup = machine.disk_image();
+            }
+            store(&world, router, 2).await;
+            sleep(2 * SECOND).await;
+            restart_with(&world, Process::Router(router), backup);
+            sleep(15 * SECOND).await;
+            partition(&world, &[Process::Server(0)], Link::Open);
+            sleep(20 * SECOND).await;
+            (count(&world, 2, 1).await, count(&world, 2, 2).await)
+        };
+        let [with, without] = with_and_without("RestoredDirectoriesAreNoticed", three(2), script);
+        assert!(
+            with == (0, KEYS) && without.0 > 0,
+            "{router}, {is_in_outage}: {with:?} {without:?}"
+        );
+    }
 }

@@ -56,7 +56,7 @@ pub(super) fn coordinator(
     options: &Options,
     etcd: Option<Arc<Etcd>>,
     access: &Access,
-    identity: (&Ledger, &control::Settings),
+    identity: (&Arc<Ledger>, &control::Settings),
 ) -> Result<(Coordination, axum::Router), StartError> {
     let fixed = |store: Arc<dyn Store>| Coordination {
         store: Some(store),
@@ -94,7 +94,7 @@ pub(super) fn coordinator(
 pub(crate) fn among_routers(
     options: &Options,
     (token, network): (Option<Token>, Arc<dyn Network>),
-    (ledger, settings): (&Ledger, &control::Settings),
+    (ledger, settings): (&Arc<Ledger>, &control::Settings),
 ) -> Result<Coordination, StartError> {
     let named = match &options.coordinator {
         Some(Coordinator::Router(listed)) => listed.split(',').map(str::to_owned).collect(),
@@ -109,6 +109,7 @@ pub(crate) fn among_routers(
         named,
         token,
         network,
+        ledger: Arc::downgrade(ledger),
         // With a thread of their own, the records do not wait for the pending deletes.
         disk: Disk::start().map_err(StartError::Thread)?,
         folder: options.spool.clone(),

@@ -3,12 +3,11 @@
 use std::sync::{Arc, mpsc};
 
 use host::disk::Disk;
-use invalidation::internal::{former_id, open_at};
+use invalidation::internal::open_at;
 use invalidation::{BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys};
 use servers::tls::Tls;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
-use tracing::info;
 
 use super::error::StartError;
 use super::running::{LedgerThread, Vital};
@@ -37,16 +36,7 @@ pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk, home: &str) -> Res
         disk: disk.clone(),
     };
     let is_in_cluster = options.coordinator.is_some();
-    let ledger = open_at(config, is_in_cluster.then_some(home))?;
-    if let Some(former) = former_id(&ledger) {
-        let id = &ledger.router_id;
-        info!(
-            former,
-            id,
-            "the state directory was last used with another host name, address or path: this router takes a new id, and keeps the pending deletes"
-        );
-    }
-    Ok(ledger)
+    Ok(open_at(config, is_in_cluster.then_some(home))?)
 }
 
 /// Starts the thread that handles pending deletes, and waits until it has checked once for pending deletes

@@ -1,6 +1,7 @@
 //! What routers know about the coordinator's role, and report to each other.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coordination::internal::Term;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,10 @@ pub struct Claim {
     pub name: String,
     /// The coordinator's admin address.
     pub address: Option<String>,
+    /// When a moved state directory made this claim without a witness. It may be a clone, so it yields to a coordinator
+    /// that was running then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub presumed_unix_ms: Option<u64>,
 }
 
 impl Claim {
@@ -102,6 +107,7 @@ impl Report {
             router: self.router.clone(),
             name: self.name.clone(),
             address: self.address.clone(),
+            presumed_unix_ms: None,
         }
     }
 }
@@ -145,9 +151,32 @@ pub struct Own {
     pub held: Option<Claim>,
     /// The address to which the router sends its requests for the coordinator.
     pub via: Option<String>,
+    /// For how long this router has reached a server, and has seen no sign of a coordinator.
+    pub silence: Duration,
+    /// When this process took the role, if it has.
+    pub leads_since_unix_ms: Option<u64>,
 }
 
 impl Own {
+    /// Whether this router has the store of its coordinator in another place than before, and no coordinator.
+    pub fn awaits_witness(&self) -> bool {
+        self.held.is_some() && self.held == self.report.claim && !self.report.is_in_touch()
+    }
+
+    /// Whether `claim` wrongly presumes that this router's coordinator has ended.
+    pub(super) fn disproves(&self, claim: &Claim) -> bool {
+        let promotion = |claim: &Claim| Term {
+            resumed: 0,
+            ..claim.term.clone()
+        };
+        let is_resumption = |mine: &Claim| mine < claim && promotion(mine) == promotion(claim);
+        let was_running = match self.report.is_coordinator() {
+            true => self.leads_since_unix_ms < claim.presumed_unix_ms,
+            false => self.report.is_in_touch() && claim.presumed_unix_ms.is_some(),
+        };
+        was_running && self.report.claim.as_ref().is_some_and(is_resumption) && !host::without("ClonesYield")
+    }
+
     /// Whether the role is this router's, unless the router of `claim` turns out to be running.
     pub fn may_inherit(&self, claim: &Claim) -> bool {
         claim.router == self.report.router

@@ -1,6 +1,7 @@
 //! Decides which coordinator a router follows, and when it takes the role without an operator.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coordination::internal::{Origin, Term};
 
@@ -8,6 +9,8 @@ use super::facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Report
 
 /// Routers that boot together with `own` have found each other within this time.
 const ESTABLISHED_AFTER_MS: u64 = 60_000;
+/// A running router shows itself on the servers within a few seconds, and answers at its admin address at once.
+const PRESUMED_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
@@ -15,6 +18,10 @@ pub enum Step {
     Follow { claim: Claim, via: Option<String> },
     /// Take the role of this claim again, with the newest records of the [`witnesses`].
     Resume(Claim),
+    /// The same without a witness, because the router of this claim seems to have moved here.
+    Presume(Claim),
+    /// Keep the role and the store, under a higher claim than this one of a clone.
+    Outbid(Claim),
     /// Found a cluster, with the records of the [`witnesses`] if they have any.
     Found,
     /// Carry out [`Order::Lead`].
@@ -51,7 +58,8 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
     };
     let is_known = me.claim.as_ref() == Some(&claim);
     if is_known && me.is_coordinator() {
-        return None;
+        let of_clones = claims_in(heard).filter(|theirs| own.disproves(theirs));
+        return of_clones.max().cloned().map(Step::Outbid);
     }
     let is_mine = claim.router == me.router;
     let runs_elsewhere =
@@ -60,12 +68,15 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
         if !heard.is_complete {
             return None;
         }
-        // An isolated clone cannot know whether its original runs, and would depose it when the partition heals. So
-        // it takes the role only after another router has answered.
+        // An isolated clone cannot know whether its original runs, so it takes the role only after another
+        // router has answered, or after a long silence at a server.
         let has_store = own.held.as_ref() == Some(&claim);
         let has_witness = witnesses(me, Some(&claim), heard).next().is_some();
         if has_witness || has_store && (is_mine || me.routers.is_empty()) {
             return Some(Step::Resume(claim));
+        }
+        if has_store && own.silence >= PRESUMED_AFTER && !host::without("MovedCoordinatorsResume") {
+            return Some(Step::Presume(claim));
         }
     }
     let answered = heard.of_coordinator(&claim);
@@ -82,6 +93,14 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
     (heard.is_complete && own.order == Some(Order::Lead)).then_some(Step::Promote)
 }
 
+fn claims_in(heard: &Heard) -> impl Iterator<Item = &Claim> {
+    let answered = heard
+        .answers
+        .iter()
+        .filter_map(|answer| answer.report.claim.as_ref());
+    answered.chain(&heard.posted)
+}
+
 fn highest_claim(own: &Own, heard: &Heard) -> Option<Claim> {
     let joined = heard.answers.iter().filter(|answer| joins(own, answer));
     let joined = joined.max_by_key(|answer| (answer.report.is_in_touch(), &answer.report.claim));
@@ -89,11 +108,9 @@ fn highest_claim(own: &Own, heard: &Heard) -> Option<Claim> {
         .map_or(&own.report, |answer| &answer.report)
         .claim
         .as_ref()?;
-    let answered = heard
-        .answers
-        .iter()
-        .filter_map(|answer| answer.report.claim.as_ref());
-    let all = answered.chain(&heard.posted).chain([first]);
+    let all = claims_in(heard)
+        .filter(|claim| !own.disproves(claim))
+        .chain([first]);
     let claims = all.filter(|claim| claim.is_of_cluster(first) && !host::without("TermsAreFollowed"));
     Some(claims.max().unwrap_or(first).clone())
 }

@@ -1,6 +1,7 @@
 //! The rules of the role, as tables. Routers are named by one letter, which is also their id and their address.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster::Weight;
 use cluster::transition::{ResizeRecord, Server};
@@ -52,6 +53,8 @@ fn own(report: Report) -> Own {
         held,
         may_found: true,
         order: None,
+        silence: Duration::ZERO,
+        leads_since_unix_ms: report.is_coordinator().then_some(50_000),
         report,
     }
 }
@@ -100,6 +103,10 @@ fn each_event_of_a_machine_leads_to_its_step() {
     let named = |report| with(heard([report]), |it| it.answers[0].is_named = true);
     let unfinished = |heard| with(heard, |it: &mut Heard| it.is_complete = false);
     let first = || own(at("a", &a1, Stranded));
+    let silent = |own, seconds| with(own, |it: &mut Own| it.silence = Duration::from_secs(seconds));
+    let resumed = a1.resumed(&report("copy", None, Stranded), true);
+    let [presumed, presumed_earlier] =
+        [60_000, 40_000].map(|unix_ms| with(resumed.clone(), |it| it.presumed_unix_ms = Some(unix_ms)));
     #[rustfmt::skip]
     let table = [
         ("the first start", empty("a"), heard([]), Some(Step::Found)),
@@ -126,6 +133,17 @@ fn each_event_of_a_machine_leads_to_its_step() {
         ("a clone without a network", copy(), heard([]), follow(&a1)),
         ("a new address", copy(), heard([at("b", &a1, Stranded)]), resume(&a1)),
         ("a new address, and no other router", with(copy(), |it| it.report.routers.clear()), heard([]), resume(&a1)),
+        ("a new address, and nine seconds of silence", silent(copy(), 9), heard([]), follow(&a1)),
+        ("a new address, and ten", silent(copy(), 10), heard([]), Some(Step::Presume(a1.clone()))),
+        ("the original answers at last", silent(copy(), 10), heard([at("a", &a1, Coordinator)]), follow(&a1)),
+        ("a server knows of a takeover", silent(copy(), 10), posted(&b2), follow(&b2)),
+        ("no follower presumes", silent(own(at("b", &a1, Stranded)), 10), heard([]), None),
+        ("the original meets its clone", own(at("a", &a1, Alone)), posted(&presumed), Some(Step::Outbid(presumed.clone()))),
+        ("its follower stays", own(at("b", &a1, Follower)), heard([at("copy", &presumed, Alone)]), None),
+        ("a follower finds the moved one", own(at("b", &a1, Stranded)), posted(&presumed), follow(&presumed)),
+        ("the original has booted since", own(at("a", &a1, Alone)), posted(&presumed_earlier), follow(&presumed_earlier)),
+        ("the copy had a witness", own(at("a", &a1, Alone)), posted(&resumed), follow(&resumed)),
+        ("the clone does not outbid", own(at("copy", &presumed, Alone)), heard([at("a", &a1, Coordinator)]), None),
         ("`own` is new", ordered(own(at("b", &a1, Stranded)), Order::Lead), heard([]), Some(Step::Promote)),
         ("the address is new", ordered(own(at("b", &a1, Follower)), Order::Follow), named(elsewhere(at("n", &young, Alone))), follow(&young)),
         ("the address has another cluster", own(at("b", &a1, Stranded)), named(elsewhere(at("n", &young, Alone))), None),

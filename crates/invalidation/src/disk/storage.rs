@@ -22,6 +22,7 @@ use crate::notices::statement::LateWrites;
 use crate::pending::accepted::{Acceptance, Accepted, Edit};
 use crate::pending::account::KeySet;
 use crate::pending::contents::Identity;
+use crate::pending::position::Position;
 use crate::pending::state::{Change, LedgerState};
 use crate::pending::unanswered::Unanswered;
 
@@ -31,6 +32,9 @@ const DOUBTS_FORMAT: u32 = 1;
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct SavedDoubts {
     format: u32,
+    /// See [`Position`].
+    #[serde(default)]
+    position: u64,
     /// The saved state of each server, by address.
     servers: BTreeMap<String, SavedServer>,
 }
@@ -76,6 +80,7 @@ pub(crate) struct Batch {
     number: u64,
     parts: BTreeMap<usize, Part>,
     converted: Vec<PathBuf>,
+    forgotten_ids: Vec<String>,
     doubts: Option<SavedDoubts>,
 }
 
@@ -114,6 +119,7 @@ impl Batch {
                     part.settled = part.settled.max(upto);
                 }
                 Change::Converted { folder } => batch.converted.push(folder),
+                Change::Forgotten { former_id } => batch.forgotten_ids.push(former_id),
             }
         }
         for (account, part) in &mut batch.parts {
@@ -146,6 +152,7 @@ fn saved_doubts(state: &LedgerState) -> SavedDoubts {
     let servers = servers.filter(|(_, saved)| *saved != SavedServer::default());
     SavedDoubts {
         format: DOUBTS_FORMAT,
+        position: state.journal.position.latest,
         servers: servers.collect(),
     }
 }
@@ -158,6 +165,8 @@ pub(crate) struct Written {
     /// ledger.
     failed: Vec<(usize, Vec<u64>)>,
     lacks_doubts: bool,
+    /// The position that the batch has saved.
+    position: Option<u64>,
     error: Option<String>,
     disk_bytes: u64,
 }
@@ -183,6 +192,10 @@ impl Written {
             state.refuse(self.number, None);
             state.journal.has_doubts = true;
         }
+        if let Some(position) = self.position.filter(|it| *it > state.journal.position.saved) {
+            state.journal.position.saved = position;
+            state.wakers.statement_changed();
+        }
         let journal = &mut state.journal;
         (journal.written, journal.disk_bytes, journal.error) = (self.number, self.disk_bytes, self.error);
         state.release();
@@ -200,10 +213,17 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// See [`Spool::move_to`]. Returns the former id, if the folder has got a new one.
-    pub(crate) fn move_to(&mut self, files: &dyn Files, home: &str) -> Result<Option<String>, SpoolError> {
-        let id = self.spool.move_to(files, home)?;
-        Ok(id.map(|id| std::mem::replace(&mut self.router_id, id)))
+    /// See [`Spool::move_to`]. Returns the former ids that the router has yet to succeed.
+    pub(crate) fn move_to(&mut self, files: &dyn Files, home: &str) -> Result<Vec<String>, SpoolError> {
+        if let Some(id) = self.spool.move_to(files, home, &self.router_id)? {
+            let former = std::mem::replace(&mut self.router_id, id);
+            info!(
+                former,
+                id = self.router_id,
+                "the state directory was last used with another host name, address or path: this router takes a new id, and keeps the pending deletes"
+            );
+        }
+        Ok(self.spool.former_ids.clone())
     }
 
     pub(crate) fn open(
@@ -292,6 +312,7 @@ impl Storage {
                 &json,
                 Survives::PowerFailure,
             );
+            written.position = saved.is_ok().then_some(doubts.position);
             written.error = saved.err().map(|error| error.to_string());
         }
         written.lacks_doubts = batch.doubts.is_some() && written.error.is_some();
@@ -299,6 +320,9 @@ impl Storage {
             if let Err(error) = files.remove_folder(folder) {
                 warn!(path = %folder.display(), %error, "cannot remove old files from the --state directory");
             }
+        }
+        for former in &batch.forgotten_ids {
+            self.spool.forget(files, former);
         }
         written.disk_bytes = self.segments.values().map(Segments::disk_bytes).sum();
         written
@@ -347,6 +371,7 @@ fn read_doubts(files: &dyn Files, path: &Path) -> io::Result<Option<SavedDoubts>
 
 fn restore_doubts(state: &mut LedgerState, saved: SavedDoubts) {
     let (now, now_unix) = (clock::now(), clock::unix().as_secs());
+    state.journal.position = Position::of_directory(saved.position);
     for (server, saved) in saved.servers {
         let number = state.number(&Address::written(&server));
         let account = &mut state.accounts[number];

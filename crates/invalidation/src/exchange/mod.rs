@@ -37,6 +37,9 @@ const STAND_IN_AFTER: Duration = Duration::from_secs(20);
 /// announcements.
 const FEW_KEYS: usize = 4;
 
+/// While whole servers are blocked, all routers together announce a new position of their folders about this often.
+const POSITION_EVERY: Duration = Duration::from_millis(500);
+
 /// A running router puts its announcement on the cache servers within this time.
 const PUBLISHED_WITHIN: Duration = Duration::from_millis(500);
 
@@ -102,7 +105,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn new(process: String, router: String, boot_id: Option<String>) -> Self {
+    pub(crate) fn new(process: String, router: String, boot_id: Option<String>, found_position: u64) -> Self {
         Self {
             process,
             is_out_of_touch: false,
@@ -112,6 +115,7 @@ impl Exchange {
             own: Arc::new(Statement {
                 router,
                 boot_id,
+                found_position: Some(found_position),
                 ..Statement::default()
             }),
             changed_at: None,
@@ -156,6 +160,7 @@ impl Exchange {
         let mut next = Statement {
             router: self.own.router.clone(),
             boot_id: self.own.boot_id.clone(),
+            found_position: self.own.found_position,
             version: self.own.version,
             replaces: replaces.collect(),
             ..Statement::default()
@@ -182,9 +187,13 @@ impl Exchange {
                 reports.insert(account.name.clone(), foreign.did.clone());
             }
         }
-        if self.is_leaving && next.notices.values().any(|notice| notice.whole) {
+        if next.notices.values().any(|notice| notice.whole) {
+            // Every router acknowledges each announcement, so more routers must announce less often.
+            let routers = 1 + self.others.values().filter(|other| other.has_notices()).count();
+            state.advance_position(POSITION_EVERY * u32::try_from(routers).unwrap_or(u32::MAX), now);
+            next.saved_position = Some(state.journal.position.saved);
             // An orderly reboot keeps the folder complete, and must empty no server.
-            next.boot_id = None;
+            next.boot_id.take_if(|_| self.is_leaving);
         }
         if std::mem::take(&mut self.must_repeat) || next != *self.own {
             next.version = terms.version;
@@ -491,7 +500,7 @@ impl Exchange {
     }
 
     /// Takes over the unfinished pending deletes of a router process that has ended. The state files of its successor
-    /// hold the keys that were not announced, unless a power failure has come between.
+    /// hold the keys that were not announced, unless a power failure or a restore has come between.
     fn take_over(
         &mut self,
         state: &mut LedgerState,
@@ -502,9 +511,7 @@ impl Exchange {
         let Some(other) = self.others.get_mut(process).filter(|other| other.has_notices()) else {
             return;
         };
-        let boot_id = &other.statement.boot_id;
-        let has_all_keys =
-            successor.is_some_and(|successor| boot_id.is_none() || successor.boot_id == *boot_id);
+        let has_all_keys = successor.is_some_and(|successor| successor.has_all_keys_of(&other.statement));
         other.replaced = other.statement.version;
         self.replaces.insert(process.clone(), (other.replaced, now));
         let now_unix = clock::unix().as_secs();
@@ -518,7 +525,7 @@ impl Exchange {
             if foreign.notice.whole && !has_all_keys {
                 warn!(
                     server = state.accounts[number].name,
-                    "a router with pending deletes for this server has disappeared or lost its power: the server is emptied"
+                    "a router with pending deletes for this server has disappeared, lost its power, or returned with an older state directory: the server is emptied"
                 );
                 state.carry_over(number, EVERYTHING);
             }

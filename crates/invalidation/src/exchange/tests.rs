@@ -11,6 +11,7 @@ use super::Exchange;
 use crate::notices::statement::{ConnectionName, LateWrites, Statement, Text};
 use crate::pending::account::Job;
 use crate::pending::ack::AckOutcome;
+use crate::pending::position::Position;
 use crate::pending::state::{LedgerState, Standing};
 use crate::pending::unanswered::Unanswered;
 
@@ -29,11 +30,21 @@ impl Router {
     }
 
     fn in_boot(process: &str, boot_id: Option<&str>) -> Self {
+        Self::at_position(process, boot_id, 0)
+    }
+
+    fn at_position(process: &str, boot_id: Option<&str>, position: u64) -> Self {
         let mut state = LedgerState::new(1 << 20, AckOutcome::Durable);
+        state.journal.position = Position::of_directory(position);
         state.standing = Some(Standing::default());
         state.number(&Address::written("h:1"));
         let router = process.split_once('-').map_or("", |(router, _)| router);
-        let exchange = Exchange::new(process.to_owned(), router.to_owned(), boot_id.map(str::to_owned));
+        let exchange = Exchange::new(
+            process.to_owned(),
+            router.to_owned(),
+            boot_id.map(str::to_owned),
+            position,
+        );
         Self {
             state,
             exchange,
@@ -290,6 +301,56 @@ fn a_closed_server_is_emptied_only_if_a_reboot_may_have_cut_the_pending_deletes(
         second.hears(&first.says());
         let flushes = [second, b].map(|router| router.state.accounts[0].backlog.is_everything());
         assert_eq!(flushes, [is_emptied; 2], "{boot_id:?}, {is_whole}, {is_orderly}");
+    }
+}
+
+#[test]
+fn a_closed_server_is_emptied_only_if_the_directory_lacks_a_position_that_was_saved() {
+    for (is_saved, found, is_emptied) in [
+        (true, Some(7), true),
+        (true, Some(8), false),
+        (true, Some(9), false),
+        // A crash before the write.
+        (false, Some(7), false),
+        (false, Some(6), true),
+        // A rollback to a release without positions.
+        (true, None, false),
+    ] {
+        let mut first = Router::at_position("a-1", None, 7);
+        first.closes_the_server();
+        let position = &mut first.state.journal.position;
+        assert_eq!(position.latest, 8);
+        if is_saved {
+            position.saved = position.latest;
+        }
+        let (mut second, mut b) = (Router::new("a-2"), Router::new("b"));
+        Arc::make_mut(&mut second.exchange.own).found_position = found;
+        second.state.add(0, b"a");
+        b.hears(&second.says());
+        b.hears(&first.says());
+        let sessions = ["a-2", "b"].map(String::from);
+        (b.exchange).bury(&mut b.state, &sessions.iter().collect(), DEAD_AFTER, b.now);
+        second.hears(&first.says());
+        let flushes = [second, b].map(|router| router.state.accounts[0].backlog.is_everything());
+        assert_eq!(flushes, [is_emptied; 2], "{is_saved}, {found:?}");
+    }
+}
+
+#[test]
+fn a_position_is_saved_only_for_new_deletes_at_a_closed_server_and_twice_a_second_at_most() {
+    let mut a = Router::new("a");
+    a.stalls();
+    assert_eq!(a.state.journal.position.latest, 0, "the keys are announced");
+    a.exchange.is_out_of_touch = true;
+    for (has_deletes, expected) in [(true, 10), (false, 11), (false, 11)] {
+        for key in 0..500 {
+            if has_deletes {
+                a.state.add(0, key.to_string().as_bytes());
+            }
+            a.says();
+            a.now += Duration::from_millis(10);
+        }
+        assert_eq!(a.state.journal.position.latest, expected);
     }
 }
 

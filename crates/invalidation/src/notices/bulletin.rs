@@ -24,6 +24,9 @@ pub trait Bulletin: Debug + Send + Sync {
 
     /// Notes that each server has answered or failed once.
     fn note_all_polled(&self);
+
+    /// Notes that the servers show a running router that reaches a coordinator.
+    fn note_router_in_touch(&self);
 }
 
 /// The item as one connection has seen it.

@@ -155,6 +155,12 @@ pub(crate) struct Statement {
     /// The boot id of the router's machine, if a power failure can cost the last writes to that folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
+    /// The [position](crate::pending::position) of that folder when this process started. Releases up to 0.4.0 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found_position: Option<u64>,
+    /// The position that the folder has reached since, while a notice blocks a whole server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_position: Option<u64>,
     pub version: u64,
     /// The router's pending deletes, by server address.
     #[serde(default)]
@@ -167,6 +173,17 @@ pub(crate) struct Statement {
     /// its announcement.
     #[serde(default)]
     pub replaces: BTreeMap<String, u64>,
+}
+
+impl Statement {
+    /// Whether the folder of this process has all pending deletes that its `predecessor` has saved in it.
+    pub(crate) fn has_all_keys_of(&self, predecessor: &Self) -> bool {
+        let has_lost_power = predecessor.boot_id.is_some() && self.boot_id != predecessor.boot_id;
+        let is_restored = self.found_position.is_some()
+            && self.found_position < predecessor.saved_position
+            && !host::without("RestoredDirectoriesAreNoticed");
+        !has_lost_power && !is_restored
+    }
 }
 
 /// One router process's entry in the shared item on the cache servers: its pending deletes, heartbeat and

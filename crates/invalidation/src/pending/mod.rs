@@ -10,6 +10,7 @@ pub(crate) mod contents;
 pub(crate) mod gaps;
 pub(crate) mod gate;
 pub(crate) mod outage;
+pub(crate) mod position;
 pub(crate) mod refusals;
 pub(crate) mod state;
 pub(crate) mod unanswered;

@@ -21,6 +21,7 @@ use crate::pending::accepted::Accepted;
 use crate::pending::account::{Account, KeySet, KeySetEntry, Owner};
 use crate::pending::ack::{Ack, AckOutcome};
 use crate::pending::gate::ServerBacklog;
+use crate::pending::position::Position;
 use crate::pending::unanswered::Unanswered;
 
 /// The most keys with timed-out writes that are tracked for one server. Above it, no key is read from the
@@ -73,6 +74,10 @@ pub(crate) enum Change {
     Converted {
         folder: PathBuf,
     },
+    /// A former id of the folder is succeeded, or belongs to a running router.
+    Forgotten {
+        former_id: String,
+    },
 }
 
 /// The changes to pending deletes that wait to be saved to disk. They are written in numbered batches.
@@ -88,6 +93,7 @@ pub(crate) struct Journal {
     pub taken: u64,
     pub written: u64,
     pub disk_bytes: u64,
+    pub position: Position,
     /// Why the last batch could not be written.
     pub error: Option<String>,
 }
@@ -488,6 +494,13 @@ impl LedgerState {
         self.wakers.writer.notify_one();
     }
 
+    /// Saves a new [`Position`] behind the pending deletes, if there are new ones and the last one is older than `pause`.
+    pub(crate) fn advance_position(&mut self, pause: Duration, now: Instant) {
+        if self.journal.position.advance(self.enqueued, pause, now) {
+            self.save_doubts();
+        }
+    }
+
     /// Changes a server's pending deletes, and updates the total size of all pending deletes.
     pub(crate) fn with_backlog<R>(&mut self, number: usize, change: impl FnOnce(&mut Account) -> R) -> R {
         let account = &mut self.accounts[number];
@@ -662,6 +675,10 @@ impl LedgerState {
             self.refresh(number);
             self.wakers.statement_changed();
         }
+    }
+
+    pub(crate) fn forget_former_id(&mut self, former_id: String) {
+        self.save(Change::Forgotten { former_id });
     }
 
     pub(crate) fn converted(&mut self, folder: PathBuf) {

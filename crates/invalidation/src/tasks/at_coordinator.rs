@@ -45,6 +45,9 @@ pub(crate) struct Announcer {
     /// The routers that have lost their sessions while no server answers. They may still serve, and may have said
     /// so on the servers. So they count even after the coordinator has forgotten them.
     unseen: BTreeSet<String>,
+    /// The former ids whose notices this process has taken over, each with the version of its announcement that says
+    /// so. The folder keeps them until the coordinator has that version.
+    succeeded: Vec<(String, u64)>,
 }
 
 impl Announcer {
@@ -56,6 +59,7 @@ impl Announcer {
             census_at: None,
             old_marks: BTreeMap::new(),
             unseen: BTreeSet::new(),
+            succeeded: Vec::new(),
         }
     }
 
@@ -179,9 +183,18 @@ impl Announcer {
         );
         // The lock stays, so that no predecessor is given up as a lost router before it is succeeded.
         let mut given_up = cluster.ledger.given_up.lock();
-        let succeeded = cluster.ledger.succeeded.lock().take();
-        if let Some(former) = succeeded {
+        let succeeded = std::mem::take(&mut *cluster.ledger.succeeded.lock());
+        for former in succeeded {
             exchange.succeed(&mut state, &former, now);
+            self.succeeded
+                .push((former, exchange.compose(&mut state, now).version));
+        }
+        let announced = records.statements.get(process).map_or(0, |(_, own)| own.version);
+        for (former, _) in self
+            .succeeded
+            .extract_if(.., |(_, version)| *version <= announced)
+        {
+            state.forget_former_id(former);
         }
         self.obey_old_marks(records, &mut state);
         let acknowledge = |expected, heard| Swap {

@@ -48,11 +48,13 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(ledger: Arc<Ledger>, membership: Membership) -> Self {
+        let found_position = ledger.state.lock().journal.position.found;
         Self {
             exchange: RefCell::new(Exchange::new(
                 membership.process.clone(),
                 ledger.router_id.clone(),
                 ledger.boot_id.clone(),
+                found_position,
             )),
             ledger,
             membership,

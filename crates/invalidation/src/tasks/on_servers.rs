@@ -16,14 +16,14 @@ use futures_util::future::join_all;
 use protocol::Exptime;
 use servers::clock;
 use servers::internal::next_beat;
-use servers::plain::Connection;
+use servers::plain::{self, Connection};
 use servers::server::Server;
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::debug;
 
 use crate::keys::own_items;
-use crate::ledger::Peers;
+use crate::ledger::{Ledger, Peers};
 use crate::notices::bulletin::BulletinCopy;
 use crate::notices::heartbeat::Heartbeat;
 use crate::notices::in_force::InForce;
@@ -90,6 +90,16 @@ struct Link {
     told: InForce,
     /// `None` for a proxy, because the routers behind it have a coordinator of their own.
     bulletin: Option<BulletinCopy>,
+}
+
+/// Reads the [bulletin](crate::notices::bulletin) of the cluster with this `prefix` from any server. It records nothing,
+/// because the server may not be the cluster's.
+pub async fn read_bulletin(ledger: &Ledger, prefix: &str, server: &Server) -> io::Result<Option<String>> {
+    let key = own_items::lasting::coordinator_of(&own_items::lasting::notices_of(prefix));
+    let mut connection = plain::connection(server, &ledger.tls, PATIENCE).await?;
+    Ok(shared_item::read(&mut connection, &key)
+        .await?
+        .map(|item| item.value))
 }
 
 impl Poller {
@@ -248,10 +258,13 @@ impl Poller {
         if cluster.reaches_servers.replace(verdict.is_any_answering) && !verdict.is_any_answering {
             cluster.ledger.wakers.coordinator.notify_one();
         }
-        if let Some(bulletin) = cluster.ledger.bulletin.get()
-            && posts.iter().all(|post| post.has_ended())
-        {
-            bulletin.note_all_polled();
+        if let Some(bulletin) = cluster.ledger.bulletin.get() {
+            if posts.iter().all(|post| post.has_ended()) {
+                bulletin.note_all_polled();
+            }
+            if exchange.lines(now).any(|line| !line.is_out_of_touch) {
+                bulletin.note_router_in_touch();
+            }
         }
         let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
         let peers = Peers {

@@ -70,6 +70,9 @@ impl Ledger {
             () = optional(poller.as_ref().map(Poller::run)) => {}
         }
         if let Some(writer) = &writer {
+            if cluster.is_some() {
+                self.state.lock().advance_position(Duration::ZERO, clock::now());
+            }
             writer.write_batch(&self).await;
             // These have a batch of their own, because the disk may still lack the room for them.
             self.state.lock().save_refused();

@@ -28,7 +28,11 @@ fn try_open(folder: &Path) -> Result<Arc<Ledger>, SpoolError> {
 }
 
 fn open_with(folder: &Path, marks: Option<Marks>) -> Result<Arc<Ledger>, SpoolError> {
-    Ledger::open(LedgerConfig {
+    Ledger::open(config(folder, marks))
+}
+
+fn config(folder: &Path, marks: Option<Marks>) -> LedgerConfig {
+    LedgerConfig {
         limits: BacklogConfig {
             limit_bytes: 1 << 20,
             replay_rate: 1,
@@ -41,7 +45,7 @@ fn open_with(folder: &Path, marks: Option<Marks>) -> Result<Arc<Ledger>, SpoolEr
         sync: SyncPolicy::Off,
         folder: Some(folder.to_owned()),
         disk: Disk::start().expect("a thread"),
-    })
+    }
 }
 
 /// Opens a ledger whose replicated pool `main` has these servers.
@@ -275,4 +279,27 @@ fn late_writes_of_an_earlier_process_close_no_server() {
             assert!(read("notice/new").await[0].value.contains("user:7"));
         });
     }
+}
+
+#[test]
+fn a_directory_keeps_its_former_ids_until_they_are_forgotten() {
+    use crate::internal::{disown, former_ids, open_at};
+    let folder = TempDir::new().expect("a scratch folder");
+    let boot =
+        |home| open_at(config(folder.path(), Some(Marks::Durable)), Some(home)).expect("a usable folder");
+    let mut ids = Vec::new();
+    for home in ["a", "b", "c"] {
+        let ledger = boot(home);
+        assert_eq!(former_ids(&ledger), ids);
+        ids.push(ledger.router_id.clone());
+        close(ledger);
+    }
+    let ledger = boot("c");
+    assert_eq!(
+        (&former_ids(&ledger)[..], &ledger.router_id),
+        (&ids[..2], &ids[2])
+    );
+    disown(&ledger, ids[0].clone());
+    close(ledger);
+    assert_eq!(former_ids(&boot("c")), ids[1..2]);
 }

@@ -1,12 +1,17 @@
 //! The control loop's part in a move of the coordinator's role, and in succeeding earlier processes of this router.
 
-use control::internal::role::{Served, Stale, stale_keys};
+use std::sync::Arc;
+
+use control::internal::role::{ADDRESSES_MAX, Served, Stale, stale_keys};
 use coordination::internal::Term;
 use servers::clock;
 use tracing::{info, warn};
 
 use super::state::Driver;
 use crate::control::layout::Records;
+use crate::counters::WorkerCounters;
+use crate::route::tree::Config;
+use crate::wire::request::Op;
 
 impl Driver {
     /// Takes the line of the store. Returns whether the last view was of another one.
@@ -38,7 +43,7 @@ impl Driver {
         let origins =
             [&self.lines.followed, &self.lines.stored].map(|line| line.as_ref().map(|it| &it.origin));
         let served = match origins {
-            _ if !self.has_served => Served::Never,
+            _ if !self.has_served || self.was_idle_clone() => Served::Never,
             [Some(former), now] if Some(former) != now => Served::InClusterOf(former.unix_ms),
             _ => Served::InThisCluster,
         };
@@ -49,6 +54,29 @@ impl Driver {
         pools
             .filter(|_| !host::without("LosingLinesAreCleaned"))
             .collect()
+    }
+
+    /// Whether this router has had a line of its own, in which no client has written. The others have then missed nothing.
+    fn was_idle_clone(&self) -> bool {
+        let writes = |counters: &WorkerCounters| {
+            let ops = Op::ALL.into_iter().filter(|op| !matches!(op, Op::Get | Op::Gets));
+            counters.flushes.get() + ops.map(|op| counters.requests.get(op)).sum::<u64>()
+        };
+        let presumed = self.shared.role.as_ref().zip(self.lines.followed.as_ref());
+        presumed.is_some_and(|(role, line)| role.has_presumed_alone(line))
+            && self.shared.registry.sum(writes) == 0
+    }
+
+    /// Tells the role where a router without a coordinator can look for its cluster. Discovery may have found other
+    /// servers than the records have.
+    pub(super) fn offer_servers(&self) {
+        if let Some(role) = self.shared.role.as_ref().filter(|_| !self.serving.is_reachable()) {
+            let in_use = self.shared.config.load();
+            let of = |config: &Config| {
+                Vec::from_iter(config.servers().take(ADDRESSES_MAX).map(|(_, it)| Arc::clone(it)))
+            };
+            role.note_possible_servers([of(&in_use), of(&self.own.config)].concat());
+        }
     }
 
     /// Lets nothing wait for the processes that this router has replaced.
@@ -63,7 +91,7 @@ impl Driver {
         }
         let (settings, ledger) = (&self.place.settings, &self.shared.invalidations);
         let found = (self.predecessors).look(settings, &self.view, &self.peers.out_of_touch, clock::now());
-        if let Some(former) = found.succeeds {
+        for former in found.succeeds {
             info!(
                 former,
                 "no router runs with the former id of the state directory: this one succeeds it"
@@ -75,7 +103,8 @@ impl Driver {
         for process in found.ended.into_iter().chain(deposed.unwrap_or_default()) {
             ledger.give_up(process);
         }
-        if let Some(original) = found.original {
+        for (former, original) in found.originals {
+            invalidation::internal::disown(ledger, former);
             warn!(
                 original,
                 "the state directory is a copy of that of a running router: this one goes on with its new id"

@@ -159,6 +159,7 @@ impl Driver {
         self.confirm().await;
         self.observe();
         self.observe_predecessors();
+        self.offer_servers();
         let now = clock::now();
         let view = Arc::clone(&self.view);
         let has_returned = |id: &str| view.routers.get(id).is_some_and(|it| view.is_alive(&it.record));
@@ -315,7 +316,7 @@ impl Driver {
             *cluster.view.lock() = Arc::clone(&view);
         }
         if let Some(role) = &self.shared.role {
-            role.note_routers(&view);
+            role.note_routers(&view, &self.predecessors);
         }
         self.view = view;
         self.learn_flushes_of_others();

@@ -127,7 +127,7 @@ impl Driver {
             has_served: false,
             has_store_failed: false,
             lines: Lines::default(),
-            predecessors: Predecessors::new(invalidation::internal::former_id(&shared.invalidations)),
+            predecessors: Predecessors::new(invalidation::internal::former_ids(&shared.invalidations)),
             shared,
             place,
             deployment,

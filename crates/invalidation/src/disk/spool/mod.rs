@@ -1,7 +1,7 @@
 //! The files of the pending deletes: one folder for each server, with append-only segments. Its functions block.
 //!
 //! ```text
-//! DIR/lock  DIR/router-id  DIR/10.0.0.1.11211.5d2c8f01/00000001.debt  00000002.debt …
+//! DIR/lock  DIR/router-id  DIR/former-ids  DIR/10.0.0.1.11211.5d2c8f01/00000001.debt  00000002.debt …
 //! ```
 //! A segment file is removed when all its deletes are applied. A crash can leave only the end of the newest
 //! segment incomplete, and that end is cut off. After damage anywhere else, the pending deletes are unknown,
@@ -23,6 +23,10 @@ pub(crate) use load::Recovered;
 use load::load_server;
 pub(crate) use segments::Segments;
 
+const FORMER_IDS_FILE: &str = "former-ids";
+/// Only a router that keeps moving without reaching its coordinator collects many.
+const FORMER_IDS_MAX: usize = 4096;
+
 /// The state folder in which pending deletes are saved, locked by this process.
 #[derive(Debug)]
 pub(crate) struct Spool {
@@ -31,6 +35,12 @@ pub(crate) struct Spool {
     lock: Option<Box<dyn Any + Send + Sync>>,
     /// The router's id, until it is saved.
     unsaved_id: Option<String>,
+    /// The ids that the folder had in other places, oldest first, until the router has succeeded them.
+    pub former_ids: Vec<String>,
+}
+
+fn is_id(id: &[u8]) -> bool {
+    id.len() == 16 && id.iter().all(u8::is_ascii_hexdigit)
 }
 
 /// Why the folder of saved pending deletes (the spool) cannot be used.
@@ -112,6 +122,7 @@ impl Spool {
             folder: folder.to_owned(),
             lock,
             unsaved_id: None,
+            former_ids: Vec::new(),
         })
     }
 
@@ -119,7 +130,7 @@ impl Spool {
     pub(crate) fn router_id(&mut self, files: &dyn Files, drawn: u64) -> Result<String, SpoolError> {
         let path = self.folder.join("router-id");
         match files.read(&path) {
-            Ok(id) if id.len() == 16 && id.iter().all(u8::is_ascii_hexdigit) => {
+            Ok(id) if is_id(&id) => {
                 return Ok(String::from_utf8_lossy(&id).into_owned());
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at(&path)(error)),
@@ -132,8 +143,24 @@ impl Spool {
     }
 
     /// Notes the place in which the folder is used. If that was another one, the folder may be a copy whose original
-    /// runs, so it gets a new id, which is returned.
-    pub(crate) fn move_to(&mut self, files: &dyn Files, home: &str) -> Result<Option<String>, SpoolError> {
+    /// runs, so it gets a new id, which is returned. Its `present` one becomes a former id.
+    pub(crate) fn move_to(
+        &mut self,
+        files: &dyn Files,
+        home: &str,
+        present: &str,
+    ) -> Result<Option<String>, SpoolError> {
+        let path = self.folder.join(FORMER_IDS_FILE);
+        let former = match files.read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            former => former.map_err(at(&path))?,
+        };
+        let former = String::from_utf8_lossy(&former);
+        let former = former
+            .lines()
+            .filter(|id| is_id(id.as_bytes()) && *id != present && !host::without("FormerIdsAreSaved"));
+        self.former_ids = former.take(FORMER_IDS_MAX - 1).map(str::to_owned).collect();
+
         let path = self.folder.join("router-home");
         let id = match files.read(&path) {
             Ok(before) if before == home.as_bytes() => return Ok(None),
@@ -141,11 +168,27 @@ impl Spool {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(at(&path)(error)),
         };
+        self.former_ids.extend(id.is_some().then(|| present.to_owned()));
         self.unsaved_id = id.clone().or(self.unsaved_id.take());
         let written = (self.complete(files))
             .and_then(|()| files.replace(&path, home.as_bytes(), Survives::PowerFailure));
         if_possible(written).map_err(at(&path))?;
         Ok(id)
+    }
+
+    /// Drops a former id. If that is not saved, the next start only looks for its router again.
+    pub(crate) fn forget(&mut self, files: &dyn Files, former: &str) {
+        self.former_ids.retain(|id| id != former);
+        let _is_full = self.save_former_ids(files);
+    }
+
+    fn save_former_ids(&self, files: &dyn Files) -> io::Result<()> {
+        let lines = String::from_iter(self.former_ids.iter().flat_map(|id| [id, "\n"]));
+        files.replace(
+            &self.folder.join(FORMER_IDS_FILE),
+            lines.as_bytes(),
+            Survives::PowerFailure,
+        )
     }
 
     /// Makes the writes for which the disk had no room at the start. Nothing else may be saved before them.
@@ -155,6 +198,9 @@ impl Spool {
             self.lock = Some(files.lock(&self.folder.join("lock"))?);
         }
         if let Some(id) = &self.unsaved_id {
+            if !self.former_ids.is_empty() {
+                self.save_former_ids(files)?;
+            }
             files.replace(
                 &self.folder.join("router-id"),
                 id.as_bytes(),
