@@ -1,7 +1,7 @@
-//! The default places of a member's state and of its items.
+//! The places of a member's state and of its items.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -20,6 +20,21 @@ pub(crate) fn state(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathB
     (systemds.and_then(absolute))
         .or_else(|| Some(path("XDG_STATE_HOME")?.join("hearth")))
         .or_else(|| Some(path("HOME")?.join(".local/state/hearth")))
+}
+
+/// Creates the state directory if it is missing. Returns its full path, and a lock on it.
+pub(crate) fn lock(path: &Path) -> Result<(PathBuf, File), String> {
+    let refused = |why: &dyn std::fmt::Display| format!("the state directory {}: {why}", path.display());
+    let unusable = |error: io::Error| refused(&format!("{error}; name another one with --state"));
+    (DirBuilder::new().recursive(true).mode(0o700).create(path)).map_err(unusable)?;
+    let lock = File::open(path).map_err(unusable)?;
+    match lock.try_lock() {
+        Ok(()) => Ok((path.canonicalize().map_err(unusable)?, lock)),
+        Err(TryLockError::WouldBlock) => Err(refused(
+            &"another `hearth serve` is using it; stop that one, or give each its own --state",
+        )),
+        Err(TryLockError::Error(error)) => Err(unusable(error)),
+    }
 }
 
 /// Creates the directory in shared memory that belongs to the state directory `state`, or says why the items do not
@@ -59,7 +74,18 @@ pub(crate) fn in_shared_memory(state: &Path, item_bytes: u64) -> Result<PathBuf,
 
 #[cfg(test)]
 mod tests {
-    use super::state;
+    use super::{lock, state};
+
+    #[test]
+    fn only_one_member_uses_a_state_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let _first = lock(directory.path()).unwrap();
+        assert!(
+            lock(directory.path())
+                .unwrap_err()
+                .contains("another `hearth serve`")
+        );
+    }
 
     #[test]
     fn the_state_is_systemds_or_else_the_users() {

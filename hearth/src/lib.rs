@@ -3,19 +3,13 @@
 //!
 //! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.
 
-mod address;
-mod directories;
 mod error;
+mod exposure;
 mod options;
-mod place;
-mod survey;
 
-mod ask;
+mod directories;
 mod parts;
-mod saved;
-
-mod founding;
-mod membership;
+mod ports;
 
 mod serve;
 

@@ -30,9 +30,9 @@ pub(crate) struct Options {
     /// Memory for items [default: 64]
     #[arg(short, long, value_name = "MIB")]
     pub memory_limit: Option<String>,
-    /// Address for clients [default: 127.0.0.1]
-    #[arg(short, long, value_name = "ADDR")]
-    pub listen: Option<String>,
+    /// Addresses for clients [default: 127.0.0.1,::1]
+    #[arg(short, long, value_name = "ADDR,...", value_delimiter = ',')]
+    pub listen: Vec<String>,
     /// Port for clients [default: 11211]
     #[arg(short, long, value_name = "PORT")]
     pub port: Option<String>,

@@ -1,16 +1,13 @@
 //! Turns the options of `hearth serve` into the command lines of its router and its server.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::num::NonZero;
 use std::path::Path;
 
-use admin_api::member::Server;
 use cache_node::embedded::internal as node;
 use router::embedded::internal as proxy;
-use serde_json::json;
 
-use crate::address::DISCARD_PORT;
 use crate::options::{Options, SERVER_PORT};
 
 /// The default of each part, as in memcached. The machine also runs an application.
@@ -104,25 +101,14 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
     refuse("--server-args", &fixed).map(|()| line)
 }
 
-/// The router's command line, without its pool. `coordinator` has the admin addresses at which it looks for its cluster.
-pub(crate) fn router(
-    options: &Options,
-    (name, admin): (&str, SocketAddr),
-    state: &Path,
-    coordinator: &[String],
-) -> Result<proxy::Line, String> {
-    // A list of one address would be an order to join whatever cluster is there.
-    let coordinator = (!coordinator.is_empty()).then(|| format!("http://{},{admin}", coordinator.join(",")));
+/// The router's command line, without what its member's identity sets. `name` is that of the machine.
+pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, String> {
     let words = Words::default()
         .all(&["--drain-timeout 3s --spool-sync each --flush-all-policy broadcast"])
         .with_threads()
         // A get reads the replica in the router's zone first.
         .with("--zone", Some(name))
-        .with("--state", Some(state))
-        .with("--admin", Some(admin.to_string()))
         .with("--admin-token", options.admin_token.as_ref())
-        .with("--coordinator", coordinator)
-        .with("-l", options.listen.as_ref())
         .with("-p", options.port.as_ref())
         .with("-Y", options.auth_file.as_ref())
         .with("--server-login", options.auth_file.as_ref())
@@ -186,18 +172,6 @@ fn refuse(option: &str, fixed: &[(&str, &str, bool)]) -> Result<(), String> {
     }
 }
 
-/// Gives the router a pool with its own server. That list counts only if this member is alone, or founds the cluster.
-///
-/// A router keeps no record of a pool that its configuration leaves empty. So a member without a server lists the
-/// discard port of its own address `ip`, until it has the cluster's list.
-pub(crate) fn set_pool(line: &mut proxy::Line, server: Option<&Server>, ip: IpAddr, copies: usize) {
-    let none = || format!("none={}", SocketAddr::new(ip, DISCARD_PORT));
-    let servers = [server.map_or_else(none, Server::entry)];
-    let pool = json!({"servers": servers, "hash": "rendezvous", "copies": copies});
-    let config = json!({"pools": {"main": pool}, "route": "PoolRoute|main"});
-    line.options_mut().config = Some(config.to_string().into());
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
@@ -210,7 +184,7 @@ mod tests {
     fn lines(args: &[&str]) -> Result<(proxy::Line, node::Line), String> {
         let options = Options::try_parse_from([&["serve"], args].concat()).unwrap();
         let admin = SocketAddr::from(([10, 0, 0, 1], 9311));
-        let proxy = router(&options, ("web1", admin), Path::new("state"), &[])?;
+        let proxy = router(&options, "web1")?;
         Ok((proxy, server(&options, admin.ip())?))
     }
 

@@ -1,40 +1,36 @@
 //! `hearth serve`: starts a server and then a router, and stops them in the opposite order.
 
+use std::fs::File;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use admin_api::build;
-use admin_api::change::Change;
 use admin_api::member::{Member, Server, Stage};
-use cache_node::embedded::internal::{self as node, SavedItems};
+use cache_node::embedded::internal as node;
 use router::OwnZone;
-use router::embedded::internal::{self as proxy, Host};
+use router::embedded::internal::{self as proxy, Ending, Identity, OpenServer, Ports, SavedItems, Wishes};
 use service::admin::Token;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use crate::ask::Asker;
 use crate::error::Error::{self, Failed, Refused};
-use crate::membership::{Membership, log_new, not_joined};
 use crate::options::{self, ADMIN_PORT, Options};
-use crate::place::Place;
-use crate::saved::{Saved, StateDirectory};
-use crate::{address, directories, founding, parts};
+use crate::{directories, exposure, parts, ports};
 
-/// How often a member checks that its machine still has its address, or what its start waits for.
+/// How often a member checks that its server runs.
 const POLL: Duration = Duration::from_secs(2);
-const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Why a member has stopped in good order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
-    Asked,
-    NewAddress,
+/// The server, once it has started. At a guessed address, that is later than the router.
+type Running = Arc<Mutex<Option<node::Started>>>;
+
+fn lock(server: &Running) -> MutexGuard<'_, Option<node::Started>> {
+    server.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) fn main(options: &Options) -> ExitCode {
@@ -46,8 +42,13 @@ pub(crate) fn main(options: &Options) -> ExitCode {
         ended
     });
     let error = match ended {
-        Ok(End::Asked) => return ExitCode::SUCCESS,
-        Ok(End::NewAddress) => failed("start again at the new address")(start_again()),
+        Ok(None) => return ExitCode::SUCCESS,
+        // Only the service manager can pass the sockets that it holds.
+        Ok(Some(Ending::NewAddress)) if proxy::is_supervised() => {
+            Failed("this machine has a new address: start the member again".to_owned())
+        }
+        Ok(Some(Ending::NewAddress)) => failed("start again at the new address")(start_again()),
+        Ok(Some(Ending::Failed(why))) => Failed(why),
         Err(error) => error,
     };
     eprintln!("hearth: {error}");
@@ -72,12 +73,10 @@ fn start_again() -> io::Error {
 /// item.
 struct Prepared<'o> {
     options: &'o Options,
-    state: StateDirectory,
-    /// The `--join` under which the router has saved a state that no longer applies.
-    dissolved: Option<Vec<String>>,
-    saved: Saved,
-    asker: Asker,
-    own: Member,
+    state: PathBuf,
+    _state_lock: File,
+    identity: Identity,
+    ports: Ports,
     server: Option<node::Line>,
     router: proxy::Line,
 }
@@ -88,107 +87,121 @@ impl<'o> Prepared<'o> {
         let token = options.admin_token.as_deref().map(Token::new).transpose();
         let token = token.map_err(|why| Refused(format!("--admin-token: {why}")))?;
         let name = options.name.clone().map_or_else(host_name, Ok)?;
+        let mut router = parts::router(options, &name).map_err(Refused)?;
         let path = (options.state.clone()).or_else(|| directories::state(|name| std::env::var_os(name)));
         let path =
             path.ok_or_else(|| Refused("HOME is not set: name a directory with --state".to_owned()))?;
-        let state = StateDirectory::lock(&path)?;
-        let (join, mut former) = (options.join(), state.read()?);
-        if join.is_empty() && former.as_ref().is_some_and(|former| former.cluster.is_some()) {
-            return Err(Refused(format!(
-                "this machine is a member of a cluster, and would serve stale values alone: add --join {}. \
-                 To leave for good, run `hearth remove {name}` on another machine, and empty {}",
-                former.map(|former| former.join.join(",")).unwrap_or_default(),
-                path.display()
-            )));
-        }
-        let dissolved = former.take_if(|former| former.join.is_empty() != join.is_empty());
-        let admin = own_address(options, former.as_ref()).await?;
-        let asker = Asker {
-            own: admin.to_string(),
-            token,
+        let (state, state_lock) = directories::lock(&path).map_err(Refused)?;
+        let zone = match &router.options().zone {
+            Some(OwnZone::Named(zone)) => zone.clone(),
+            _ => name.to_ascii_lowercase(),
         };
-        let join = checked_join(&asker, join, former.as_ref()).await?;
-        let mut saved = former.unwrap_or_else(|| Saved::new(admin, Vec::new()));
-        (saved.admin, saved.join) = (admin, join);
+        let wishes = Wishes {
+            name,
+            join: options.join(),
+            advertise: options.advertise,
+            admin_port: ADMIN_PORT,
+            state: state.clone(),
+            copies: options.copies.into(),
+        };
+        let identity = Identity::find(wishes, token, |what| eprintln!("hearth: {what}"));
+        let identity = identity.await.map_err(Refused)?;
+        let (admin, uses_tls) = (identity.admin(), options.tls_ca.is_some());
 
         let server = (!options.no_server).then(|| parts::server(options, admin.ip()));
         let server = server.transpose().map_err(Refused)?;
-        let of_router = state.of_router(&saved.join);
-        let mut router = parts::router(options, (&name, admin), &of_router, &saved.join).map_err(Refused)?;
-        let own = describe(options, name, &saved, server.as_ref(), &router);
-        let copies = if own.stage == Stage::Alone { 1 } else { own.copies };
-        parts::set_pool(&mut router, own.server.as_ref(), admin.ip(), copies);
-        router.check().map_err(Refused)?;
-        expect_free_ports(admin, server.as_ref(), router.options())?;
+        let address = server
+            .as_ref()
+            .and_then(|line| Some(line.config.listen.first()?.address));
+        identity.describe(address.map(|address| {
+            build!(Server {
+                address: address.to_string(),
+                zone,
+                uses_tls
+            })
+        }));
+        let ports = ports::of(&options.listen, router.options(), admin).map_err(Refused)?;
+        let clients = if router.inherits_sockets() {
+            &[]
+        } else {
+            &ports.clients[..]
+        };
+        let admins = Vec::from_iter([admin].into_iter().chain(ports.local_admin));
+        ports::expect_free(clients, &admins, address.as_slice()).map_err(Refused)?;
+        router.options_mut().listen = ports.clients[0].ip();
         router.log_to_stderr().map_err(Refused)?;
-        if options.no_server && saved.cluster.is_none() {
-            await_pool(&asker, &own, &saved.join).await;
-        }
+        identity.configure(router.options_mut(), uses_tls).await;
+        router.check().map_err(Refused)?;
         Ok(Self {
             options,
             state,
-            dissolved: dissolved.map(|former| former.join),
-            saved,
-            asker,
-            own,
+            _state_lock: state_lock,
+            identity,
+            ports,
             server,
             router,
         })
     }
 
-    async fn serve(mut self) -> Result<End, Error> {
+    async fn serve(mut self) -> Result<Option<Ending>, Error> {
         let mut signals = Signals::new().map_err(failed("receive signals"))?;
         self.introduce();
         let other_bytes = self
             .server
             .as_ref()
             .map_or(0, |server| server.config.memory_limit_bytes);
-        let server = self.start_server()?;
-        let (admin, join) = (self.saved.admin, self.options.join());
-        let server_field = self
-            .own
+        let server = Running::default();
+        let open = self
             .server
-            .as_ref()
+            .take()
+            .map(|line| self.opener(line, Arc::clone(&server)));
+        let opened = self.identity.open(open).map_err(Refused);
+        let server_field = self
+            .identity
+            .own()
+            .server
             .map(|server| format!(" server={}", server.address));
-        let (is_alone, (report, member)) = (join.is_empty(), watch::channel(self.own));
-        let host = Host {
-            member,
-            routes: founding::routes(report.clone(), self.asker.clone(), join.clone()),
-            local_admin: local_admin(admin),
-            other_bytes,
-        };
-        let membership = Membership::new(self.asker, report, &self.state, self.saved, join);
         let (stopper, started) = oneshot::channel();
         let mut router = tokio::task::spawn_blocking(move || {
-            let router = self.router.start(host).map_err(Refused)?;
+            opened?;
+            let router = self
+                .router
+                .start(self.identity, self.ports, other_bytes)
+                .map_err(Refused)?;
             let _nobody_reads =
                 service::print(&(router.ready_line() + &server_field.unwrap_or_default() + "\n"));
             let _has_ended = stopper.send(router.stopper());
-            router.wait().map_err(Failed)
+            Ok(router.wait())
         });
-        let mut end = End::Asked;
         let stop = async {
-            end = tokio::select! {
-                () = signals.until_stop(server.as_ref()) => End::Asked,
-                () = server_ends(server.as_ref()) => End::Asked,
-                () = address_changes(self.options, admin.ip()), if !is_alone => End::NewAddress,
-                never = membership.run(), if !is_alone => match never {},
-            };
+            tokio::select! {
+                () = signals.until_stop(&server) => {}
+                () = server_ends(&server) => {}
+            }
             started.await.into_iter().for_each(|stop| stop());
         };
-        let routed = tokio::select! {
-            routed = &mut router => routed,
-            () = stop => router.await,
+        let (routed, was_asked) = tokio::select! {
+            routed = &mut router => (routed, false),
+            () = stop => (router.await, true),
         };
         let routed = routed.unwrap_or_else(|error| Err(Failed(format!("the router has failed: {error}"))));
-        let stopped = server.map_or(Ok(()), node::Started::stop).map_err(Failed);
-        routed.and(stopped).map(|()| end)
+        let stopped = lock(&server)
+            .take()
+            .map_or(Ok(()), node::Started::stop)
+            .map_err(Failed);
+        let ending = routed?.filter(|ending| !was_asked || *ending != Ending::NewAddress);
+        stopped.map(|()| ending)
     }
 
     /// Logs what an operator must know before anything else.
     fn introduce(&self) {
-        let (Member { name, admin, .. }, state) = (&self.own, self.state.path().display());
-        match self.own.stage {
+        let (
+            Member {
+                name, admin, stage, ..
+            },
+            state,
+        ) = (self.identity.own(), self.state.display());
+        match stage {
             Stage::Alone => {
                 info!(name, %state, "this machine is a cluster of one. To add machines, give all of them --join")
             }
@@ -204,19 +217,18 @@ impl<'o> Prepared<'o> {
                 "TTL jitter is on: items expire up to {percent} % early. --ttl-jitter 0 keeps each TTL as the client sent it"
             );
         }
-        let (ip, router) = (self.saved.admin.ip(), self.router.options());
+        let (ip, router) = (self.identity.admin().ip(), self.router.options());
         let server_is_open =
             self.server.is_some() && self.options.auth_file.is_none() && self.options.tls_ca.is_none();
-        let clients = if router.listen.is_unspecified() {
-            ip
-        } else {
-            router.listen
-        };
-        let exposed = [(ip, server_is_open), (clients, router.auth_file.is_none())];
-        if let Some((address, _)) = exposed
+        let clients = self
+            .ports
+            .clients
             .iter()
-            .find(|(ip, is_open)| *is_open && address::is_public(*ip))
-        {
+            .map(|it| if it.ip().is_unspecified() { ip } else { it.ip() });
+        let mut exposed = clients
+            .filter(|_| router.auth_file.is_none())
+            .chain(server_is_open.then_some(ip));
+        if let Some(address) = exposed.find(|ip| exposure::is_public(*ip)) {
             warn!(
                 %address,
                 "this address is public, and needs no authentication: whoever reaches it can read and change all items. \
@@ -225,47 +237,24 @@ impl<'o> Prepared<'o> {
         }
     }
 
-    /// Saves the member's state, and starts its server.
-    fn start_server(&mut self) -> Result<Option<node::Started>, Error> {
-        let path = self.state.path().display().to_string();
-        let unwritable = |error| Refused(format!("cannot write to the state directory {path}: {error}"));
-        if let Some(join) = &self.dissolved {
-            self.state.forget_router(join).map_err(unwritable)?;
-            if join.is_empty() {
-                warn!(
-                    "this machine was a cluster of one, and now has --join: that cluster is dissolved, and its server emptied"
-                );
-            }
-        }
-        self.state.write(&self.saved).map_err(unwritable)?;
-        let (Some(mut line), Some(server)) = (self.server.take(), &self.own.server) else {
-            return Ok(None);
-        };
+    /// Returns the function that starts the server, and puts it into `running`.
+    fn opener(&self, mut line: node::Line, running: Running) -> OpenServer {
         if self.options.persist.is_none() {
-            match directories::in_shared_memory(self.state.path(), line.config.memory_limit_bytes) {
+            match directories::in_shared_memory(&self.state, line.config.memory_limit_bytes) {
                 Ok(path) => line.config.persist = Some(path),
                 Err(why) => warn!(
                     "items will not outlast a restart, because {why}. Enlarge it, or name a directory with --persist"
                 ),
             }
         }
-        // Routers know a server's missed writes by its address. Items from any other past may be stale.
-        let is_in_place = (self.saved.place.as_ref()).is_some_and(|place| place.address == server.address);
-        let started = line.start(if is_in_place {
-            SavedItems::Serve
-        } else {
-            SavedItems::Flush
-        });
-        let started = started.map_err(|error| Refused(error.to_string()))?;
-        if self.own.stage == Stage::Alone {
-            let (name, address) = (server.name.clone(), server.address.clone());
-            self.saved.place = Some(Place { name, address });
-            if let Err(error) = self.state.write(&self.saved) {
-                let _first_error_counts = started.stop();
-                return Err(unwritable(error));
-            }
-        }
-        Ok(Some(started))
+        Box::new(move |saved| {
+            let saved = match saved {
+                SavedItems::Serve => node::SavedItems::Serve,
+                SavedItems::Flush => node::SavedItems::Flush,
+            };
+            *lock(&running) = Some(line.start(saved).map_err(|error| error.to_string())?);
+            Ok(())
+        })
     }
 }
 
@@ -278,169 +267,8 @@ fn host_name() -> Result<String, Error> {
     })
 }
 
-/// The admin address. A machine that has run before waits for its network, which may come late in a boot.
-async fn own_address(options: &Options, former: Option<&Saved>) -> Result<SocketAddr, Error> {
-    let (join, former) = (options.join(), former.map(|former| former.admin.ip()));
-    let mut has_said = false;
-    loop {
-        let found = match options.advertise {
-            Some(given) => address::is_own(given.ip()).then_some(given),
-            None if join.is_empty() => Some((LOOPBACK, ADMIN_PORT).into()),
-            None => {
-                address::towards(&address::resolve(&join).await, former).map(|ip| (ip, ADMIN_PORT).into())
-            }
-        };
-        let why = match (found, options.advertise) {
-            (Some(found), _) => return Ok(found),
-            (None, Some(given)) => format!(
-                "--advertise {}: this machine does not have that address",
-                given.ip()
-            ),
-            (None, None) => "no machine of --join has a name that resolves, and a route from here".to_owned(),
-        };
-        if former.is_none() || options.advertise.is_some_and(|given| Some(given.ip()) != former) {
-            return Err(Refused(format!(
-                "{why}. Check the option, and compare `ip address`"
-            )));
-        }
-        if !std::mem::replace(&mut has_said, true) {
-            eprintln!("hearth: waiting for the network, because {why}");
-        }
-        sleep(POLL).await;
-    }
-}
-
-/// The machines at which the router may look for its cluster. A new `--join` must not lead it into another one.
-async fn checked_join(
-    asker: &Asker,
-    mut join: Vec<String>,
-    former: Option<&Saved>,
-) -> Result<Vec<String>, Error> {
-    if join.is_empty() || former.is_some_and(|former| former.join == join) {
-        return Ok(join);
-    }
-    let survey = asker.survey(&join).await;
-    let Some((former, cluster)) = former.and_then(|former| Some((former, former.cluster.as_ref()?))) else {
-        let problem = survey.several_clusters();
-        return problem.map_or(Ok(join), |it| Err(Refused(format!("{}. {}", it.what, it.cure))));
-    };
-    join.retain(|address| survey.foreign(cluster).all(|(foreign, _)| foreign != address));
-    Ok(if join.is_empty() {
-        former.join.clone()
-    } else {
-        join
-    })
-}
-
-/// Waits until a machine of `join` has a pool. The first router of a new cluster stores its own list of servers, which
-/// must not be that of a machine without one.
-async fn await_pool(asker: &Asker, own: &Member, join: &[String]) {
-    let mut logged = Vec::new();
-    loop {
-        let survey = asker.survey(join).await;
-        for partner in survey.partners() {
-            let change = asker.get_at::<Change>(&partner.admin, "/change").await;
-            if change.is_ok_and(|change| change.doubt().is_none()) {
-                return;
-            }
-        }
-        let problems = survey.problems(own);
-        log_new(&problems, &logged);
-        logged = problems;
-        sleep(POLL).await;
-    }
-}
-
-fn describe(
-    options: &Options,
-    name: String,
-    saved: &Saved,
-    server: Option<&node::Line>,
-    router: &proxy::Line,
-) -> Member {
-    let zone = match &router.options().zone {
-        Some(OwnZone::Named(zone)) => zone.clone(),
-        _ => name.to_ascii_lowercase(),
-    };
-    let server = server.and_then(|line| line.config.listen.first()).map(|listen| {
-        build!(Server {
-            name: saved.place.as_ref().map_or(&name, |place| &place.name).clone(),
-            address: listen.address.to_string(),
-            zone,
-            uses_tls: options.tls_ca.is_some(),
-        })
-    });
-    let stage = match saved.cluster {
-        _ if saved.join.is_empty() => Stage::Alone,
-        Some(_) => Stage::Joined,
-        None => Stage::Waiting,
-    };
-    let is_new = stage != Stage::Alone && server.is_some() && saved.place.is_none();
-    build!(Member {
-        id: saved.id.clone(),
-        admin: saved.admin.to_string(),
-        stage,
-        cluster: saved.cluster.clone(),
-        server,
-        copies: options.copies.into(),
-        problems: Vec::from_iter(is_new.then(|| not_joined(&name, ""))),
-        name,
-    })
-}
-
-/// The admin address at which the operator's commands look by default.
-fn local_admin(admin: SocketAddr) -> Option<SocketAddr> {
-    (!admin.ip().is_loopback()).then_some((LOOPBACK, admin.port()).into())
-}
-
-fn expect_free_ports(
-    admin: SocketAddr,
-    server: Option<&node::Line>,
-    router: &router::Options,
-) -> Result<(), Error> {
-    let for_clients = "If memcached still runs, stop it: `systemctl disable --now memcached`. \
-                       The same goes for hearth-cache-node. To run both for a while, choose another port with -p";
-    let for_admin =
-        "Stop the other router or member on this machine, or choose another port with --advertise IP:PORT";
-    let for_server =
-        "Find the process with `ss -lntp` and stop it, or choose another port with --server-args '-p PORT'";
-    let clients = SocketAddr::new(router.listen, router.port);
-    let ports = [
-        (router.listen_sock_fd.is_empty().then_some(clients), for_clients),
-        (Some(admin), for_admin),
-        (local_admin(admin), for_admin),
-        (
-            server.and_then(|line| Some(line.config.listen.first()?.address)),
-            for_server,
-        ),
-    ];
-    for (address, fix) in ports
-        .into_iter()
-        .filter_map(|(address, fix)| Some((address?, fix)))
-    {
-        if TcpListener::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-            return Err(Refused(format!("another process listens on {address}. {fix}")));
-        }
-    }
-    Ok(())
-}
-
-/// Completes when the machine has another address in place of `ip`, as after a new lease from DHCP.
-async fn address_changes(options: &Options, ip: IpAddr) {
-    loop {
-        sleep(POLL).await;
-        if options.advertise.is_none()
-            && !address::is_own(ip)
-            && let Some(new) = address::towards(&address::resolve(&options.join()).await, Some(ip))
-            && !new.is_loopback()
-        {
-            return warn!(former = %ip, %new, "this machine has a new address: the member restarts");
-        }
-    }
-}
-
-async fn server_ends(server: Option<&node::Started>) {
-    while !server.is_some_and(node::Started::has_ended) {
+async fn server_ends(server: &Running) {
+    while !lock(server).as_ref().is_some_and(node::Started::has_ended) {
         sleep(POLL).await;
     }
 }
@@ -462,12 +290,12 @@ impl Signals {
     }
 
     /// Completes on a signal to stop. Until then, SIGHUP reloads the server's certificates and users.
-    async fn until_stop(&mut self, server: Option<&node::Started>) {
+    async fn until_stop(&mut self, server: &Running) {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => return,
                 _ = self.interrupt.recv() => return,
-                _ = self.hang_up.recv() => if let Some(Err(error)) = server.map(node::Started::reload) {
+                _ = self.hang_up.recv() => if let Some(Err(error)) = lock(server).as_ref().map(node::Started::reload) {
                     error!(%error, "SIGHUP: reload failed; the server keeps the former certificates and users");
                 },
             }

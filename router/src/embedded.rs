@@ -56,7 +56,7 @@ impl Handle {
 /// # Errors
 /// A bad configuration, or an address that cannot be listened on.
 pub fn start(options: Options) -> anyhow::Result<Handle> {
-    let running = startup::start(options.into(), Signals::Ignore)?;
+    let running = startup::start(options.into(), Signals::Ignore, None)?;
     Ok(Handle { running })
 }
 
@@ -103,7 +103,7 @@ where
         let systemds = inherited::systemds(std::process::id(), |name| std::env::var(name).ok());
         line.options.listen_sock_fd.extend(systemds);
     }
-    match startup::start(line, Signals::Obey) {
+    match startup::start(line, Signals::Obey, None) {
         Ok(mut running) => {
             let _ = service::print(&(ready_line(&running) + "\n"));
             match running.wait() {
@@ -205,9 +205,13 @@ fn log_to_stderr(format: log::Format) -> Result<(), String> {
 #[doc(hidden)]
 pub mod internal {
     use std::ffi::OsString;
+    use std::net::SocketAddr;
+    use std::sync::{Arc, OnceLock};
 
-    pub use crate::args::Host;
-    use crate::args::{CommandLine, Options, hints};
+    use crate::args::{CommandLine, Host, Options, hints};
+    pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
+    use crate::net::service_manager;
+    pub use crate::net::service_manager::is_supervised;
     use crate::startup;
     use crate::startup::running::{Running, Signals};
 
@@ -242,30 +246,57 @@ pub mod internal {
             (startup::configuration(&self.0.options).map(drop)).map_err(|error| error.to_string())
         }
 
+        /// Whether the process has got its sockets for clients from its parent.
+        pub fn inherits_sockets(&self) -> bool {
+            !self.0.options.inherited_sockets().is_empty() || service_manager::passed() != Default::default()
+        }
+
         /// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.
-        pub fn start(mut self, host: Host) -> Result<Started, String> {
-            self.0.host = Some(host);
-            (startup::start(self.0, Signals::Obey).map(Started)).map_err(|error| error.to_string())
+        pub fn start(
+            mut self,
+            identity: Identity,
+            ports: Ports,
+            other_bytes: u64,
+        ) -> Result<Started, String> {
+            self.0.host = Some(Host {
+                presence: identity.presence.clone(),
+                clients: ports.clients,
+                local_admin: ports.local_admin,
+                other_bytes,
+            });
+            let ending = Arc::clone(&identity.ending);
+            let running =
+                startup::start(self.0, Signals::Obey, Some(identity)).map_err(|error| error.to_string())?;
+            service_manager::report_ready();
+            Ok(Started(running, ending))
         }
     }
 
+    /// Where a member's router listens, besides its admin address.
+    #[derive(Debug, Clone)]
+    pub struct Ports {
+        pub clients: Vec<SocketAddr>,
+        pub local_admin: Option<SocketAddr>,
+    }
+
     /// A running router.
-    pub struct Started(Running);
+    pub struct Started(Running, Arc<OnceLock<Ending>>);
 
     impl Started {
         pub fn ready_line(&self) -> String {
             super::ready_line(&self.0)
         }
 
-        /// Returns a function that drains and stops the router.
+        /// Returns a function that has the effect of SIGTERM on the router.
         pub fn stopper(&self) -> Box<dyn FnOnce() + Send> {
-            let stop = self.0.stop.clone();
-            Box::new(move || stop.leave())
+            let asked = Arc::clone(&self.0.stop.asked);
+            Box::new(move || asked.notify_one())
         }
 
-        /// Waits until the router has stopped.
-        pub fn wait(mut self) -> Result<(), String> {
-            self.0.wait().map_err(|error| error.to_string())
+        /// Waits until the router has stopped. `None` if it was asked to.
+        pub fn wait(mut self) -> Option<Ending> {
+            let failure = self.0.wait().err().map(|error| Ending::Failed(error.to_string()));
+            failure.or_else(|| self.1.get().cloned())
         }
     }
 }

@@ -46,6 +46,8 @@ mod worker;
 
 mod control;
 
+mod member;
+
 mod admin;
 
 mod startup;

@@ -65,7 +65,7 @@ pub(crate) struct Settings {
     /// The option names and values that `get __mcrouter__.options` returns.
     pub options: Vec<(String, String)>,
     /// Set if the router is a part of `hearth serve`.
-    pub member: Option<tokio::sync::watch::Receiver<admin_api::member::Member>>,
+    pub member: Option<tokio::sync::watch::Sender<control::internal::role::Presence>>,
 }
 
 impl Settings {
@@ -122,7 +122,7 @@ impl Settings {
             tls,
             started: clock::now(),
             options: shown_options(options, threads),
-            member: line.host.as_ref().map(|host| host.member.clone()),
+            member: line.host.as_ref().map(|host| host.presence.clone()),
         }
     }
 }

@@ -65,6 +65,21 @@ fn no_folder_has_a_circle_of_imports() {
     }
 }
 
+/// A static program crashes in glibc's lookup if `nsswitch.conf` names a library.
+#[test]
+fn only_the_guard_for_static_builds_asks_the_system_for_names() {
+    for src in crates() {
+        for (module, code) in Modules::read(&src, TestCode::Skipped).0 {
+            let asks = code.contains("lookup_host") || code.contains("to_socket_addrs");
+            assert!(
+                !asks || module == ["system_names"],
+                "{}: {module:?}",
+                src.display()
+            );
+        }
+    }
+}
+
 #[test]
 fn each_way_to_write_a_wrong_import_is_found() {
     let src = tempfile::tempdir().expect("a scratch folder");

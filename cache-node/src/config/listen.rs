@@ -1,6 +1,6 @@
 //! Derives the TCP listen addresses from `-l`, `-p` and `-s`.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{ConfigError, DEFAULT_PORT, Listen, TlsConfig, bad, tls};
 
@@ -102,10 +102,8 @@ pub(super) fn resolve(what: &str, host: &str, port: u16) -> Result<Vec<SocketAdd
         return Err(bad(what, "the host is missing; expected HOST:PORT"));
     }
     let host = host.trim_matches(['[', ']']);
-    let mut found: Vec<_> = (host, port)
-        .to_socket_addrs()
-        .map_or_else(|_unknown| Vec::new(), Iterator::collect);
-    found.dedup();
+    let mut found = service::internal::ask_system(host).unwrap_or_default();
+    found.iter_mut().for_each(|address| address.set_port(port));
     if found.is_empty() {
         return Err(bad(
             what,

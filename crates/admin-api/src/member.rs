@@ -89,6 +89,8 @@ pub enum Code {
     AddressTaken,
     CopiesDiffer,
     OtherCluster,
+    AddressShared,
+    AddressUnproven,
     #[default]
     #[serde(other)]
     NotJoined,
@@ -108,6 +110,8 @@ impl Code {
             Self::AddressTaken => "address_taken",
             Self::CopiesDiffer => "copies_differ",
             Self::OtherCluster => "other_cluster",
+            Self::AddressShared => "address_shared",
+            Self::AddressUnproven => "address_unproven",
             Self::NotJoined => "not_joined",
         }
     }

@@ -25,6 +25,8 @@ pub const LEAVE_MAX: Duration = Duration::from_secs(30);
 pub(crate) const CONFIGURATION: &str = "configuration";
 /// The origin of a list that only takes out a server which has asked to leave.
 pub const LEAVE: &str = "POST /servers/leave";
+/// The origin of a list with which a member takes its place. The member asks again as long as it lacks that.
+pub const MEMBER: &str = "hearth serve";
 
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -46,6 +48,10 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let merged = round.view.rings.get(pool).and_then(|ring| {
         let stored = stored.map(|stored| &stored.record);
         let is_outdated = round.deployment.has_peers && is_outdated(round, pool, desired, &ring.record);
+        // A member has edited the list in force, and must neither undo nor force the change of another one.
+        if desired.from == MEMBER && (stored.is_some() || ring.record.phase != Phase::Steady) {
+            return None;
+        }
         let desired = DesiredState {
             servers: without_departed(desired, stored)?,
             unix_ms: desired.unix_ms.max(latest(round, pool)),

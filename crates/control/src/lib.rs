@@ -23,6 +23,7 @@ mod decision;
 mod deployment;
 mod role;
 
+mod membership;
 mod observed;
 
 mod predecessors;
@@ -62,10 +63,15 @@ pub use round::Timers;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::deployment::Deployment;
-    pub use crate::desired_state::LEAVE;
+    pub use crate::desired_state::{LEAVE, MEMBER};
     pub use crate::member::decide;
     pub use crate::observed::Announced;
     pub use crate::predecessors::{Findings, Predecessors, deposed};
+
+    /// The decisions of a member of `hearth serve`.
+    pub mod membership {
+        pub use crate::membership::*;
+    }
 
     /// The rules by which the coordinator's role moves between routers.
     pub mod role {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::net::{UdpSocket, lookup_host};
+use service::internal::look_up_in_thread;
+use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, sleep_until};
@@ -299,8 +300,8 @@ async fn look_up(seeds: Vec<String>, found: watch::Sender<Vec<SocketAddr>>) {
                 }
                 _ => format!("{seed}:{DEFAULT_PORT}"),
             };
-            match lookup_host(&with_port).await {
-                Ok(known) => addresses.extend(known.take(SEED_ADDRESSES_MAX)),
+            match look_up_in_thread(&with_port).await {
+                Ok(known) => addresses.extend(known.into_iter().take(SEED_ADDRESSES_MAX)),
                 Err(error) if found.borrow().is_empty() => warn!(seed, %error, "seed not found"),
                 Err(_) => {}
             }

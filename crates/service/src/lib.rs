@@ -12,6 +12,7 @@ pub mod mistake;
 mod nearest;
 mod open_files;
 mod print;
+mod system_names;
 
 pub mod histogram;
 pub mod text_file;

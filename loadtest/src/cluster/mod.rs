@@ -16,7 +16,7 @@ mod start;
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::task::Poll;
 
@@ -299,7 +299,9 @@ fn router_name(place: usize) -> String {
 }
 
 fn resolve(address: &str) -> Result<SocketAddr, ClusterError> {
-    let found = address.to_socket_addrs().ok().and_then(|mut found| found.next());
+    let found = service::internal::look_up(address)
+        .ok()
+        .and_then(|found| found.first().copied());
     found.ok_or_else(|| ClusterError::Address {
         address: address.to_owned(),
     })

@@ -55,8 +55,11 @@ async fn find_addresses(
     token: Option<&Token>,
 ) -> Result<(), String> {
     let silent = |error: io::Error| format!("no router answers at {written}: {error}");
-    let mut found = tokio::net::lookup_host(written).await.map_err(silent)?;
+    let found = service::internal::look_up_in_thread(written)
+        .await
+        .map_err(silent)?;
     let address = found
+        .into_iter()
         .next()
         .ok_or_else(|| silent(io::ErrorKind::NotFound.into()))?;
     let others = || procfs::other_addresses(address).into_iter().take(ADDRESSES_MAX);

@@ -80,6 +80,10 @@ fn plain(complaint: &str) -> String {
 }
 
 impl Posted {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Parses the body as JSON.
     pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
         let json = self.0.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.0);

@@ -457,6 +457,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         copies: change.copies,
         force: change.force,
         how: change.how,
+        is_members: false,
     });
     if !tokio::time::timeout(CHANGE_PATIENCE, applied)
         .await

@@ -111,7 +111,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         database: typed(&changes::to_json(admin), &[]),
         miss_limit: shared.live.guards.figures().limit.map(|limit| limit as u64),
         change: change::describe_change(admin),
-        member: (shared.settings.member.as_ref()).map(|member| member.borrow().clone()),
+        member: (shared.settings.member.as_ref()).map(|own| own.borrow().member.clone()),
         more: admin_api::more! {"process": own.process},
     })
 }

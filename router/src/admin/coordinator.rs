@@ -75,7 +75,7 @@ pub(super) async fn records(State(admin): State<Admin>, body: Posted) -> Answer 
 }
 
 /// Runs a move of the role in a task, so that a client that hangs up does not stop it halfway.
-async fn to_its_end<T: Send + 'static, E: ToString + Send + 'static>(
+pub(super) async fn to_its_end<T: Send + 'static, E: ToString + Send + 'static>(
     work: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> Result<T, Refusal> {
     let ended = tokio::spawn(work).await;

@@ -16,6 +16,7 @@ mod key;
 mod latency;
 mod lost_router;
 mod mask;
+pub(crate) mod member;
 mod misses;
 mod new_address;
 mod obstacles;

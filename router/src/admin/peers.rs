@@ -1,6 +1,7 @@
 //! Asks the other routers of the cluster at their admin addresses.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::records::Router;
@@ -9,6 +10,7 @@ use serde_json::Value;
 use service::admin::{Token, client};
 
 use super::Admin;
+use crate::role::Role;
 use crate::shared::Shared;
 
 /// The most other routers that are asked for their figures.
@@ -21,6 +23,7 @@ pub(crate) struct Other {
     pub record: Router,
     pub has_session: bool,
     token: Option<Token>,
+    role: Option<Arc<Role>>,
 }
 
 pub(crate) fn others(admin: &Admin) -> Vec<Other> {
@@ -37,6 +40,7 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
         record: seen.record.clone(),
         has_session: view.is_alive(&seen.record),
         token: admin.token.clone(),
+        role: admin.shared.role.clone(),
     }));
     others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
     others
@@ -65,6 +69,8 @@ pub(crate) enum Unanswered {
     NoAddress,
     #[error(transparent)]
     Silent(#[from] client::RequestError),
+    #[error("{0}")]
+    Unproven(String),
     #[error("its admin address {0} leads to another process")]
     OtherProcess(SocketAddr),
 }
@@ -76,6 +82,9 @@ impl Other {
             return Err(Unanswered::TooMany);
         }
         let address = self.record.addresses.admin.ok_or(Unanswered::NoAddress)?;
+        if let Some(role) = &self.role {
+            (role.expect_member_at(&address.to_string()).await).map_err(Unanswered::Unproven)?;
+        }
         let body = client::send(
             PATIENCE,
             "GET",

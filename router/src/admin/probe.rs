@@ -13,7 +13,7 @@ use servers::internal::{Process, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
 use servers::{clock, proxy};
-use tokio::net::lookup_host;
+use service::internal::look_up_in_thread;
 use tokio::time::timeout;
 
 use crate::control::holds_claims;
@@ -154,7 +154,7 @@ pub(super) async fn socket_addresses(server: &Server) -> BTreeSet<SocketAddr> {
     let Address::Tcp(address) = &server.address else {
         return BTreeSet::new();
     };
-    let found = timeout(PATIENCE, lookup_host(address.as_str())).await;
+    let found = timeout(PATIENCE, look_up_in_thread(address.as_str())).await;
     match found {
         Ok(found) => found.into_iter().flatten().collect(),
         Err(_slow) => server.at.iter().copied().collect(),

@@ -24,7 +24,7 @@ pub(crate) use command_line::CommandLine;
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
 use invalidation::SyncPolicy;
-pub use member::Host;
+pub(crate) use member::Host;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};

@@ -40,6 +40,8 @@ pub(crate) struct ListChange {
     /// Skips the safety checks: many servers may be removed at once, and new servers are flushed.
     pub force: bool,
     pub how: KeyMigration,
+    /// Whether a member asks for its own place. Such a request is dropped if another change runs or waits.
+    pub is_members: bool,
 }
 
 /// The servers that the pools will have when all requested changes are complete.

@@ -80,6 +80,13 @@ pub(super) struct SavedRecord {
 }
 
 impl Saved {
+    /// The addresses of the servers by which the router has last placed the keys of `pool`.
+    pub(crate) fn servers_of(&self, pool: &str) -> Option<std::collections::BTreeSet<String>> {
+        Some(cluster::transition::addresses(
+            &self.record.as_ref()?.pools.get(pool)?.new,
+        ))
+    }
+
     pub(super) fn new(
         configurations: Vec<Value>,
         published: PublishedList,

@@ -32,6 +32,12 @@ pub(crate) fn systemds(pid: u32, variable: impl Fn(&str) -> Option<String>) -> V
     (SYSTEMD_FIRST..).take(count as usize).collect()
 }
 
+/// Takes ownership of one descriptor.
+pub(crate) fn take_one(descriptor: RawFd) -> io::Result<Socket> {
+    socket(descriptor)
+        .ok_or_else(|| io::Error::other(format!("descriptor {descriptor} is no listening socket")))
+}
+
 /// Takes ownership of the descriptors. Nothing else may use them afterwards.
 ///
 /// # Errors
@@ -39,15 +45,16 @@ pub(crate) fn systemds(pid: u32, variable: impl Fn(&str) -> Option<String>) -> V
 pub(crate) fn take(descriptors: &[RawFd]) -> io::Result<Inherited> {
     let mut inherited = Inherited::default();
     for &descriptor in descriptors {
-        let wrong = |what: &str| io::Error::other(format!("descriptor {descriptor} is {what}"));
-        let socket = socket(descriptor).ok_or_else(|| wrong("no listening socket"))?;
+        let socket = take_one(descriptor)?;
         let second = if socket.local_addr()?.is_unix() {
             inherited.unix.replace(socket.into()).is_some()
         } else {
             inherited.tcp.replace(socket.into()).is_some()
         };
         if second {
-            return Err(wrong("the second socket of its kind"));
+            return Err(io::Error::other(format!(
+                "descriptor {descriptor} is the second socket of its kind"
+            )));
         }
     }
     Ok(inherited)
@@ -65,6 +72,7 @@ fn socket(descriptor: RawFd) -> Option<Socket> {
     };
     let socket = Socket::from(OwnedFd::from(listener));
     socket.set_nonblocking(true).ok()?;
+    socket.set_cloexec(true).ok()?;
     // Only Linux can report whether a socket is listening.
     #[cfg(target_os = "linux")]
     if !socket.is_listener().is_ok_and(|listens| listens) {

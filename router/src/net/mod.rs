@@ -2,5 +2,6 @@
 
 pub(crate) mod inherited;
 pub(crate) mod ready;
+pub(crate) mod service_manager;
 pub(crate) mod socket;
 pub(crate) mod timer;

@@ -24,8 +24,7 @@ mod store;
 mod rounds;
 
 pub(crate) use file::forget;
-#[cfg(test)]
-pub(crate) use network::Unanswered;
-pub(crate) use network::{Http, Network};
+pub(crate) use network::{Http, Network, Unanswered};
 pub(crate) use rounds::Force;
+pub(crate) use seal::Seal;
 pub(crate) use state::{Role, Setup};

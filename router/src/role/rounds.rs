@@ -142,7 +142,7 @@ impl Role {
                         .cloned(),
                 );
             }
-            asked.extend(self.setup.named.iter().chain(&state.saved.via).cloned());
+            asked.extend(state.named.iter().chain(&state.saved.via).cloned());
         } else if me.is_coordinator() {
             let recently = clock::unix().as_secs().saturating_sub(RECENT_SECONDS);
             asked.extend(
@@ -154,7 +154,7 @@ impl Role {
             );
         }
         if state.order.is_some() || me.claim.is_none() && (is_slow_round || !state.names_one_without_role) {
-            asked.extend(self.setup.named.iter().cloned());
+            asked.extend(state.named.iter().cloned());
         }
         match scope {
             Scope::Needed(number) if !asks_all => {
@@ -231,9 +231,14 @@ impl Role {
     }
 
     fn note(&self, round: &mut Round, via: String, answer: Result<String, Unanswered>) {
-        let is_named = self.setup.named.contains(&via);
+        let is_named = self.state.lock().named.contains(&via);
         match answer.map(|signed| self.seal.open::<Report>(&signed)) {
             Ok(Some(report)) if report.router == self.setup.router => {}
+            // Behind NAT, this member would take its own server for that of the other one.
+            Ok(Some(report)) if self.setup.member.is_some() && report.address == self.setup.address => {
+                let why = format!("the member at {via} has the same address as this one");
+                round.failed.push((via, why));
+            }
             Ok(Some(report)) if report.cluster == self.setup.cluster => {
                 round.heard.answers.push(Answer {
                     via,

@@ -13,7 +13,7 @@ use sha2::Sha256;
 
 /// Without a token, the admin port takes changes only from its own machine, and the key is empty.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seal(pub Option<Token>);
+pub(crate) struct Seal(pub Option<Token>);
 
 impl Seal {
     /// `None` while the token file is unreadable.
@@ -32,7 +32,7 @@ impl Seal {
         Some(format!("{body}.{signature}"))
     }
 
-    pub(super) fn open<T: DeserializeOwned>(&self, sealed: &str) -> Option<T> {
+    pub(crate) fn open<T: DeserializeOwned>(&self, sealed: &str) -> Option<T> {
         let (body, signature) = sealed.split_once('.')?;
         self.of(body)?
             .verify_slice(&URL_SAFE_NO_PAD.decode(signature).ok()?)

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use admin_api::build;
 use admin_api::coordinator as api;
 use control::internal::Predecessors;
-use control::internal::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Report, Standing};
+use control::internal::role::{
+    self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing,
+};
 use coordination::internal::{TableFile, Term};
 use coordination::records::{PoolRecord, View, fingerprint};
 use coordination::store::{Revision, Store};
@@ -24,7 +26,7 @@ use service::admin::Token;
 use tokio::sync::{Notify, watch};
 
 use super::file::Saved;
-use super::network::Network;
+use super::network::{Network, Unanswered};
 use super::seal::Seal;
 
 /// How long an item, a hint or a rival counts after it was last seen. All are renewed each second.
@@ -39,6 +41,8 @@ pub(crate) struct Setup {
     pub address: Option<String>,
     /// The addresses in `--coordinator`. `own` has none.
     pub named: Vec<String>,
+    /// Set if the router is a part of `hearth serve`.
+    pub member: Option<watch::Sender<Presence>>,
     pub token: Option<Token>,
     pub network: Arc<dyn Network>,
     /// It holds the role in its turn.
@@ -85,7 +89,11 @@ pub(super) struct Hint {
 pub(super) struct State {
     pub saved: Saved,
     pub order: Option<Order>,
+    /// The addresses in `--coordinator`, or the present ones of a member's `--join`.
+    pub named: Vec<String>,
     pub contact: Contact,
+    /// When the coordinator has last answered a request for its store.
+    pub answered_at: Option<Instant>,
     /// Whether the first round of questions is under way.
     pub is_starting: bool,
     /// Whether the next round asks everybody, so that all learn of a new term.
@@ -162,6 +170,8 @@ impl Role {
             &option,
             &setup.named,
         );
+        // A member's `--join` only says where to look.
+        let order = order.filter(|_| setup.member.is_none());
         let mut saved = earlier.unwrap_or_else(|| Saved::new(&setup.cluster, &option));
         if saved.option == "own" && option != "own" && saved.routers.all().is_empty() {
             // A cluster of one router dissolves.
@@ -183,7 +193,9 @@ impl Role {
             state: Mutex::new(State {
                 saved,
                 order,
+                named: setup.named.clone(),
                 contact: Contact::Untried,
+                answered_at: None,
                 is_starting: true,
                 has_news: false,
                 names_one_without_role: false,
@@ -211,7 +223,7 @@ impl Role {
         match (&own.report.claim, &role.setup.named[..]) {
             (Some(claim), _) if own.may_inherit(claim) => role.state.lock().saved.via = None,
             (Some(claim), _) => role.send_to(own.via.as_deref(), Some(claim)),
-            (None, [address]) => role.send_to(Some(address), None),
+            (None, [address]) if role.setup.member.is_none() => role.send_to(Some(address), None),
             (None, _) => {}
         }
         Arc::new(role)
@@ -248,6 +260,7 @@ impl Role {
             has_records: !state.held.followed.is_empty(),
             servers: state.servers.clone(),
             routers: state.saved.routers.all(),
+            presence: setup.member.as_ref().map(|own| own.borrow().clone()),
         }
     }
 
@@ -264,6 +277,29 @@ impl Role {
             order: state.order,
             held: state.saved.held.clone(),
             via: state.saved.via.clone(),
+        }
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        self.report_of(&self.state.lock())
+    }
+
+    /// Takes the addresses that the names in a member's `--join` have now.
+    pub(crate) fn note_named(&self, named: Vec<String>) {
+        self.state.lock().named = named;
+    }
+
+    /// Fails unless a router with the token answers at `address`. A member asks this before it sends the token to an
+    /// address that may have gone to another machine.
+    pub(crate) async fn expect_member_at(&self, address: &str) -> Result<(), String> {
+        if self.setup.member.is_none() {
+            return Ok(());
+        }
+        match self.setup.network.ask(address, None).await {
+            Ok(signed) if self.seal.open::<Report>(&signed).is_some() => Ok(()),
+            Ok(_) => Err(format!("{address} has another --admin-token")),
+            Err(Unanswered::NoRole) => Err(format!("{address} is not the admin address of a member")),
+            Err(Unanswered::Failed(why)) => Err(why),
         }
     }
 
@@ -303,7 +339,7 @@ impl Role {
     pub(crate) fn coordinating_router(&self) -> Option<String> {
         let saved = &self.state.lock().saved;
         match (&saved.claim, &self.setup.named[..]) {
-            (None, [address]) => Some(address.clone()),
+            (None, [address]) if self.setup.member.is_none() => Some(address.clone()),
             _ => saved.via.clone(),
         }
     }

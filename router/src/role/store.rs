@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coordination::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
+use coordination::store::{Revision, SESSION_TTL, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
+use servers::clock;
 use tokio::time::timeout;
 
 use super::state::{Contact, Role, Seat};
@@ -55,11 +56,19 @@ impl Role {
     fn note_contact(&self, contact: Contact) {
         let mut state = self.state.lock();
         state.names_one_without_role &= contact == Contact::Works;
+        state.answered_at = (contact == Contact::Works).then(clock::now).or(state.answered_at);
         // A router that uses a coordinator must know its term, or its own promotion would found another cluster.
         let must_ask = contact == Contact::Fails || state.saved.claim.is_none();
         if std::mem::replace(&mut state.contact, contact) != contact && must_ask {
             self.wake.notify_one();
         }
+    }
+
+    /// The address of the coordinator, unless that has answered so recently that no other machine can have it.
+    fn unproven_coordinator(&self) -> Option<String> {
+        let state = self.state.lock();
+        let is_recent = state.answered_at.is_some_and(|at| clock::since(at) < SESSION_TTL);
+        (state.saved.via.clone()).filter(|_| state.contact != Contact::Works || !is_recent)
     }
 
     /// Returns `None` if the role has moved, and the request may or may not have been carried out.
@@ -78,10 +87,17 @@ impl Role {
                 return Some(Err(StoreError::Unreachable(self.state.lock().vacancy.clone())));
             }
         };
+        let unproven = self.unproven_coordinator().filter(|_| is_remote);
+        let asked = async {
+            if let Some(address) = unproven {
+                (self.expect_member_at(&address).await).map_err(StoreError::Unreachable)?;
+            }
+            request(store).await
+        };
         let outcome = tokio::select! {
             biased;
             _ = seats.changed() => return None,
-            outcome = request(store) => outcome,
+            outcome = asked => outcome,
         };
         let may_be_moving = match &outcome {
             _ if !is_remote => return Some(outcome),

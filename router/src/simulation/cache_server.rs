@@ -91,8 +91,25 @@ impl CacheServer {
         start: impl FnOnce() -> Process + 'static,
     ) -> Self {
         let server = Self::default();
-        let (own, is_restart) = (server.clone(), elapsed() > FIRST_STARTS_WITHIN);
-        machine.start(async move {
+        machine.start(server.clone().run(PORT, (kind, capacity), start));
+        server
+    }
+
+    /// Runs the server of a member, in the process of its router.
+    pub(super) fn beside_router(self, port: u16, saved: Option<Saved>) -> impl Future<Output = ()> {
+        self.run(port, (ServerKind::SavingNode, Rc::default()), move || {
+            Process::start(random::u64(), now(), saved.as_ref())
+        })
+    }
+
+    fn run(
+        self,
+        port: u16,
+        (kind, capacity): (ServerKind, Rc<Capacity>),
+        start: impl FnOnce() -> Process,
+    ) -> impl Future<Output = ()> {
+        let (own, is_restart) = (self, elapsed() > FIRST_STARTS_WITHIN);
+        async move {
             own.0.replace(Some(start()));
             let running = Rc::new(Running {
                 server: own,
@@ -110,12 +127,11 @@ impl CacheServer {
                 is_crawling: Cell::new(false),
                 takes_selections: kind != ServerKind::Memcached && random::below(4) > 0,
             });
-            let listener = Listener::bind(PORT);
+            let listener = Listener::bind(port);
             loop {
                 spawn_local(Rc::clone(&running).serve(listener.accept().await));
             }
-        });
-        server
+        }
     }
 
     /// Begins or ends the answers with an error.

@@ -68,6 +68,19 @@ impl Calls {
         self.store(&SocketAddr::from((keeper.address(), PORT)).to_string(), None)
     }
 
+    /// Runs `work` in the router at `address`, as a request to its admin port does.
+    pub(super) async fn at_router<T: Send + 'static>(
+        &self,
+        address: &str,
+        work: impl AsyncFnOnce(Arc<Role>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let call = async move |host: Host| Ok(work(host.role()).await);
+        self.client_of(address, None)
+            .call_host(REPLY_TIMEOUT * 2, call)
+            .await
+            .ok()
+    }
+
     fn client_of(&self, address: &str, term: Option<String>) -> Client {
         Client {
             calls: self.clone(),

@@ -19,7 +19,10 @@ mod roles;
 
 mod cache_server;
 mod coordinator;
+mod member_plan;
 mod scenarios;
+
+mod member_host;
 
 mod router;
 mod rules;
@@ -50,6 +53,8 @@ mod stalls;
 
 mod story;
 
+mod member_story;
+
 mod runner;
 mod script;
 
@@ -59,6 +64,7 @@ mod costs;
 mod dropped;
 mod given_up;
 mod holds;
+mod members;
 mod promotions;
 mod regressions;
 mod replies;

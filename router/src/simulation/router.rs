@@ -19,9 +19,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::coordinator::{self, Calls, Host};
+use super::member_host::MemberStart;
 use super::plan::{Cluster, Coordinator, Extra, Pool};
-use crate::args::{self, Options};
+use crate::args::{self, CommandLine, Options};
 use crate::control::Control;
+use crate::member::Membership;
 use crate::shared::Shared;
 use crate::startup::assemble::{Assembled, Checked, control_settings};
 use crate::startup::cluster::{Coordination, among_routers};
@@ -103,6 +105,7 @@ impl File {
 pub(super) struct Running {
     pub shared: Arc<Shared>,
     pub control: Control,
+    pub member: Option<Arc<Membership>>,
     /// Notifying this asks the router to shut down gracefully.
     pub terminate: Notify,
 }
@@ -179,6 +182,7 @@ pub(super) struct Start {
     /// The machine that `--coordinator` names.
     pub keeper: Option<Machine>,
     pub edit_options: fn(&mut Options),
+    pub member: Option<MemberStart>,
 }
 
 impl RouterProcess {
@@ -194,23 +198,30 @@ impl RouterProcess {
         process
     }
 
-    async fn run(&self, machine: Machine, start: Start) -> Result<(), StartError> {
+    async fn run(&self, machine: Machine, mut start: Start) -> Result<(), StartError> {
         let mut options = options(&start, machine);
         (start.edit_options)(&mut options);
-        let disk = Disk::start().map_err(StartError::Thread)?;
-        let checked = Checked::new(&options.clone().into(), start.cluster.workers, &[], &disk)?;
+        let (mut line, mut name, mut member) = (CommandLine::from(options), machine.name(), None);
+        let mut home = name.clone();
+        if let Some(own) = start.member.take() {
+            (name, home) = (own.name.clone(), format!("{} {}", own.name, machine.address()));
+            let prepared = own.prepare(&mut line, &start.calls, Path::new(STATE)).await;
+            member = Some(prepared.map_err(StartError::Embedded)?);
+        }
+        let (options, disk) = (line.options.clone(), Disk::start().map_err(StartError::Thread)?);
+        let checked = Checked::new(&line, start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
-        let ledger = ledger::open(&options, &checked.settings.tls, &disk, &machine.name())?;
+        let ledger = ledger::open(&options, &checked.settings.tls, &disk, &home)?;
         let addresses = Addresses {
             admin: start
                 .keeper
                 .map(|_| (machine.address(), coordinator::PORT).into()),
             ..Addresses::default()
         };
-        let identity = control_settings(&options, &ledger, machine.name(), addresses);
+        let identity = control_settings(&options, &ledger, name, addresses);
         let coordination = match start.cluster.coordinator {
             Coordinator::FirstRouter => among_routers(
-                &options,
+                (&options, &checked.settings),
                 (None, Arc::new(start.calls.clone())),
                 (&ledger, &identity),
             )?,
@@ -259,10 +270,18 @@ impl RouterProcess {
             false => worker.connect(),
         };
         host::spawn(Arc::clone(&shared).run_database(Arc::new(connect)));
+        let member = member.map(|identity| Membership::new(identity, Arc::clone(&shared), control.clone()));
+        if let Some(member) = member.clone() {
+            host::spawn(async move {
+                member.run().await;
+                machine.kill();
+            });
+        }
         control.started().await;
         let running = Rc::new(Running {
             shared,
             control,
+            member,
             terminate: Notify::new(),
         });
         self.0.replace(Some(Ok(Rc::clone(&running))));

@@ -96,6 +96,10 @@ impl Runner {
 
     /// Runs a plan, and prints the routers' logs and all traffic.
     pub(super) fn trace(&self, plan: &Plan) -> Verdict {
+        Self::with_logs(|| self.run_with(plan, true))
+    }
+
+    pub(super) fn with_logs(run: impl FnOnce() -> Verdict) -> Verdict {
         let clock: fn(&mut Writer<'_>) -> std::fmt::Result = |line| match simulation::is_running() {
             true => write!(
                 line,
@@ -113,7 +117,7 @@ impl Runner {
             .with_max_level(tracing::Level::DEBUG)
             .with_test_writer()
             .finish();
-        tracing::subscriber::with_default(logs, || self.run_with(plan, true))
+        tracing::subscriber::with_default(logs, run)
     }
 
     fn run_with(&self, plan: &Plan, prints_traffic: bool) -> Verdict {
@@ -123,7 +127,12 @@ impl Runner {
             without: self.without.clone(),
             prints_traffic,
         };
-        let (verdict, panic) = catching(|| simulation::run(setup, story::tell(plan.clone())));
+        Self::tell(setup, story::tell(plan.clone()))
+    }
+
+    /// Runs a story. A panic is one of its findings.
+    pub(super) fn tell(setup: Setup, story: impl Future<Output = Verdict> + 'static) -> Verdict {
+        let (verdict, panic) = catching(|| simulation::run(setup, story));
         let mut verdict = verdict.unwrap_or_default();
         verdict.broken.extend(panic.map(|panic| (Broken::Panic, panic)));
         verdict

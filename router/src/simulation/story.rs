@@ -168,7 +168,7 @@ fn not_promised(world: &World) -> Vec<Broken> {
 
 /// Repeats `check` until it returns no error message. If it still fails after `patience`, records `promise`
 /// as broken, with the last message.
-async fn eventually(
+pub(super) async fn eventually(
     world: &World,
     promise: Broken,
     patience: Duration,

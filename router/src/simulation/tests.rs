@@ -25,7 +25,7 @@ pub(super) fn seeds() -> Range<u64> {
     seeds_or(USUAL_SEEDS)
 }
 
-fn seeds_or(default: Range<u64>) -> Range<u64> {
+pub(super) fn seeds_or(default: Range<u64>) -> Range<u64> {
     let Some(seeds) = env::var("SEEDS").ok().filter(|seeds| !seeds.is_empty()) else {
         return default;
     };
@@ -113,7 +113,7 @@ fn check_seeds(range: &Range<u64>) {
 }
 
 /// Whether a run of so many `seeds` passes, given the worst finding of each seed that has any.
-fn passes(seeds: usize, mut findings: impl ExactSizeIterator<Item = Broken>) -> bool {
+pub(super) fn passes(seeds: usize, mut findings: impl ExactSizeIterator<Item = Broken>) -> bool {
     findings.len() <= seeds / SEEDS_PER_MISSED_BOUND && findings.all(Broken::is_bound)
 }
 

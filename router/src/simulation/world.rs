@@ -16,6 +16,7 @@ use super::capacity::Capacity;
 use super::coordinator::Calls;
 use super::history::History;
 use super::impossible::Situations;
+use super::member_host::MemberStart;
 use super::plan::{Cluster, Coordinator, Process};
 use super::router::{self, File, RouterProcess, Running, Start};
 use crate::args::Options;
@@ -191,17 +192,7 @@ impl World {
     pub(super) fn start(&self, process: Process, saved: Option<Saved>) {
         let (machine, calls) = (self.machine(process), self.calls.clone());
         match process {
-            Process::Router(number) => {
-                let router = &self.routers[number];
-                let start = Start {
-                    cluster: self.cluster,
-                    file: router.file.borrow().clone(),
-                    calls,
-                    keeper: self.cluster.keeper().map(|keeper| self.machine(keeper)),
-                    edit_options: self.edit_options.get(),
-                };
-                router.process.replace(RouterProcess::start(machine, start));
-            }
+            Process::Router(number) => self.start_router(number, None),
             Process::Server(number) => {
                 let server = CacheServer::start(
                     machine,
@@ -219,6 +210,21 @@ impl World {
                 router::keep_records(&calls, &disk);
             }),
         }
+    }
+
+    pub(super) fn start_router(&self, number: usize, member: Option<MemberStart>) {
+        let router = &self.routers[number];
+        let start = Start {
+            cluster: self.cluster,
+            file: router.file.borrow().clone(),
+            calls: self.calls.clone(),
+            keeper: self.cluster.keeper().map(|keeper| self.machine(keeper)),
+            edit_options: self.edit_options.get(),
+            member,
+        };
+        router
+            .process
+            .replace(RouterProcess::start(router.machine, start));
     }
 
     /// The process that keeps the records now. Of several, it is the one with the highest term.

@@ -1,6 +1,6 @@
 //! The addresses at which other machines reach this router.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use coordination::records::Addresses;
 
@@ -13,9 +13,9 @@ pub(super) fn reachable(bound: Addresses, config: &Config, host: &str) -> Addres
     let own_ip = std::cell::LazyCell::new(|| {
         let is_public = |ip: &IpAddr| !ip.is_loopback();
         let named = || {
-            (host, 0)
-                .to_socket_addrs()
+            service::internal::ask_system(host)
                 .ok()?
+                .into_iter()
                 .map(|address| address.ip())
                 .find(is_public)
         };

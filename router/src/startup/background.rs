@@ -17,6 +17,7 @@ use super::running::{Signals, Stop};
 use crate::admin::{self, Admin, journal};
 use crate::control::{ConfigFile, Control, Driver, ListsInForce};
 use crate::counters::recent::SAMPLE_EVERY;
+use crate::member::{Identity, Membership};
 use crate::shared::Shared;
 use crate::stats::results::Figures;
 use crate::worker::common::Common;
@@ -24,8 +25,8 @@ use crate::worker::common::Common;
 /// The background thread's inputs.
 pub(crate) struct Background {
     pub admin: Vec<std::net::TcpListener>,
-    /// The paths that `hearth serve` adds to the admin port.
-    pub host_routes: axum::Router,
+    /// Set if the router is a part of `hearth serve`.
+    pub member: Option<Identity>,
     /// Access control for the admin port.
     pub access: Access,
     /// The TCP addresses at which clients connect, without TLS and with it.
@@ -74,6 +75,15 @@ impl Background {
         }
         let regions = host::spawn(send_to_regions(Arc::clone(&self.shared), self.stop.clone()));
         host::spawn(journal::write(Arc::clone(&self.shared)));
+        let member = (self.member)
+            .map(|identity| Membership::new(identity, Arc::clone(&self.shared), control.clone()));
+        if let Some(member) = member.clone() {
+            let asked = Arc::clone(&self.stop.asked);
+            host::spawn(async move {
+                member.run().await;
+                asked.notify_one();
+            });
+        }
         if !self.admin.is_empty() {
             let (stop, waiting) = (self.stop.clone(), self.stop.clone());
             let admin = Admin {
@@ -93,7 +103,9 @@ impl Background {
                 true => (self.store_routes).route_layer(from_fn(service::admin::internal::private)),
                 false => self.store_routes,
             };
-            let routes = admin::router(admin).merge(store).merge(self.host_routes);
+            let routes = admin::router(admin)
+                .merge(store)
+                .merge(member.clone().map(admin::member::routes).unwrap_or_default());
             for listener in self.admin {
                 let served = service::admin::serve(listener, routes.clone(), self.access.clone());
                 tokio::spawn(async move {
@@ -199,8 +211,11 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control) {
     } = heard;
     loop {
         tokio::select! {
+            // The program around the router asks for a stop when it gets the same signal, which must count only once.
+            biased;
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
+            () = stop.asked.notified() => break,
             _ = hang_up.recv() => {
                 let control = control.clone();
                 // Do not await the reload. It may wait for DNS, and other signals must still be

@@ -76,7 +76,7 @@ impl Router {
             "16",
         ];
         let options = Options::read(args).expect("good arguments");
-        let router = Self(super::start(options.into(), Signals::Ignore).expect("it starts"));
+        let router = Self(super::start(options.into(), Signals::Ignore, None).expect("it starts"));
         router.configure(|good| {
             Blueprint::new(crate::route::engine::Effect::to(&good), move |builder| {
                 Rc::new(Faulty(builder.once(&good)))

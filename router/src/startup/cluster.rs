@@ -22,6 +22,7 @@ use super::error::StartError;
 use crate::args::{Coordinator, Options};
 use crate::role::{Http, Network, Role, Setup};
 use crate::route::config::live_state::LiveState;
+use crate::settings::Settings;
 
 /// Creates the resolver for host names and discovery sources.
 pub(super) fn resolver(
@@ -53,7 +54,7 @@ pub(crate) struct Coordination {
 
 /// Returns the way to the coordinator, and the HTTP endpoints through which other routers can use this one as theirs.
 pub(super) fn coordinator(
-    options: &Options,
+    (options, router): (&Options, &Settings),
     etcd: Option<Arc<Etcd>>,
     access: &Access,
     identity: (&Arc<Ledger>, &control::Settings),
@@ -80,7 +81,11 @@ pub(super) fn coordinator(
         (_, Some(etcd)) => Ok((fixed(etcd), axum::Router::new())),
         (_, None) => {
             let token = access.token.clone();
-            let moving = among_routers(options, (token.clone(), Arc::new(Http(token))), identity)?;
+            let moving = among_routers(
+                (options, router),
+                (token.clone(), Arc::new(Http(token))),
+                identity,
+            )?;
             let served = moving
                 .role
                 .clone()
@@ -92,7 +97,7 @@ pub(super) fn coordinator(
 
 /// The way to a coordinator that is one of the routers. The caller must [run](Role::run) the role.
 pub(crate) fn among_routers(
-    options: &Options,
+    (options, router): (&Options, &Settings),
     (token, network): (Option<Token>, Arc<dyn Network>),
     (ledger, settings): (&Arc<Ledger>, &control::Settings),
 ) -> Result<Coordination, StartError> {
@@ -107,6 +112,7 @@ pub(crate) fn among_routers(
         name: settings.name.clone(),
         address: settings.addresses.admin.map(|address| address.to_string()),
         named,
+        member: router.member.clone(),
         token,
         network,
         ledger: Arc::downgrade(ledger),

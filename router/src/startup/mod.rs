@@ -8,6 +8,7 @@ mod configuration;
 mod container;
 mod error;
 pub(crate) mod ledger;
+mod member_sockets;
 mod own_address;
 pub(crate) mod running;
 mod sockets;
@@ -27,6 +28,7 @@ use service::admin::{Access, Token};
 use tracing::{info, warn};
 
 use crate::args::{CommandLine, Options, warnings};
+use crate::member::Identity;
 use crate::route::tree::Config;
 pub(crate) use error::StartError;
 
@@ -37,7 +39,11 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 }
 
 /// Starts the router with all its threads. The router is accepting clients when this returns.
-pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, StartError> {
+pub(crate) fn start(
+    mut line: CommandLine,
+    signals: Signals,
+    member: Option<Identity>,
+) -> Result<Running, StartError> {
     let warn_of_file_limit = sockets::raise_file_limit(&mut line.options);
     let other_bytes = line.host.as_ref().map_or(0, |host| host.other_bytes);
     let warn_of_memory_limit = container::fit_memory(&mut line.options, other_bytes);
@@ -56,12 +62,15 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
     if let Some(predecessor) = &options.take_over {
         takeover::prepare(predecessor, access.token.as_ref());
     }
-    let sockets = sockets::listen(&options, threads)?;
+    let sockets = match &around {
+        Some(around) => member_sockets::listen(&options, &around.clients, threads)?,
+        None => sockets::listen(&options, threads)?,
+    };
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
     // the old router drains.
     let patience = leave_of_predecessor(&options, &access)?;
     let host = match &around {
-        Some(around) => around.member.borrow().name.clone(),
+        Some(around) => around.presence.borrow().member.name.clone(),
         None => rustix::system::uname().nodename().to_string_lossy().into_owned(),
     };
     let home = addresses::home(&options, &checked.config, &host);
@@ -91,8 +100,12 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
         None => bound,
     };
     let identity = assemble::control_settings(&options, &ledger, name, addresses);
-    let (coordinator, store_routes) =
-        cluster::coordinator(&options, checked.etcd.clone(), &access, (&ledger, &identity))?;
+    let (coordinator, store_routes) = cluster::coordinator(
+        (&options, &checked.settings),
+        checked.etcd.clone(),
+        &access,
+        (&ledger, &identity),
+    )?;
     let Assembled {
         shared,
         common,
@@ -115,7 +128,7 @@ pub(crate) fn start(mut line: CommandLine, signals: Signals) -> Result<Running, 
         file,
         store_routes,
         admin: admin.into_iter().chain(local_admin).collect(),
-        host_routes: around.map(|around| around.routes).unwrap_or_default(),
+        member,
         access,
         listeners: [sockets.addr, sockets.tls_addr],
         shared,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use servers::clock;
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
@@ -111,6 +111,8 @@ pub(crate) struct Stop {
     pub drained_since: Arc<OnceLock<Instant>>,
     /// Becomes true when the router has completely stopped.
     pub ended: watch::Sender<bool>,
+    /// Notifying this has the effect of SIGTERM on a router that obeys signals.
+    pub asked: Arc<Notify>,
 }
 
 impl Stop {
@@ -121,6 +123,7 @@ impl Stop {
             drain_timeout,
             drained_since: Arc::default(),
             ended: watch::Sender::new(false),
+            asked: Arc::default(),
         }
     }
 

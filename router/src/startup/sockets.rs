@@ -91,8 +91,8 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
     let listeners = (0..threads).map(|_| {
         let unix = unix.as_ref().map(UnixListener::try_clone).transpose();
         Ok(Listeners {
-            tcp: tcp.next(),
-            tls: tls.next(),
+            tcp: Vec::from_iter(tcp.next()),
+            tls: Vec::from_iter(tls.next()),
             unix: unix.map_err(at("unix socket".to_owned()))?,
         })
     });

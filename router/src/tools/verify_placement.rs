@@ -13,7 +13,7 @@ use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
 use servers::server::{Address, Server};
 use servers::tls::Tls;
-use tokio::net::lookup_host;
+use service::internal::look_up_in_thread;
 use tokio::time::timeout;
 
 use crate::args::Options;
@@ -218,7 +218,7 @@ async fn look_up(servers: &[&Server], tls: &Tls, keys: &[String]) -> Result<Stor
 async fn resolved(server: &Server) -> io::Result<Server> {
     let mut server = server.clone();
     if let (Address::Tcp(address), []) = (&server.address, server.at.as_slice()) {
-        server.at = lookup_host(address).await?.collect();
+        server.at = look_up_in_thread(address).await?;
     }
     Ok(server)
 }

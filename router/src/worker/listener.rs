@@ -30,8 +30,8 @@ pub(crate) enum Place {
 /// The listening sockets of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
-    pub tcp: Option<std::net::TcpListener>,
-    pub tls: Option<std::net::TcpListener>,
+    pub tcp: Vec<std::net::TcpListener>,
+    pub tls: Vec<std::net::TcpListener>,
     pub unix: Option<UnixListener>,
 }
 

@@ -104,9 +104,9 @@ pub(crate) enum Control {
 pub(crate) struct Worker {
     core: Core,
     started: Instant,
-    listener: Option<TcpListener>,
+    listener: Vec<TcpListener>,
     unix: Option<UnixListener>,
-    tls: Option<TcpListener>,
+    tls: Vec<TcpListener>,
     listener_waker: (Arc<SocketWaker>, Waker),
     accept_again: Option<Micros>,
     /// Whether the last attempt to accept a client failed. The error is then already logged.
@@ -189,7 +189,7 @@ impl Worker {
         };
         let mut core = Core::new(number, config, shared, common, ready);
         // Only clients of the plain port use io_uring. A simulated worker has none.
-        if listeners.tcp.is_some() {
+        if !listeners.tcp.is_empty() {
             match Ring::new() {
                 Ok(ring) => core.ring = Some(ring),
                 Err(error) if number == 0 => {
@@ -203,8 +203,16 @@ impl Worker {
         let worker = Self {
             core,
             started: clock::now(),
-            listener: listeners.tcp.map(TcpListener::from_std).transpose()?,
-            tls: listeners.tls.map(TcpListener::from_std).transpose()?,
+            listener: listeners
+                .tcp
+                .into_iter()
+                .map(TcpListener::from_std)
+                .collect::<io::Result<_>>()?,
+            tls: listeners
+                .tls
+                .into_iter()
+                .map(TcpListener::from_std)
+                .collect::<io::Result<_>>()?,
             unix: listeners.unix.map(UnixListener::from_std).transpose()?,
             listener_waker: (
                 Arc::clone(&listener_waker),
@@ -376,9 +384,9 @@ impl Worker {
                     // Accept the backlog first, because closing the listener would drop those connections.
                     self.accept();
                     self.draining = true;
-                    self.listener = None;
+                    self.listener.clear();
                     self.unix = None;
-                    self.tls = None;
+                    self.tls.clear();
                     self.core.clean_up.hurry(self.core.now);
                     let all = self.core.sessions.clients.iter().map(|(id, _)| id).collect();
                     self.close_gently((all, self.core.now));
@@ -410,7 +418,7 @@ impl Worker {
         } = self;
         let mut cx = Context::from_waker(&self.listener_waker.1);
         for _ in 0..ACCEPTS_PER_ITERATION {
-            let accepted = match next_client(listener.as_ref(), unix.as_ref(), tls.as_ref(), &mut cx) {
+            let accepted = match next_client(listener, unix.as_ref(), tls, &mut cx) {
                 Poll::Ready(Ok((Accepted::Tls(stream), peer))) => match core.settings.tls.accept(stream) {
                     Some(session) => Poll::Ready(Ok((Socket::Tls(Box::new(session)), peer))),
                     None => continue,
@@ -500,12 +508,16 @@ enum Accepted {
 
 /// Accepts the next client from any listener, with its IP address.
 fn next_client(
-    tcp: Option<&TcpListener>,
+    tcp: &[TcpListener],
     unix: Option<&UnixListener>,
-    tls: Option<&TcpListener>,
+    tls: &[TcpListener],
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<(Accepted, Option<IpAddr>)>> {
-    if let Some(Poll::Ready(accepted)) = tls.map(|tls| tls.poll_accept(cx)) {
+    let first_of = |all: &[TcpListener], cx: &mut Context<'_>| {
+        let ready = all.iter().map(|one| one.poll_accept(cx)).find(Poll::is_ready);
+        ready.unwrap_or(Poll::Pending)
+    };
+    if let Poll::Ready(accepted) = first_of(tls, cx) {
         return Poll::Ready(accepted.map(|(stream, peer)| {
             let _ = stream.set_nodelay(true);
             (Accepted::Tls(stream), Some(peer.ip()))
@@ -514,10 +526,7 @@ fn next_client(
     if let Some(Poll::Ready(accepted)) = unix.map(|unix| unix.poll_accept(cx)) {
         return Poll::Ready(accepted.map(|(stream, _)| (Accepted::Plain(Socket::Unix(stream)), None)));
     }
-    let Some(tcp) = tcp else {
-        return Poll::Pending;
-    };
-    tcp.poll_accept(cx).map_ok(|(stream, peer)| {
+    first_of(tcp, cx).map_ok(|(stream, peer)| {
         let _ = stream.set_nodelay(true);
         (Accepted::Plain(Socket::Tcp(stream)), Some(peer.ip()))
     })

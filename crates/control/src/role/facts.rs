@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_api::member::Member;
 use coordination::internal::Term;
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +83,20 @@ pub struct Report {
     pub servers: BTreeSet<String>,
     /// The admin addresses of the other routers.
     pub routers: BTreeSet<String>,
+    /// Set if the router is a part of `hearth serve`, from release 0.5.0 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub presence: Option<Presence>,
+}
+
+/// What a member says of itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Presence {
+    pub member: Member,
+    /// The address at which the pool had its server when it last looked.
+    pub placed_at: Option<String>,
+    /// Whether it is about to restart at an address that `--join` names.
+    pub is_returning: bool,
 }
 
 impl Report {

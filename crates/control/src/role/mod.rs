@@ -22,9 +22,9 @@ mod stale;
 mod step;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
-pub use facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Report, Standing};
+pub use facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Presence, Report, Standing};
 pub use newest::{Holdings, Newest};
 pub use promotion::{Obstacle, Promotion, hand_over_obstacle, promotion};
 pub use stale::{Served, Stale, stale_keys};

@@ -26,8 +26,9 @@ fn claim(founded: u64, number: u64, router: &str) -> Claim {
     claim
 }
 
-fn report(router: &str, claim: Option<Claim>, standing: Standing) -> Report {
+pub(crate) fn report(router: &str, claim: Option<Claim>, standing: Standing) -> Report {
     Report {
+        presence: None,
         cluster: "c".to_owned(),
         router: router.to_owned(),
         name: router.to_owned(),

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::token::{Token, TokenError};
 use crate::http::Request;
+use crate::system_names::look_up_in_thread;
 
 /// The default timeout of a request.
 pub const PATIENCE: Duration = Duration::from_secs(10);
@@ -113,7 +114,7 @@ pub async fn send(
         enough: |_| false,
     };
     let exchange = async {
-        let stream = TcpStream::connect(address).await?;
+        let stream = TcpStream::connect(&*look_up_in_thread(address).await?).await?;
         let peer = stream.peer_addr()?;
         request.send(stream, peer).await
     };

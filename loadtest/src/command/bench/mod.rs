@@ -8,7 +8,7 @@ mod drive;
 mod result;
 mod sweep;
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -108,12 +108,10 @@ fn target(text: &str) -> Result<Target, String> {
     let (name, rest) = text.split_once('=').ok_or_else(expected)?;
     let mut parts = rest.split(',');
     let address = parts.next().ok_or_else(expected)?;
-    let mut found = address
-        .to_socket_addrs()
-        .map_err(|error| format!("{address}: {error}"))?;
+    let found = service::internal::look_up(address).map_err(|error| format!("{address}: {error}"))?;
     Ok(Target {
         name: name.to_owned(),
-        address: found.next().ok_or_else(expected)?,
+        address: *found.first().ok_or_else(expected)?,
         pids: parts
             .map(|pid| pid.parse().map_err(|_no_number| expected()))
             .collect::<Result<_, _>>()?,

@@ -7,7 +7,7 @@ mod judge;
 mod probe;
 
 use std::fmt::Write as _;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::{HashKind, Placement, Server, Topology};
@@ -117,9 +117,9 @@ pub(super) fn target(text: &str, allow_remote: bool) -> Result<Target, String> {
     {
         return Err(shape());
     }
-    let resolved = address
-        .to_socket_addrs()
+    let resolved = service::internal::look_up(address)
         .map_err(|error| format!("`{address}` cannot be resolved: {error}"))?
+        .into_iter()
         .next();
     let resolved = resolved.ok_or_else(|| format!("`{address}` resolves to nothing"))?;
     if !resolved.ip().is_loopback() && !allow_remote {

@@ -289,6 +289,9 @@ impl Driver {
         change: &ListChange,
     ) -> Result<(String, Option<Placement>), ChangeError> {
         let name = &change.pool;
+        if change.is_members && self.open_request(name).is_some() {
+            return Ok((name.clone(), None));
+        }
         let mut definition = self.own.config.with_servers(name, change.list.clone())?;
         let latest = self
             .latest(name)
@@ -340,7 +343,12 @@ impl Driver {
             .as_ref()
             .filter(|pool| self.deployment.configuration_is_desired_state || !pool.is_discovered)
         {
-            let mut desired = self.desired_state_of(name, pool, "POST /topology");
+            let cause = if change.is_members {
+                control::internal::MEMBER
+            } else {
+                "POST /topology"
+            };
+            let mut desired = self.desired_state_of(name, pool, cause);
             desired.force = change.force;
             desired.cold |= change.how == KeyMigration::Drop;
             desired.found = match keeps_servers {

@@ -1,30 +1,72 @@
 //! Judges what the machines of `--join` answer: what is wrong, and whether a cluster may be founded.
 
+use std::net::SocketAddr;
+
 use admin_api::member::{Code, Member, Problem, Stage};
 
-/// What was found at one address of `--join`.
+use crate::role::Report;
+
+/// What was found at one admin address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub enum Answer {
     /// The machine runs, and nothing listens there.
     Refused,
     /// With the error.
     Silent(String),
     /// Another program than `hearth serve`.
     Stranger,
-    Member {
-        member: Box<Member>,
-        /// Why its server cannot be reached from here.
-        server_error: Option<String>,
-    },
+    Member(Box<Peer>),
 }
 
-/// The answers of the other machines, each with its address.
+/// A member that has answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    pub member: Member,
+    /// `None` unless it is signed with this member's token.
+    pub report: Option<Report>,
+    /// Why its server cannot be reached from here.
+    pub server_error: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Asked {
+    /// The word of `--join` that has led to the address. It is the address itself unless that word is a name.
+    pub written: String,
+    pub address: String,
+    /// Whether this machine has the IP address.
+    pub is_local: bool,
+    pub answer: Answer,
+}
+
+impl Asked {
+    /// Whether the address leads to the machine of `own`, although that may not listen there.
+    fn is(&self, own: &Member) -> bool {
+        let [asked, admin] = [&self.address, &own.admin].map(|it| it.parse::<SocketAddr>().ok());
+        match &self.answer {
+            Answer::Member(peer) => {
+                (&peer.member.id, &peer.member.name, &peer.member.admin) == (&own.id, &own.name, &own.admin)
+            }
+            _ if asked == admin => true,
+            // Several members may run on the loopback addresses of one machine.
+            Answer::Refused if self.is_local => asked.zip(admin).is_some_and(|(asked, admin)| {
+                asked.port() == admin.port() && (!admin.ip().is_loopback() || self.written != self.address)
+            }),
+            _ => false,
+        }
+    }
+
+    fn is_ipv6(&self) -> bool {
+        self.address.starts_with('[')
+    }
+}
+
+/// The answers of the other machines.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Survey(pub Vec<(String, Answer)>);
+pub struct Survey(Vec<Asked>);
 
 /// Why `hearth init` is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// No cluster is needed, or this machine cannot found one.
     Final(String),
     /// `hearth init` runs at another machine too.
@@ -34,35 +76,68 @@ pub(crate) enum Refusal {
 }
 
 impl Survey {
-    fn members(&self) -> impl Iterator<Item = &Member> + Clone {
-        self.0.iter().filter_map(|(_, answer)| match answer {
-            Answer::Member { member, .. } => Some(&**member),
+    /// Leaves out the machine of `own`. A member listens on one address, so one address family of each name suffices.
+    pub fn of(own: &Member, all: &[Asked]) -> Self {
+        let is_member = |it: &Asked| matches!(it.answer, Answer::Member(_));
+        let has_complete_twin = |it: &Asked| {
+            let is_twin = |other: &&Asked| other.written == it.written && other.is_ipv6() != it.is_ipv6();
+            let twins = Vec::from_iter(all.iter().filter(is_twin));
+            // An own address proves nothing about a family in which this member does not listen.
+            twins.iter().any(|it| is_member(it) || it.address == own.admin)
+                && twins.iter().all(|it| is_member(it) || it.is(own))
+        };
+        let others = all
+            .iter()
+            .filter(|it| !it.is(own) && (is_member(it) || !has_complete_twin(it)));
+        Self(others.cloned().collect())
+    }
+
+    fn answered(&self) -> impl Iterator<Item = (&str, &Peer)> + Clone {
+        self.0.iter().filter_map(|asked| match &asked.answer {
+            Answer::Member(peer) => Some((&*asked.address, &**peer)),
             _ => None,
         })
     }
 
-    /// The members that this one can form a cluster with.
-    pub(crate) fn partners(&self) -> impl Iterator<Item = &Member> + Clone {
-        self.members()
-            .filter(|member| member.accepts_token && member.stage != Stage::Alone)
+    /// The members that have proved that they have the token, each with the address at which it has answered.
+    pub fn proven(&self) -> impl Iterator<Item = (&str, &Peer, &Report)> + Clone {
+        (self.answered()).filter_map(|(address, peer)| Some((address, peer, peer.report.as_ref()?)))
     }
 
-    /// The addresses at which members of another cluster than `cluster` answer.
-    pub(crate) fn foreign(&self, cluster: &str) -> impl Iterator<Item = (&str, Problem)> {
-        self.0.iter().filter_map(move |(address, answer)| {
-            let Answer::Member { member, .. } = answer else {
-                return None;
-            };
+    /// The members that this one can form a cluster with.
+    pub fn partners(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.proven().map(|(_, peer, _)| &peer.member)
+    }
+
+    /// The problems of the addresses at which members of another cluster than `cluster` answer.
+    pub fn foreign(&self, cluster: &str) -> impl Iterator<Item = Problem> {
+        self.answered().filter_map(move |(address, Peer { member, .. })| {
             member.cluster.as_ref().filter(|theirs| *theirs != cluster)?;
             let what = format!("--join leads to another cluster, at {address} ({})", member.name);
             let cure = "Take that address out of --join. To move this machine to that cluster instead, run `hearth remove` for it, \
                         stop it, and empty its --state directory.";
-            Some((address.as_str(), Problem::new(Code::OtherCluster, what, cure)))
+            Some(Problem::new(Code::OtherCluster, what, cure))
         })
     }
 
+    /// The problem that two members advertise the same address. Each would take the other's server for its own.
+    fn shared_address(&self, own: &Member) -> Option<Problem> {
+        let all = Vec::from_iter([own].into_iter().chain(self.partners()));
+        let (one, other) = all.iter().enumerate().find_map(|(place, one)| {
+            let shares = |other: &&&Member| {
+                other.admin == one.admin && (&other.id, &other.name) != (&one.id, &one.name)
+            };
+            Some((one, all[place + 1..].iter().find(shares)?))
+        })?;
+        let what = format!(
+            "the machines {} and {} both have the address {}",
+            one.name, other.name, one.admin
+        );
+        Some(Problem::new(Code::AddressShared, what, ROUTED_NETWORK))
+    }
+
     /// The problem of a machine without a cluster, if its `--join` leads to several.
-    pub(crate) fn several_clusters(&self) -> Option<Problem> {
+    pub fn several_clusters(&self) -> Option<Problem> {
         let mut joined = self.partners().filter(|member| member.cluster.is_some());
         let one = joined.next()?;
         let other = joined.find(|other| other.cluster != one.cluster)?;
@@ -75,9 +150,11 @@ impl Survey {
     }
 
     /// The members that refuse the token of `own`.
-    pub(crate) fn token_problems(&self, own: &Member) -> impl Iterator<Item = Problem> {
-        self.members().filter(|other| !other.accepts_token).map(|other| {
-            let (name, other, address) = (&own.name, &other.name, &other.admin);
+    pub fn token_problems(&self, own: &Member) -> impl Iterator<Item = Problem> {
+        let unproven =
+            (self.answered()).filter(|(_, peer)| peer.report.is_none() && peer.member.stage != Stage::Alone);
+        unproven.map(|(address, peer)| {
+            let (name, other) = (&own.name, &peer.member.name);
             Problem::new(
                 Code::TokenDiffers,
                 format!("the machine {other} at {address} has another admin token than {name}"),
@@ -87,9 +164,9 @@ impl Survey {
     }
 
     /// What keeps `own` and these machines from forming one cluster.
-    fn obstacles(&self, own: &Member) -> Vec<Problem> {
+    pub fn obstacles(&self, own: &Member) -> Vec<Problem> {
         let of_answers =
-            (self.0.iter()).filter_map(|(address, answer)| of_answer(&own.name, address, answer));
+            (self.0.iter()).filter_map(|asked| of_answer(&own.name, &asked.address, &asked.answer));
         let all = Vec::from_iter([own].into_iter().chain(self.partners()));
         let namesakes = all.iter().enumerate().filter_map(|(place, one)| {
             let is_namesake = |other: &&&Member| other.name == one.name && other.admin != one.admin;
@@ -104,11 +181,12 @@ impl Survey {
         (of_answers.chain(self.token_problems(own)).chain(namesakes))
             .chain(Problem::of_copies(all.iter().copied()))
             .chain(self.several_clusters())
+            .chain(self.shared_address(own))
             .collect()
     }
 
     /// The problems of a member that has no cluster. `hearth init` is advised only if it would be accepted.
-    pub(crate) fn problems(&self, own: &Member) -> Vec<Problem> {
+    pub fn problems(&self, own: &Member) -> Vec<Problem> {
         let mut problems = self.obstacles(own);
         let joined = self.partners().find(|other| other.stage == Stage::Joined);
         let cure = match joined {
@@ -131,7 +209,7 @@ impl Survey {
     }
 
     /// Checks whether `own` may found a cluster.
-    pub(crate) fn check_founding(&self, own: &Member) -> Result<(), Refusal> {
+    pub fn check_founding(&self, own: &Member) -> Result<(), Refusal> {
         let refuse = |why: &str| Err(Refusal::Final(why.to_owned()));
         if own.stage == Stage::Alone {
             return refuse(
@@ -148,18 +226,32 @@ impl Survey {
                 "{name} at {admin} has a cluster already, which this machine joins by itself. If it does not, run `hearth status`"
             ));
         }
+        if let Some(Problem { what, cure, .. }) = self.shared_address(own) {
+            return refuse(&format!("no cluster was founded, because {what}. {cure}"));
+        }
         if own.server.is_none() {
             return refuse("this machine has --no-server: run `hearth init` on one with a server");
         }
         if let Some(rival) = self.partners().find(|other| other.is_founding) {
             return Err(Refusal::Rival(rival.name.clone()));
         }
-        let obstacles = self.obstacles(own);
+        let mut obstacles = self.obstacles(own);
+        obstacles.extend(
+            own.problems
+                .iter()
+                .filter(|it| it.code == Code::AddressUnproven)
+                .cloned(),
+        );
         obstacles
             .is_empty()
             .then_some(())
             .ok_or(Refusal::Problems(obstacles))
     }
+}
+
+/// Whether the member keeps its server closed, so that not even `--force` founds a cluster there.
+pub fn is_unproven(own: &Member) -> bool {
+    own.problems.iter().any(|it| it.code == Code::AddressUnproven)
 }
 
 /// `own` is the name of the machine that has asked.
@@ -186,22 +278,28 @@ fn of_answer(own: &str, address: &str, answer: &Answer) -> Option<Problem> {
             format!("a process other than `hearth serve` answers at {address} of --join"),
             "Correct --join, or stop that process and start `hearth serve` there.",
         ),
-        Answer::Member { member, .. } if member.stage == Stage::Alone => Problem::new(
+        Answer::Member(peer) if peer.member.stage == Stage::Alone => Problem::new(
             Code::NoMember,
-            format!("the machine {} at {address} runs alone", member.name),
+            format!("the machine {} at {address} runs alone", peer.member.name),
             "Restart it with the same --join.",
         ),
-        Answer::Member { member, server_error } => port_closed(
-            own,
-            &member.name,
-            &member.server.as_ref()?.address,
-            server_error.as_ref()?,
-        ),
+        Answer::Member(peer) => {
+            let (member, why) = (&peer.member, peer.server_error.as_ref()?);
+            let mut problem = port_closed(own, &member.name, &member.server.as_ref()?.address, why);
+            if member.admin != address {
+                problem.what += &format!(". That machine answers at {address}");
+                problem.cure = format!("{} {ROUTED_NETWORK}", problem.cure);
+            }
+            problem
+        }
     })
 }
 
+const ROUTED_NETWORK: &str = "Published ports and NAT do not work, because members connect to each other's own addresses. \
+                              Give containers the host's network (--network host), or a routed one such as an overlay.";
+
 /// The problem that `from` reaches the admin port of the machine `name`, but not its server.
-pub(crate) fn port_closed(from: &str, name: &str, server: &str, why: &str) -> Problem {
+pub fn port_closed(from: &str, name: &str, server: &str, why: &str) -> Problem {
     Problem::new(
         Code::PortClosed,
         format!("the server of {name} runs at {server}, but {from} cannot use it: {why}"),
@@ -222,6 +320,7 @@ mod tests {
     use admin_api::member::Server;
 
     use super::*;
+    use crate::role::Standing;
 
     /// A member that waits, changed by the `words`.
     fn member(number: usize, words: &str) -> Member {
@@ -229,7 +328,16 @@ mod tests {
         let cluster = ["one", "two"].into_iter().find(|it| has(it));
         build!(Member {
             name: format!("web{}", if has("namesake") { 0 } else { number }),
-            admin: format!("10.0.0.{number}:9311"),
+            admin: format!(
+                "10.0.0.{}:9311",
+                if has("shared") {
+                    0
+                } else if has("nat") {
+                    99
+                } else {
+                    number
+                }
+            ),
             stage: match cluster {
                 Some(_) => Stage::Joined,
                 None if has("alone") => Stage::Alone,
@@ -241,24 +349,67 @@ mod tests {
             })),
             copies: if has("copies") { 3 } else { 2 },
             is_founding: has("founding"),
-            accepts_token: !has("token"),
         })
     }
 
+    fn asked(number: usize, words: &str) -> Asked {
+        let member = member(number, words);
+        let is_signed = !words.contains("token") && words != "alone";
+        let answer = match words {
+            "refused" | "local" => Answer::Refused,
+            "silent" => Answer::Silent("timed out".to_owned()),
+            "stranger" => Answer::Stranger,
+            _ => Answer::Member(Box::new(Peer {
+                report: is_signed.then(|| crate::role::tests::report(&member.name, None, Standing::Stranded)),
+                server_error: words.contains("closed").then(|| "timed out".to_owned()),
+                member,
+            })),
+        };
+        let address = format!("10.0.0.{number}:9311");
+        Asked {
+            written: address.clone(),
+            address,
+            is_local: words == "local",
+            answer,
+        }
+    }
+
     fn survey(machines: &str) -> Survey {
-        let answers = (1..).zip(machines.split_whitespace()).map(|(number, words)| {
-            let answer = match words {
-                "refused" => Answer::Refused,
-                "silent" => Answer::Silent("timed out".to_owned()),
-                "stranger" => Answer::Stranger,
-                _ => Answer::Member {
-                    member: Box::new(member(number, words)),
-                    server_error: (words == "closed").then(|| "timed out".to_owned()),
-                },
-            };
-            (format!("10.0.0.{number}:9311"), answer)
-        });
-        Survey(answers.collect())
+        let all = (1..)
+            .zip(machines.split_whitespace())
+            .map(|(number, words)| asked(number, words));
+        Survey::of(&member(0, ""), &Vec::from_iter(all))
+    }
+
+    #[test]
+    fn each_address_of_one_family_of_a_name_must_answer() {
+        for (ipv4, ipv6, founds) in [
+            ("ready ready", "", true),
+            ("ready refused", "", false),
+            ("ready ready", "refused silent", true),
+            ("ready silent", "refused refused", false),
+            ("silent", "local", false),
+        ] {
+            let all = [(ipv4, "10.0.0.", ""), (ipv6, "[fd00::", "]")]
+                .into_iter()
+                .flat_map(|(answers, start, end)| {
+                    (1..)
+                        .zip(answers.split_whitespace())
+                        .map(move |(number, words)| Asked {
+                            written: "cache:9311".to_owned(),
+                            address: format!("{start}{number}{end}:9311"),
+                            ..asked(number, words)
+                        })
+                });
+            let own = member(0, "");
+            assert_eq!(
+                Survey::of(&own, &Vec::from_iter(all))
+                    .check_founding(&own)
+                    .is_ok(),
+                founds,
+                "{ipv4}, {ipv6}"
+            );
+        }
     }
 
     #[test]
@@ -268,6 +419,9 @@ mod tests {
             ("", "ready ready", "founds", "Run `hearth init` once, on any"),
             ("", "", "founds", "Run `hearth init` once, on any"),
             ("", "ready router", "founds", "Run `hearth init` once, on any"),
+            ("", "ready local", "founds", "Run `hearth init` once, on any"),
+            ("", "ready shared", "refused", "--network host"),
+            ("", "ready nat+closed", "needs force", "--network host"),
             ("", "ready refused", "needs force", "Start `hearth serve` there"),
             ("", "ready silent", "needs force", "open TCP port 9311"),
             ("", "ready closed", "needs force", "Open TCP port 11212"),
@@ -313,7 +467,7 @@ mod tests {
     #[test]
     fn a_member_finds_the_addresses_of_another_cluster() {
         let survey = survey("one two silent ready two+token");
-        let foreign = Vec::from_iter(survey.foreign("one").map(|(address, _)| address));
-        assert_eq!(foreign, ["10.0.0.2:9311", "10.0.0.5:9311"]);
+        let foreign = Vec::from_iter(survey.foreign("one").map(|problem| problem.what));
+        assert!(foreign.len() == 2 && foreign[0].contains("10.0.0.2") && foreign[1].contains("10.0.0.5"));
     }
 }

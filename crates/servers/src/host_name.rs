@@ -1,21 +1,19 @@
 //! The host names of coordinators and databases. The system resolves them, on threads of their own. The process keeps
 //! the last addresses of each name, so that a slow or failed lookup does not cut it off.
 
-mod system;
-
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+pub use service::internal::ask_system;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::clock;
-pub use system::ask_system;
 
 /// The most names that are remembered, and the most addresses of one name that are tried.
 const NAMES_MAX: usize = 1024;

@@ -14,6 +14,9 @@ const NOT_FOUND: i32 = 2;
 /// Returns the addresses of `name` in the system's order, with the port 0. Blocks until the system answers, which takes
 /// seconds for each name server that is down.
 pub fn ask_system(name: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(ip) = name.parse() {
+        return Ok(vec![SocketAddr::new(ip, 0)]);
+    }
     let needs_getent = cfg!(all(target_env = "gnu", target_feature = "crt-static"))
         && std::fs::read_to_string("/etc/nsswitch.conf").is_ok_and(|text| needs_libraries(&text));
     let mut found = match needs_getent.then(|| ask_getent(name)).flatten() {
@@ -26,6 +29,29 @@ pub fn ask_system(name: &str) -> io::Result<Vec<SocketAddr>> {
         true => Err(io::Error::other("the system finds no address for this name")),
         false => Ok(found),
     }
+}
+
+/// Returns the addresses of `HOST:PORT`, and blocks like [`ask_system`] if the host is a name.
+pub fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(literal) = address.parse() {
+        return Ok(vec![literal]);
+    }
+    let parts = address.rsplit_once(':');
+    let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) =
+        parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))?;
+    let mut found = ask_system(host)?;
+    found.iter_mut().for_each(|address| address.set_port(port));
+    Ok(found)
+}
+
+/// Like [`look_up`], for async code.
+pub async fn look_up_in_thread(address: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(literal) = address.parse() {
+        return Ok(vec![literal]);
+    }
+    let address = address.to_owned();
+    tokio::task::spawn_blocking(move || look_up(&address)).await?
 }
 
 /// Whether this `nsswitch.conf` has a source of host names that is not part of glibc.

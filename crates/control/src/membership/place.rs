@@ -3,19 +3,27 @@
 //! A member adds its server only if it has never had a place. So a server that an operator has removed or replaced stays
 //! out, also if its machine was off at the time, and the cluster needs no record of that.
 
+use std::collections::BTreeMap;
+
 use admin_api::member::{Code, Member, Problem, Server};
 use serde::{Deserialize, Serialize};
 
+use super::survey::Peer;
+
 /// The entry that the pool had for a member's server when the member last looked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub struct Place {
     pub name: String,
     pub address: String,
+    /// Whether the state directory has since started with another host name and another address at once. It may then
+    /// be an image of the machine that had this place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_inherited: bool,
 }
 
 /// A server of the pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub struct Listed {
     pub name: String,
     pub address: String,
     pub zone: Option<String>,
@@ -24,26 +32,25 @@ pub(crate) struct Listed {
 
 /// What a member knows of itself and its cluster.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Facts<'f> {
+pub struct Facts<'f> {
     pub own: &'f Member,
     /// Its server, which has the name of its place if there is one.
     pub server: &'f Server,
     pub place: Option<&'f Place>,
     pub pool: &'f [Listed],
-    /// The other members that answer.
-    pub others: &'f [Member],
+    /// The other members of the cluster that answer.
+    pub others: &'f [Peer],
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// The pool has the server, under this name.
     Hold(String),
     /// Add the server, or give it its zone.
     Add,
-    /// Give the place this machine's address.
-    Move,
-    /// Members have exchanged their addresses. These are the new ones, in the order of the pool.
-    Exchange(Vec<String>),
+    /// Give these servers, among them the own one, their members' new addresses. A single server cannot move while
+    /// another one is listed at its address.
+    Move(BTreeMap<String, String>),
     /// The state directory is a copy, and its original has the place. Go on as a new member.
     BecomeNew,
     /// An operator has removed or replaced the server.
@@ -53,7 +60,7 @@ pub(crate) enum Step {
     Report(Problem),
 }
 
-pub(crate) fn next(facts: Facts<'_>) -> Step {
+pub fn next(facts: Facts<'_>) -> Step {
     let Facts {
         own, server, pool, ..
     } = facts;
@@ -69,7 +76,7 @@ pub(crate) fn next(facts: Facts<'_>) -> Step {
         // An operator has added a renamed machine again.
         (Some(_), _, Some(here)) if here.name == own.name => Step::Hold(here.name.clone()),
         (Some(place), Some(named), _) => elsewhere(facts, place, named, here),
-        (Some(_), None, _) => Step::StayOut,
+        (Some(place), None, _) => without_place(place),
         (None, Some(named), _) => Step::Report(name_taken(facts, named)),
         (None, None, Some(here)) => Step::Report(address_taken(own, here)),
         (None, None, None) => Step::Add,
@@ -78,7 +85,8 @@ pub(crate) fn next(facts: Facts<'_>) -> Step {
 
 /// The member that runs at the address of a listed server.
 fn member_at<'f>(facts: Facts<'f>, listed: &Listed) -> Option<(&'f Member, &'f Server)> {
-    let mut servers = (facts.others.iter()).filter_map(|other| Some((other, other.server.as_ref()?)));
+    let mut servers =
+        (facts.others.iter()).filter_map(|other| Some((&other.member, other.member.server.as_ref()?)));
     servers.find(|(_, server)| server.address == listed.address)
 }
 
@@ -90,32 +98,59 @@ fn elsewhere(facts: Facts<'_>, place: &Place, named: &Listed, here: Option<&List
         // A copy of this machine has booted first under another host name, and took itself for this one.
         Some((twin, _)) if twin.id == own.id && own.name == named.name && twin.name != named.name => true,
         Some((holder, _)) if holder.id == own.id || has_moved => return Step::BecomeNew,
-        _ if !has_moved => return Step::StayOut,
+        _ if !has_moved => return without_place(place),
         _ => named.is_down || there.is_some(),
     };
+    let moves = moves(facts);
     match here {
         _ if !may_move => Step::Wait,
-        None => Step::Move,
-        Some(here) => exchanged(facts).map_or_else(|| Step::Report(address_taken(own, here)), Step::Exchange),
+        Some(here) if !moves.contains_key(&named.name) => Step::Report(address_taken(own, here)),
+        _ => Step::Move(moves),
     }
 }
 
-/// The address of each listed server's member, if these are the pool's addresses in another order. No single server can
-/// move then, because its new address is in use.
-fn exchanged(facts: Facts<'_>) -> Option<Vec<String>> {
-    let others = facts.others.iter().filter_map(|other| other.server.as_ref());
-    let running = Vec::from_iter(others.chain([facts.server]));
-    let address_of = |listed: &Listed| {
-        let mut claims = running.iter().filter(|server| server.name == listed.name);
-        let only = claims.next().filter(|_| claims.next().is_none());
-        let is_listed = |server: &&&Server| facts.pool.iter().any(|it| it.address == server.address);
-        only.filter(is_listed)
-            .map_or(&listed.address, |server| &server.address)
-            .clone()
+/// An operator has taken the place from its machine, and not from a new one that was made of its image.
+const fn without_place(place: &Place) -> Step {
+    if place.is_inherited {
+        Step::BecomeNew
+    } else {
+        Step::StayOut
+    }
+}
+
+/// The new address of the own server, and of all others whose members have left their places. No two servers end up at
+/// one address.
+fn moves(facts: Facts<'_>) -> BTreeMap<String, String> {
+    let moved = |listed: &Listed| {
+        let servers = facts
+            .others
+            .iter()
+            .filter_map(|peer| Some((peer, peer.member.server.as_ref()?)));
+        let mut claims = servers.filter(|(_, server)| server.name == listed.name);
+        let (peer, server) = claims.next().filter(|_| claims.next().is_none())?;
+        let had_place = match peer.report.as_ref().and_then(|report| report.presence.as_ref()) {
+            Some(presence) => presence.placed_at.as_ref() == Some(&listed.address),
+            // A member of 0.4.0 does not say, and only takes part in an exchange of addresses.
+            None => facts.pool.iter().any(|it| it.address == server.address),
+        };
+        let is_vacant =
+            listed.is_down || facts.server.address == listed.address || member_at(facts, listed).is_some();
+        let has_moved =
+            had_place && is_vacant && server.address != listed.address && peer.server_error.is_none();
+        has_moved.then(|| (listed.name.clone(), server.address.clone()))
     };
-    let addresses = Vec::from_iter(facts.pool.iter().map(address_of));
-    let is_kept = |listed: &Listed| addresses.contains(&listed.address);
-    facts.pool.iter().all(is_kept).then_some(addresses)
+    let mut moves = BTreeMap::from_iter(facts.pool.iter().filter_map(moved));
+    moves.insert(facts.server.name.clone(), facts.server.address.clone());
+    loop {
+        let is_at = |listed: &&Listed, address| moves.get(&listed.name).unwrap_or(&listed.address) == address;
+        let blocked = moves
+            .iter()
+            .find(|(_, address)| facts.pool.iter().filter(|it| is_at(it, *address)).count() > 1);
+        let Some(name) = blocked.map(|(name, _)| name.clone()) else {
+            return moves;
+        };
+        moves.remove(&name);
+    }
 }
 
 fn name_taken(facts: Facts<'_>, named: &Listed) -> Problem {
@@ -152,6 +187,7 @@ mod tests {
     use admin_api::build;
 
     use super::*;
+    use crate::role::{Presence, Report, Standing};
 
     /// `HOST/ID:SERVER=ADDRESS`
     fn member(text: &str) -> Member {
@@ -169,6 +205,26 @@ mod tests {
         })
     }
 
+    /// A member, and after `<` the address of its place. Without that, it is of 0.4.0.
+    fn peer(text: &str) -> Peer {
+        let (text, place) = text
+            .split_once('<')
+            .map_or((text, None), |(text, place)| (text, Some(place)));
+        let presence = place.map(|place| Presence {
+            placed_at: Some(place.to_owned()),
+            ..Presence::default()
+        });
+        let report = Some(Report {
+            presence,
+            ..crate::role::tests::report("r", None, Standing::Follower)
+        });
+        Peer {
+            member: member(text),
+            report,
+            server_error: None,
+        }
+    }
+
     /// `NAME=ADDRESS`, with `!` behind a server that is down. Its zone is its name.
     fn listed(text: &str) -> Listed {
         let (name, address) = text.split_once('=').unwrap();
@@ -182,7 +238,7 @@ mod tests {
 
     #[test]
     fn membership_follows_the_machines() {
-        // The event, the member, the address of its place, the pool, the other members, and the step.
+        // The event, the member, the address of its place (with `*` if inherited), the pool, the other members, and the step.
         for (event, own, place, pool, others, expected) in [
             ("it is new", "c/3:c=3", "", "a=1 b=2", "a/1:a=1", "Add"),
             ("it has joined", "c/3:c=3", "", "a=1 c=3", "", "Hold c"),
@@ -213,15 +269,15 @@ mod tests {
                 "two machines",
             ),
             ("it is renamed", "x/3:c=3", "3", "a=1 c=3", "", "Add"),
-            ("it has a new address", "c/3:c=9", "3", "a=1 c=3!", "", "Move"),
-            ("… and a new name", "x/3:c=9", "3", "a=1 c=3!", "", "Move"),
+            ("it has a new address", "c/3:c=9", "3", "a=1 c=3!", "", "Move c=9"),
+            ("… and a new name", "x/3:c=9", "3", "a=1 c=3!", "", "Move c=9"),
             (
                 "… and another has its old one",
                 "c/3:c=9",
                 "3",
                 "a=1! c=3",
                 "a/1:a=3",
-                "Move",
+                "Move a=3 c=9",
             ),
             (
                 "… which is another's",
@@ -245,7 +301,7 @@ mod tests {
                 "1",
                 "a=1 b=2 c=3",
                 "c/3:c=1",
-                "Exchange 3 2 1",
+                "Move a=3 c=1",
             ),
             (
                 "three do",
@@ -253,7 +309,55 @@ mod tests {
                 "1",
                 "a=1 b=2 c=3",
                 "b/2:b=3 c/3:c=1",
-                "Exchange 2 3 1",
+                "Move a=2 b=3 c=1",
+            ),
+            (
+                "all shift by one",
+                "a/1:a=2",
+                "1",
+                "a=1! b=2 c=3",
+                "b/2:b=3<2 c/3:c=4<3",
+                "Move a=2 b=3 c=4",
+            ),
+            (
+                "… and one is missing",
+                "a/1:a=2",
+                "1",
+                "a=1! b=2 c=3",
+                "b/2:b=3<2",
+                "hearth remove b",
+            ),
+            (
+                "all are renumbered",
+                "a/1:a=7",
+                "1",
+                "a=1! b=2! c=3!",
+                "b/2:b=8<2 c/3:c=9<3",
+                "Move a=7 b=8 c=9",
+            ),
+            (
+                "… beside a namesake",
+                "a/1:a=7",
+                "1",
+                "a=1! b=2! c=3",
+                "b/8:b=8< c/3:c=3<3",
+                "Move a=7",
+            ),
+            (
+                "it is an image of a retired one",
+                "x/3:c=9",
+                "3*",
+                "a=1 b=2",
+                "",
+                "BecomeNew",
+            ),
+            (
+                "… of a replaced one",
+                "x/3:c=9",
+                "3*",
+                "a=1 c=4",
+                "c/4:c=4",
+                "BecomeNew",
             ),
             ("it is removed", "c/3:c=3", "3", "a=1 b=2", "", "StayOut"),
             (
@@ -299,7 +403,7 @@ mod tests {
                 "3",
                 "a=1 c=9",
                 "x/3:c=9",
-                "Move",
+                "Move c=3",
             ),
             (
                 "it is that clone",
@@ -314,19 +418,24 @@ mod tests {
             let server = own.server.as_ref().unwrap();
             let place = (!place.is_empty()).then(|| Place {
                 name: server.name.clone(),
-                address: place.to_owned(),
+                address: place.trim_end_matches('*').to_owned(),
+                is_inherited: place.ends_with('*'),
             });
             let step = next(Facts {
                 own: &own,
                 server,
                 place: place.as_ref(),
                 pool: &Vec::from_iter(pool.split(' ').map(listed)),
-                others: &Vec::from_iter(others.split_whitespace().map(member)),
+                others: &Vec::from_iter(others.split_whitespace().map(peer)),
             });
             let is_expected = match &step {
                 Step::Report(problem) => problem.what.contains(expected) || problem.cure.contains(expected),
                 Step::Hold(name) => expected == format!("Hold {name}"),
-                Step::Exchange(addresses) => expected == format!("Exchange {}", addresses.join(" ")),
+                Step::Move(moves) => {
+                    moves.iter().fold("Move".to_owned(), |text, (name, to)| {
+                        format!("{text} {name}={to}")
+                    }) == expected
+                }
                 other => expected == format!("{other:?}"),
             };
             assert!(is_expected, "{event}: {step:?}");

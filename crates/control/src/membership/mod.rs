@@ -1,0 +1,11 @@
+//! Decides what a member of `hearth serve` does: which address it takes, whether it may found a cluster, and how its
+//! server gets its place in the pool. `router/src/member` collects the facts, and carries the decisions out.
+
+mod address;
+mod survey;
+
+mod place;
+
+pub use address::{Choice, Entry, Interfaces, choose, stable};
+pub use place::{Facts, Listed, Place, Step, next};
+pub use survey::{Answer, Asked, Peer, Refusal, Survey, is_unproven, port_closed};

@@ -1,0 +1,21 @@
+//! The router as a member of `hearth serve`. [`control::internal::membership`] has the decisions, and this module
+//! collects their facts and carries them out.
+//!
+//! ```text
+//! start: identity ─▶ address, saved place ─▶ server and router start
+//! then:  records, signed answers of the others ─▶ membership ─▶ a request to the control loop, problems
+//! ```
+
+mod neighbours;
+mod saved;
+
+mod identity;
+
+mod membership;
+
+mod founding;
+
+pub use identity::{Ending, Identity, OpenServer, SavedItems, Wishes};
+pub(crate) use membership::Membership;
+#[cfg(test)]
+pub(crate) use neighbours::{Neighbours, Surveyor};

@@ -1,0 +1,147 @@
+//! What `hearth serve` is to a simulated router: its options, its server, and its view of the network.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::build;
+use admin_api::member::{Member, Server};
+use async_trait::async_trait;
+use cache_node::simulated::Saved;
+use control::internal::membership::Interfaces;
+use host::simulation::{Machine, connect};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::cache_server::CacheServer;
+use super::coordinator::{self, Calls};
+use crate::args::{CommandLine, Host, OwnZone};
+use crate::member::{Identity, Neighbours, SavedItems, Surveyor, Wishes};
+use crate::role::Seal;
+
+const SERVER_PORT: u16 = 11212;
+
+/// The addresses of each host name.
+pub(super) type Dns = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
+
+/// What a member's process is started with.
+pub(super) struct MemberStart {
+    pub name: String,
+    pub join: Vec<String>,
+    pub dns: Dns,
+    pub server: CacheServer,
+    /// The items in shared memory.
+    pub items: Option<Saved>,
+}
+
+impl MemberStart {
+    /// Takes the steps of `hearth serve` before its router starts.
+    pub(super) async fn prepare(
+        self,
+        line: &mut CommandLine,
+        calls: &Calls,
+        state: &Path,
+    ) -> Result<Identity, String> {
+        let ip = Machine::current().address();
+        let surveyor = Surveyor {
+            seal: Seal(None),
+            routers: Arc::new(calls.clone()),
+            neighbours: Arc::new(Network {
+                ip,
+                dns: self.dns,
+                calls: calls.clone(),
+            }),
+        };
+        let wishes = Wishes {
+            name: self.name.clone(),
+            join: Vec::from_iter(
+                self.join
+                    .iter()
+                    .map(|host| format!("{host}:{}", coordinator::PORT)),
+            ),
+            advertise: None,
+            admin_port: coordinator::PORT,
+            state: state.to_owned(),
+            copies: 2,
+        };
+        let disk = host::disk::Disk::start().map_err(|error| error.to_string())?;
+        disk.files().create_folder(state).or_else(|error| {
+            disk.files()
+                .list(state)
+                .map(drop)
+                .map_err(|_missing| error.to_string())
+        })?;
+        let mut identity = Identity::find_with(wishes, surveyor, |_| {}).await?;
+        identity.describe(Some(build!(Server {
+            address: format!("{ip}:{SERVER_PORT}"),
+            zone: self.name.clone()
+        })));
+        (line.options.config, line.options.zone) = (None, Some(OwnZone::Named(self.name)));
+        identity.configure(&mut line.options, false).await;
+        line.host = Some(Host {
+            presence: identity.presence.clone(),
+            clients: Vec::new(),
+            local_admin: None,
+            other_bytes: 0,
+        });
+        let (open, opened) = oneshot::channel();
+        host::spawn(async move {
+            if let Ok(saved) = opened.await {
+                self.server
+                    .beside_router(SERVER_PORT, self.items.filter(|_| saved == SavedItems::Serve))
+                    .await;
+            }
+        });
+        identity.open(Some(Box::new(|saved| {
+            open.send(saved).map_err(|_| "the process has ended".to_owned())
+        })))?;
+        Ok(identity)
+    }
+}
+
+/// A machine has one address, and a route to all others.
+struct Network {
+    ip: IpAddr,
+    dns: Dns,
+    calls: Calls,
+}
+
+impl Interfaces for Network {
+    fn is_own(&self, ip: IpAddr) -> bool {
+        ip == self.ip
+    }
+
+    fn source(&self, _destination: IpAddr) -> Option<IpAddr> {
+        Some(self.ip)
+    }
+}
+
+#[async_trait]
+impl Neighbours for Network {
+    async fn look_up(&self, address: &str) -> Vec<SocketAddr> {
+        let (host, _) = address.rsplit_once(':').expect("HOST:PORT");
+        let named = || self.dns.lock().get(host).cloned().unwrap_or_default();
+        let ips = host.parse().map_or_else(|_name| named(), |ip| vec![ip]);
+        ips.into_iter().map(|ip| (ip, coordinator::PORT).into()).collect()
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<()> {
+        connect(address.parse().expect("an address")).await.map(drop)
+    }
+
+    /// All simulated members sign their description.
+    async fn member_at(&self, _address: &str) -> Option<Member> {
+        None
+    }
+
+    async fn probe_from(&self, address: &str, server: &Server) -> Option<String> {
+        let server = server.address.parse().expect("an address");
+        let probe = async move |_| timeout(Duration::from_secs(2), connect(server)).await?.map(drop);
+        let probed: io::Result<()> = self.calls.at_router(address, probe).await?;
+        probed.err().map(|error| error.to_string())
+    }
+}
