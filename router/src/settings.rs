@@ -66,6 +66,8 @@ pub(crate) struct Settings {
     pub options: Vec<(String, String)>,
     /// Set if the router is a part of `hearth serve`.
     pub member: Option<tokio::sync::watch::Sender<control::internal::role::Presence>>,
+    /// Whether the router is a member that does not serve in a minority.
+    pub needs_half: bool,
 }
 
 impl Settings {
@@ -123,6 +125,10 @@ impl Settings {
             started: clock::now(),
             options: shown_options(options, threads),
             member: line.host.as_ref().map(|host| host.presence.clone()),
+            needs_half: line.host.is_some()
+                && options.coordinator.is_some()
+                && (line.has_default_partition
+                    || options.on_partition == coordination::records::OnPartition::Miss),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use admin_api::checks::Unready;
 use arc_swap::ArcSwap;
 use cluster::transition::{Phase, ResizeRecord};
+use control::internal::membership::Reach;
 use coordination::records::Delay;
 use coordination::records::internal::Causes;
 use coordination::status::Cluster;
@@ -233,6 +234,8 @@ pub(crate) struct Shared {
     pub cluster: Option<Arc<Cluster>>,
     /// The coordinator's role, if it lies with one of the routers.
     pub role: Option<Arc<Role>>,
+    /// Whether enough servers answer a member. Other routers always have enough.
+    pub reach: watch::Sender<Reach>,
     /// The name of a running router that has this router's id.
     pub twin: Mutex<Option<String>>,
     /// The status of the change of servers that is in progress.
@@ -265,6 +268,13 @@ impl Shared {
         })
     }
 
+    /// Whether the router has a coordinator, and cannot use it.
+    pub(crate) fn lacks_coordinator(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.trouble.lock().is_some())
+    }
+
     /// Why the load balancer should not send clients here, or `None` if it should.
     pub(crate) fn unready(&self) -> Option<Unready> {
         let awaits_hand_over = |cluster: &Cluster| {
@@ -272,7 +282,9 @@ impl Shared {
                 .awaits_hand_over
                 .load(std::sync::atomic::Ordering::Relaxed)
         };
-        if !self.gate.is_ready() {
+        if *self.reach.borrow() == Reach::Minority {
+            Some(Unready::InMinority)
+        } else if !self.gate.is_ready() {
             Some(Unready::ServersUnknown)
         } else if !self.invalidations.is_informed() {
             Some(Unready::DeletesUnknown)

@@ -188,6 +188,7 @@ pub enum Unready {
     ServersUnknown,
     DeletesUnknown,
     HandOver,
+    InMinority,
     #[default]
     #[serde(other)]
     Other,
@@ -202,6 +203,7 @@ impl Unready {
             Self::ServersUnknown => "the list of servers is unknown or may be outdated",
             Self::DeletesUnknown => "the pending deletes of the other routers are not known yet",
             Self::HandOver => "a server is handing over its items through a router of an earlier release",
+            Self::InMinority => "fewer than half of the servers answer this member",
             Self::Other => "the reason is unknown",
         }
     }

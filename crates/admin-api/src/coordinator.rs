@@ -52,6 +52,8 @@ pub struct Promotion {
     pub unreachable: Vec<String>,
     /// The names of the routers that still reach the former coordinator, if the promoted router does not.
     pub still_following: Vec<String>,
+    /// Whether the router is a member that reaches fewer than half of the servers. With `force`, it then serves all the same.
+    pub in_minority: bool,
 }
 
 /// How a router becomes the coordinator.

@@ -91,6 +91,8 @@ pub enum Code {
     OtherCluster,
     AddressShared,
     AddressUnproven,
+    InMinority,
+    ServesAlone,
     #[default]
     #[serde(other)]
     NotJoined,
@@ -112,6 +114,8 @@ impl Code {
             Self::OtherCluster => "other_cluster",
             Self::AddressShared => "address_shared",
             Self::AddressUnproven => "address_unproven",
+            Self::InMinority => "in_minority",
+            Self::ServesAlone => "serves_alone",
             Self::NotJoined => "not_joined",
         }
     }

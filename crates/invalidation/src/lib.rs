@@ -70,6 +70,21 @@ pub mod internal {
     pub use crate::tasks::connections::withdraw_oldest;
     pub use crate::tasks::on_servers::read_bulletin;
 
+    pub use crate::pending::majority::Majority;
+
+    pub fn set_majority(ledger: &crate::Ledger, majority: Majority) {
+        if let Some(standing) = &mut ledger.state.lock().standing {
+            standing.reached.majority = majority;
+        }
+    }
+
+    /// Whether the last poll for the other routers' pending deletes has had an answer, by the address of the server. It
+    /// is known only while a majority is needed.
+    pub fn polled_servers(ledger: &crate::Ledger) -> std::collections::BTreeMap<String, bool> {
+        let state = ledger.state.lock();
+        (state.standing.as_ref()).map_or_else(Default::default, |standing| standing.reached.polled.clone())
+    }
+
     /// When the router's read lease for a copy ends, in the microseconds of the clock. 0 if it has none.
     pub fn lease_end(server: &crate::ServerBacklog) -> u64 {
         server.readable_until.load(std::sync::atomic::Ordering::Acquire)

@@ -6,6 +6,15 @@ use crate::text::paragraph;
 
 /// What a promotion would do, or why it must not happen.
 pub(crate) fn plan(plan: &Promotion) -> Result<String, String> {
+    let risk = format!(
+        "{} reaches fewer than half of the servers, and will serve all the same until another one answers. If the other \
+         machines run beyond a network partition, clients on both sides can read stale values.",
+        plan.name
+    );
+    Ok(move_of_role(plan)? + &String::from_iter(plan.in_minority.then(|| paragraph("Warning: ", &risk))))
+}
+
+fn move_of_role(plan: &Promotion) -> Result<String, String> {
     let (name, former) = (
         &plan.name,
         plan.former.as_ref().map_or("The coordinator", |it| &it.name),

@@ -45,14 +45,29 @@ pub(super) async fn describe(State(admin): State<Admin>, RawQuery(query): RawQue
 struct Promote {
     force: bool,
     dry_run: bool,
+    /// The coordinator itself asks, because it is stopping.
+    relieve: bool,
 }
 
 pub(super) async fn promote(State(admin): State<Admin>, body: Posted) -> Answer {
-    let (role, Promote { force, dry_run }) = (role(&admin).map_err(bad)?, body.read()?);
+    let (
+        role,
+        Promote {
+            force,
+            dry_run,
+            relieve,
+        },
+    ) = (role(&admin).map_err(bad)?, body.read()?);
     if admin.unready() == Some(Unready::Draining) {
         return Err(Refusal(
             StatusCode::CONFLICT,
             "this router is stopping".to_owned(),
+        ));
+    }
+    if relieve {
+        return Ok(answer(
+            StatusCode::OK,
+            &to_its_end(async move { role.relieve().await }).await?,
         ));
     }
     let force = match (dry_run, force) {
@@ -60,7 +75,14 @@ pub(super) async fn promote(State(admin): State<Admin>, body: Posted) -> Answer 
         (false, true) => Force::Yes,
         (false, false) => Force::No,
     };
-    let promotion = to_its_end(async move { role.promote(force).await }).await?;
+    let promotion = to_its_end(async move {
+        let mut promotion = role.promote(force).await?;
+        if let Some(member) = admin.member {
+            promotion.in_minority = member.excuse_minority(force).await;
+        }
+        Ok::<_, crate::role::PromoteError>(promotion)
+    })
+    .await?;
     Ok(answer(StatusCode::OK, &promotion))
 }
 

@@ -82,6 +82,7 @@ pub(crate) struct Admin {
     pub listeners: [Option<SocketAddr>; 2],
     /// Other routers show their keys only to a request with this token.
     pub token: Option<service::admin::Token>,
+    pub member: Option<Arc<crate::member::Membership>>,
 }
 
 impl Admin {

@@ -24,6 +24,8 @@ pub(crate) struct Other {
     pub has_session: bool,
     token: Option<Token>,
     role: Option<Arc<Role>>,
+    /// Whether `process` is from an outdated view, so that the router may have restarted since.
+    is_outdated: bool,
 }
 
 pub(crate) fn others(admin: &Admin) -> Vec<Other> {
@@ -41,6 +43,7 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
         has_session: view.is_alive(&seen.record),
         token: admin.token.clone(),
         role: admin.shared.role.clone(),
+        is_outdated: admin.shared.lacks_coordinator(),
     }));
     others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
     others
@@ -95,7 +98,11 @@ impl Other {
         )
         .await?;
         let answer: Value = serde_json::from_str(&body).unwrap_or_default();
-        match answer["process"] == *self.process {
+        let (process, id) = (
+            answer["process"].as_str().unwrap_or_default(),
+            self.process.split('-').next(),
+        );
+        match process == self.process || self.is_outdated && process.split('-').next() == id {
             true => Ok(answer),
             false => Err(Unanswered::OtherProcess(address)),
         }

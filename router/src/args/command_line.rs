@@ -13,6 +13,7 @@ use super::{LOG_FORMAT, NO_PLAIN_PORT, Options, STRICT, command, mcrouter, value
 
 /// All options of a router.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct CommandLine {
     pub options: Options,
     /// For how long a server stays marked down at least.
@@ -22,6 +23,8 @@ pub(crate) struct CommandLine {
     /// Whether `--server-timeout` and `--timeouts-until-tko` were left out. The `Options` of a program count as given.
     pub has_default_timeout: bool,
     pub has_default_tko: bool,
+    /// The same for `--on-partition`.
+    pub has_default_partition: bool,
     pub log_format: Format,
     pub host: Option<Host>,
 }
@@ -33,6 +36,7 @@ impl From<Options> for CommandLine {
             is_strict: false,
             has_default_timeout: false,
             has_default_tko: false,
+            has_default_partition: false,
             log_format: Format::default(),
             host: None,
             options,
@@ -90,6 +94,7 @@ impl CommandLine {
             is_strict: matches.get_flag(STRICT),
             has_default_timeout: is_default("server_timeout"),
             has_default_tko: is_default("timeouts_until_tko"),
+            has_default_partition: is_default("on_partition"),
             log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
             host: None,
         })

@@ -7,6 +7,7 @@
 //! ```
 
 mod neighbours;
+mod pauses;
 mod saved;
 
 mod identity;
@@ -14,6 +15,10 @@ mod identity;
 mod membership;
 
 mod founding;
+mod quorum;
+mod succession;
+
+mod keeper;
 
 pub use identity::{Ending, Identity, OpenServer, SavedItems, Wishes};
 pub(crate) use membership::Membership;

@@ -1,4 +1,4 @@
-//! What a member finds out about its network and the other machines. It sends the token only to its coordinator.
+//! What a member finds out about its network and the other machines. It sends the token only to proven members.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -41,6 +41,9 @@ pub(crate) trait Neighbours: Interfaces + Send + Sync {
 
     /// Why the coordinator at `address` cannot use `server`, if it says so.
     async fn probe_from(&self, address: &str, server: &Server) -> Option<String>;
+
+    /// Asks the member at `address` to take the role from this one. Returns whether it has.
+    async fn hand_over(&self, address: &str) -> bool;
 }
 
 struct System(Option<Token>);
@@ -123,6 +126,20 @@ impl Neighbours for System {
         let preview: Preview = serde_json::from_str(&answer.await.ok()?).ok()?;
         let mut servers = preview.pools.into_iter().flat_map(|pool| pool.servers);
         servers.find(|it| it.name == probed.name)?.error
+    }
+
+    async fn hand_over(&self, address: &str) -> bool {
+        let body = json!({"relieve": true}).to_string();
+        client::send(
+            client::PATIENCE,
+            "POST",
+            address,
+            "/coordinator/promote",
+            &body,
+            self.0.as_ref(),
+        )
+        .await
+        .is_ok()
     }
 }
 

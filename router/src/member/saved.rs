@@ -27,6 +27,9 @@ pub(super) struct Saved {
     pub cluster: Option<String>,
     /// `None` if its server has never been in the pool.
     pub place: Option<Place>,
+    /// The servers that answered when an operator let it serve in a minority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alone_with: Option<std::collections::BTreeSet<String>>,
 }
 
 pub(super) fn new_id() -> String {
@@ -43,6 +46,7 @@ impl Saved {
             join: Vec::new(),
             cluster: None,
             place: None,
+            alone_with: None,
         }
     }
 

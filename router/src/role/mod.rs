@@ -25,6 +25,6 @@ mod rounds;
 
 pub(crate) use file::forget;
 pub(crate) use network::{Http, Network, Unanswered};
-pub(crate) use rounds::Force;
+pub(crate) use rounds::{Force, PromoteError};
 pub(crate) use seal::Seal;
 pub(crate) use state::{Role, Setup};

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use admin_api::build;
 use admin_api::coordinator::{self as api, How};
-use control::internal::role::{self, ADDRESSES_MAX, Answer, Heard, Order, Post, Promotion, Report, Step};
+use control::internal::role::{
+    self, ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Promotion, Report, Standing, Step,
+};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -331,6 +333,43 @@ impl Role {
         });
     }
 
+    /// The former coordinator cannot take the role back, so a promotion tries the disk first.
+    async fn expect_writable(&self, written: &mut Written) -> Result<(), PromoteError> {
+        written.take();
+        (self.save(written).await)
+            .map_err(|error| PromoteError(format!("this router cannot write its state directory: {error}")))
+    }
+
+    /// Takes the role from a coordinator that is stopping. It asks nobody else, because a dead router would delay that.
+    pub(crate) async fn relieve(&self) -> Result<(), PromoteError> {
+        let mut written = self.turn.lock().await;
+        let Own { report, via, .. } = self.own();
+        let via = via.filter(|_| {
+            report.standing == Standing::Follower && report.presence.is_some_and(|it| it.may_lead)
+        });
+        let via = via.ok_or_else(|| PromoteError("this member cannot take the role now".to_owned()))?;
+        self.expect_writable(&mut written).await?;
+        self.take_from(&via, &mut written).await.map_err(PromoteError)
+    }
+
+    /// Takes over from the coordinator of `silent` for a majority of members, unless a last round finds it or a successor.
+    pub(crate) async fn replace(&self, silent: &Claim) -> Result<(), PromoteError> {
+        let heard = self.ask(Scope::Promotion).await.heard;
+        let mut written = self.turn.lock().await;
+        self.carry_out(&heard, &mut written).await;
+        let me = self.report();
+        if me.claim.as_ref() == Some(silent)
+            && !me.is_in_touch()
+            && heard.in_touch_with(silent).next().is_none()
+        {
+            self.expect_writable(&mut written).await?;
+            self.take_over(&heard, &mut written).await;
+            // No operator has declared that router lost. It may only be paused, and giving it up can cost items.
+            self.state.lock().deposed = None;
+        }
+        Ok(())
+    }
+
     /// Makes this router the coordinator. The caller must not drop the future.
     pub(crate) async fn promote(&self, force: Force) -> Result<api::Promotion, PromoteError> {
         let Round { heard, failed, .. } = self.ask(Scope::Promotion).await;
@@ -358,12 +397,7 @@ impl Role {
                 .collect(),
         });
         if how != Promotion::Unchanged && force != Force::DryRun {
-            // The former coordinator cannot take the role back, so the disk is tried first.
-            written.take();
-            let saved = self.save(&mut written).await;
-            saved.map_err(|error| {
-                PromoteError(format!("this router cannot write its state directory: {error}"))
-            })?;
+            self.expect_writable(&mut written).await?;
             match (how, force) {
                 (Promotion::HandOver(via), _) => {
                     self.take_from(&via, &mut written).await.map_err(PromoteError)?

@@ -92,7 +92,7 @@ pub(super) struct State {
     /// The addresses in `--coordinator`, or the present ones of a member's `--join`.
     pub named: Vec<String>,
     pub contact: Contact,
-    /// When the coordinator has last answered a request for its store.
+    /// When the coordinator has last answered a request for its store, or was last exchanged.
     pub answered_at: Option<Instant>,
     /// Whether the first round of questions is under way.
     pub is_starting: bool,
@@ -237,7 +237,10 @@ impl Role {
     pub(super) fn send_to(&self, via: Option<&str>, claim: Option<&Claim>) {
         let via = via.filter(|via| Some(*via) != self.setup.address.as_deref());
         let store = via.map(|via| self.setup.network.store(via, claim.map(digest)));
-        self.state.lock().contact = Contact::Untried;
+        {
+            let mut state = self.state.lock();
+            (state.contact, state.answered_at) = (Contact::Untried, Some(clock::now()));
+        }
         self.seat.send_replace(store.map_or(Seat::Vacant, Seat::There));
     }
 
@@ -282,6 +285,17 @@ impl Role {
 
     pub(crate) fn report(&self) -> Report {
         self.report_of(&self.state.lock())
+    }
+
+    /// The same, once the role does not move.
+    pub(crate) async fn settled_report(&self) -> Report {
+        drop(self.turn.lock().await);
+        self.report()
+    }
+
+    /// When the coordinator has last answered, or this router has last got another one.
+    pub(crate) fn heard_at(&self) -> Option<Instant> {
+        self.state.lock().answered_at
     }
 
     /// Takes the addresses that the names in a member's `--join` have now.

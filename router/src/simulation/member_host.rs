@@ -21,7 +21,7 @@ use super::cache_server::CacheServer;
 use super::coordinator::{self, Calls};
 use crate::args::{CommandLine, Host, OwnZone};
 use crate::member::{Identity, Neighbours, SavedItems, Surveyor, Wishes};
-use crate::role::Seal;
+use crate::role::{Role, Seal};
 
 const SERVER_PORT: u16 = 11212;
 
@@ -82,6 +82,7 @@ impl MemberStart {
         })));
         (line.options.config, line.options.zone) = (None, Some(OwnZone::Named(self.name)));
         identity.configure(&mut line.options, false).await;
+        line.has_default_partition = true;
         line.host = Some(Host {
             presence: identity.presence.clone(),
             clients: Vec::new(),
@@ -143,5 +144,10 @@ impl Neighbours for Network {
         let probe = async move |_| timeout(Duration::from_secs(2), connect(server)).await?.map(drop);
         let probed: io::Result<()> = self.calls.at_router(address, probe).await?;
         probed.err().map(|error| error.to_string())
+    }
+
+    async fn hand_over(&self, address: &str) -> bool {
+        let relieve = async |role: Arc<Role>| role.relieve().await.is_ok();
+        self.calls.at_router(address, relieve).await == Some(true)
     }
 }

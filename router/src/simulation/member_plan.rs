@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use host::simulation::Dice;
+use host::simulation::{Dice, Link};
 
 use super::plan::End;
 
@@ -59,6 +59,13 @@ pub(super) enum Happening {
     Shift(usize),
     /// The service restarts while its disk is full.
     FullDisk,
+    Pause,
+    /// So many machines, but at most half, are cut off from the others: what they send, and what they get.
+    Partition(usize, Link, Link),
+    /// Only the links between two machines fail.
+    BrokenLink(Link, Link),
+    /// A machine crashes. While it is away, another one reboots.
+    RebootInOutage,
 }
 
 impl MemberPlan {
@@ -68,6 +75,12 @@ impl MemberPlan {
         let join = dice.pick(&[Join::Addresses, Join::Names, Join::OneName]);
         let events = (0..=dice.below(3)).map(|_| {
             let (several, other) = (2 + dice.below(members - 1), dice.below(members));
+            let (there, back) = dice.pick(&[
+                (Link::Holds, Link::Holds),
+                (Link::Refuses, Link::Refuses),
+                (Link::Holds, Link::Open),
+                (Link::Open, Link::Holds),
+            ]);
             let kinds = [
                 Happening::Join(1 + dice.below(2)),
                 Happening::Retire,
@@ -81,6 +94,12 @@ impl MemberPlan {
                 Happening::Exchange(several),
                 Happening::Shift(several),
                 Happening::FullDisk,
+                Happening::Pause,
+                Happening::Partition(1, there, back),
+                Happening::Partition(1, there, back),
+                Happening::Partition(2, there, back),
+                Happening::BrokenLink(there, back),
+                Happening::RebootInOutage,
             ];
             MemberEvent {
                 what: dice.pick(&kinds),

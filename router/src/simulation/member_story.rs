@@ -5,12 +5,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use cache_node::simulated::Saved;
 use futures_util::future::join_all;
-use host::simulation::{Dice, DiskImage, DiskState, Machine, elapsed, fingerprint};
+use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, elapsed, fingerprint};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
@@ -31,6 +32,10 @@ const ONE_NAME: &str = "cache.test";
 const SYNC_MAX: Duration = Duration::from_secs(100);
 /// A restart of a server is noticed within this time.
 const NOTICE_MAX: Duration = Duration::from_secs(3);
+/// A minority stops serving within this time.
+const MINORITY_MAX: Duration = Duration::from_secs(4);
+/// A majority has a new coordinator within this time.
+const TAKEOVER_MAX: Duration = Duration::from_secs(20);
 const ROWS: usize = 12;
 const SESSIONS: usize = 24;
 
@@ -52,6 +57,8 @@ struct Site {
     /// The addresses and names that were ever used.
     used: RefCell<(usize, usize)>,
     retired: RefCell<Option<Host>>,
+    /// The periods in which reads may be stale.
+    excused: RefCell<Vec<Range<Duration>>>,
 }
 
 pub(super) async fn tell(plan: MemberPlan) -> Verdict {
@@ -80,6 +87,7 @@ pub(super) async fn tell(plan: MemberPlan) -> Verdict {
         running: RefCell::default(),
         used: RefCell::default(),
         retired: RefCell::default(),
+        excused: RefCell::default(),
     });
     let world = &site.world;
     if site.found(plan.members).await {
@@ -102,10 +110,12 @@ pub(super) async fn tell(plan: MemberPlan) -> Verdict {
         world.is_over.set(true);
     }
     let (history, mut broken) = (world.history.borrow(), world.broken.take());
+    let is_excused = |at| site.excused.borrow().iter().any(|period| period.contains(&at));
     broken.extend(
         history
             .old_reads
-            .first()
+            .iter()
+            .find(|old| !is_excused(old.began.time))
             .map(|old| (Broken::OldValue, old.to_string())),
     );
     Verdict {
@@ -347,17 +357,45 @@ impl Site {
             && eventually(world, Broken::TwoCoordinators, NOTICE_MAX, rivals).await
     }
 
+    fn leads(&self, address: usize) -> bool {
+        let role = self.world.running(address).and_then(|it| it.shared.role.clone());
+        role.is_some_and(|it| it.report().is_coordinator())
+    }
+
+    async fn cut(
+        &self,
+        (these, those): (&[usize], &[usize]),
+        links: (Link, Link),
+        meanwhile: impl Future<Output = ()>,
+    ) {
+        let set = |(there, back)| {
+            for (one, other) in these.iter().flat_map(|one| {
+                those
+                    .iter()
+                    .map(move |other| (self.machine(*one), self.machine(*other)))
+            }) {
+                one.set_link(other, there);
+                other.set_link(one, back);
+            }
+        };
+        set(links);
+        meanwhile.await;
+        set((Link::Open, Link::Open));
+    }
+
+    async fn expect_coordinator(&self, majority: &[usize]) {
+        let has_one = async || {
+            (!majority.iter().any(|it| self.leads(*it))).then(|| "the majority has no coordinator".to_owned())
+        };
+        eventually(&self.world, Broken::NoRecovery, TAKEOVER_MAX, has_one).await;
+    }
+
     /// Returns whether the manual promises that all items stay.
     async fn happen(&self, MemberEvent { what, victim, lasts }: MemberEvent) -> bool {
         let mut all = self.addresses();
-        let leads = |it: &usize| {
-            self.world
-                .running(*it)
-                .and_then(|it| it.shared.role.clone())
-                .is_some_and(|it| it.report().is_coordinator())
-        };
+
         let first = match victim {
-            Victim::Coordinator => all.iter().position(leads).unwrap_or(0),
+            Victim::Coordinator => all.iter().position(|it| self.leads(*it)).unwrap_or(0),
             Victim::Other(place) => place % all.len(),
         };
         all.rotate_left(first);
@@ -439,6 +477,45 @@ impl Site {
                 )
                 .await;
             }
+            Happening::Pause => {
+                self.world.routers[all[0]].frozen_until.set(elapsed() + lasts);
+                self.machine(all[0]).pause();
+                sleep(lasts).await;
+                self.machine(all[0]).resume();
+            }
+            Happening::Partition(count, there, back) => {
+                let (minority, majority) = all.split_at(count.min(all.len() / 2));
+                let is_even = minority.len() == majority.len();
+                let stale_for = if is_even {
+                    lasts + MINORITY_MAX
+                } else {
+                    MINORITY_MAX
+                };
+                self.excused.borrow_mut().push(elapsed()..elapsed() + stale_for);
+                let meanwhile = async {
+                    sleep(lasts).await;
+                    if !is_even && lasts >= TAKEOVER_MAX {
+                        self.expect_coordinator(majority).await;
+                    }
+                };
+                self.cut((minority, majority), (there, back), meanwhile).await;
+            }
+            Happening::BrokenLink(there, back) => {
+                let had_role = self.leads(all[0]);
+                self.cut((one, &all[1..2]), (there, back), sleep(lasts)).await;
+                if had_role != self.leads(all[0]) {
+                    self.world
+                        .fail(Broken::TwoCoordinators, "one broken link has moved the role");
+                }
+            }
+            Happening::RebootInOutage => {
+                let host = self.stop(all[0], End::PowerFailure).await;
+                self.expect_coordinator(&all[1..]).await;
+                self.restart((&all[1..2], &all[1..2]), End::Orderly, lasts, reboots)
+                    .await;
+                sleep(lasts).await;
+                self.boot(all[0], host);
+            }
             Happening::FullDisk => {
                 self.machine(all[0]).set_disk_state(DiskState::Full);
                 self.restart((one, one), End::Orderly, lasts / 4, |_| {}).await;
@@ -448,7 +525,10 @@ impl Site {
         }
         !matches!(
             what,
-            Happening::PowerFailure | Happening::Exchange(_) | Happening::Shift(_)
+            Happening::PowerFailure
+                | Happening::RebootInOutage
+                | Happening::Exchange(_)
+                | Happening::Shift(_)
         )
     }
 }

@@ -287,6 +287,9 @@ impl RouterProcess {
         self.0.replace(Some(Ok(Rc::clone(&running))));
 
         running.terminate.notified().await;
+        if let Some(member) = &running.member {
+            member.hand_over().await;
+        }
         self.0.replace(None);
         is_draining.store(true, Ordering::Relaxed);
         workers

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use arc_swap::ArcSwap;
 use cache_node::embedded::Handle;
 use control::Mode;
+use control::internal::membership::Reach;
 use coordination::etcd::Etcd;
 use coordination::own::Own;
 use coordination::records::Addresses;
@@ -17,6 +18,7 @@ use invalidation::{Ledger, Membership};
 use login::Users;
 use parking_lot::Mutex;
 use servers::clock;
+use tokio::sync::watch;
 
 use super::cluster::Coordination;
 use super::error::StartError;
@@ -122,6 +124,11 @@ impl Checked {
         let mut config = self.config;
         config.epoch = 0;
         let shared = Arc::new(Shared {
+            reach: watch::Sender::new(if self.settings.needs_half {
+                Reach::Unknown
+            } else {
+                Reach::Enough
+            }),
             settings: self.settings,
             control_settings: control_settings.clone(),
             live: self.live,

@@ -97,6 +97,7 @@ impl Background {
                 }),
                 listeners: self.listeners,
                 token: self.access.token.clone(),
+                member: member.clone(),
             };
             // The coordinator's records have the keys of pending deletes.
             let store = match self.store_routes.has_routes() {
@@ -123,7 +124,7 @@ impl Background {
         if self.signals == Signals::Obey {
             match SignalStreams::new() {
                 Ok(heard) => {
-                    tokio::spawn(obey_signals(heard, self.stop.clone(), control.clone()));
+                    tokio::spawn(obey_signals(heard, self.stop.clone(), control.clone(), member));
                 }
                 Err(error) => warn!(%error, "cannot receive signals"),
             }
@@ -165,7 +166,11 @@ async fn compare_lists(shared: Arc<Shared>) {
     tokio::time::sleep(pause(FIRST_COMPARISON)).await;
     loop {
         let config = shared.config.load_full();
-        let view = (shared.cluster.as_ref()).map(|cluster| Arc::clone(&cluster.view.lock()));
+        // An outdated view lacks the routers that have restarted since.
+        let view = (shared.cluster.as_ref()).map(|cluster| match shared.lacks_coordinator() {
+            true => Arc::default(),
+            false => Arc::clone(&cluster.view.lock()),
+        });
         let cluster = view
             .as_deref()
             .map(|view| (shared.control_settings.id.as_str(), view));
@@ -203,7 +208,7 @@ impl SignalStreams {
     }
 }
 
-async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control) {
+async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control, member: Option<Arc<Membership>>) {
     let SignalStreams {
         mut terminate,
         mut interrupt,
@@ -229,6 +234,9 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control) {
     }
     let _ = stop.drained_since.set(clock::now());
     let drained = async {
+        if let Some(member) = member {
+            member.hand_over().await;
+        }
         stop.await_lock_holders().await;
         stop.drain();
         std::future::pending::<()>().await;

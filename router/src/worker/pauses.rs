@@ -19,6 +19,8 @@ use crate::wire::request::Op;
 
 /// How long requests wait for leases at most.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
+/// The same for a member. Without its coordinator, it must be visible on the servers for two leases before it reads.
+const MEMBERS_RECOVERY_MAX: Duration = Duration::from_secs(3);
 /// A worker that never gets to the end of its input counts as caught up this long after a pause.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// The runtime reports at most 1,024 sockets at a time, so an iteration with this many may have left some out.
@@ -112,7 +114,11 @@ impl Core {
             gate: Arc::clone(&self.shared.gate),
             ledger: Arc::clone(&self.shared.invalidations),
             servers,
-            deadline: self.now.after(RECOVERY_MAX),
+            deadline: self.now.after(if self.settings.member.is_some() {
+                MEMBERS_RECOVERY_MAX
+            } else {
+                RECOVERY_MAX
+            }),
         }));
         self.follow_gate();
         true

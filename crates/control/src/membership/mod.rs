@@ -1,11 +1,16 @@
 //! Decides what a member of `hearth serve` does: which address it takes, whether it may found a cluster, and how its
-//! server gets its place in the pool. `router/src/member` collects the facts, and carries the decisions out.
+//! server gets its place in the pool, whether it may serve, and when it replaces the coordinator.
+//! `router/src/member` collects the facts, and carries the decisions out.
 
 mod address;
 mod survey;
 
 mod place;
+mod quorum;
+mod takeover;
 
 pub use address::{Choice, Entry, Interfaces, choose, stable};
 pub use place::{Facts, Listed, Place, Step, next};
+pub use quorum::{Quorum, Reach, has_half};
 pub use survey::{Answer, Asked, Peer, Refusal, Survey, is_unproven, port_closed};
+pub use takeover::{Outlook, TAKEOVER_AFTER, outlook};

@@ -97,6 +97,12 @@ pub struct Presence {
     pub placed_at: Option<String>,
     /// Whether it is about to restart at an address that `--join` names.
     pub is_returning: bool,
+    /// Whether it may become the coordinator: its server is in the pool, it can write its state, and it is not stopping.
+    pub may_lead: bool,
+    /// For how long it has been running without an answer from the coordinator.
+    pub unheard_ms: u64,
+    /// Whether it lacks the coordinator, and reaches more than half of the members with servers.
+    pub has_majority: bool,
 }
 
 impl Report {

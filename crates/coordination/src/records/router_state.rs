@@ -43,7 +43,9 @@ impl FeatureLevel {
     pub const EVERY_POOL: Self = Self(8);
     /// The coordinator's role can move between routers, and a joining router names the pools whose records it has.
     pub const ROLES: Self = Self(9);
-    pub const CURRENT: Self = Self::ROLES;
+    /// As a member, the router stops serving in a minority, so that a majority may replace it as the coordinator.
+    pub const MAJORITIES: Self = Self(10);
+    pub const CURRENT: Self = Self::MAJORITIES;
 
     pub const fn of(router: &Router) -> Self {
         Self(router.knows)

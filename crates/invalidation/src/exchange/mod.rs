@@ -16,6 +16,7 @@ use crate::keys::backlog::EVERYTHING;
 use crate::notices::outgoing::{KEYS_MAX, Terms};
 use crate::notices::statement::{Line, Lines, Report, Statement};
 use crate::pending::account::KeySet;
+use crate::pending::majority::Majority;
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::Unanswered;
 
@@ -219,6 +220,7 @@ impl Exchange {
     /// longer read its keys.
     pub(crate) fn known(&self, state: &mut LedgerState, version: u64) {
         if let Some(standing) = &mut state.standing
+            && standing.reached.majority != Majority::Lost
             && version >= self.counts_from
             && version > standing.known
         {
@@ -451,6 +453,10 @@ impl Exchange {
         patience: Duration,
         now: Instant,
     ) -> BTreeSet<String> {
+        // The routers that a minority lacks are probably running.
+        if (state.standing.as_ref()).is_some_and(|standing| standing.reached.majority == Majority::Lost) {
+            self.lost_coordinator();
+        }
         let is_first = sessions.first() == Some(&&self.process);
         let patience = if is_first {
             patience

@@ -78,6 +78,12 @@ impl Post {
         self.last.is_some_and(|(_, outcome)| outcome == Outcome::Failed)
     }
 
+    /// Whether the last poll has had an answer, and the next one is not overdue.
+    pub(crate) fn answers(&self, overdue: Option<Instant>) -> bool {
+        self.latest(overdue)
+            .is_some_and(|(_, outcome)| outcome != Outcome::Failed)
+    }
+
     /// Whether the last poll has had an answer, or has begun after `time`.
     pub(crate) fn is_newer_than(&self, time: Instant, overdue: Option<Instant>) -> bool {
         self.latest(overdue)

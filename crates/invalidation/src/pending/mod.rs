@@ -9,6 +9,7 @@ pub(crate) mod conduct;
 pub(crate) mod contents;
 pub(crate) mod gaps;
 pub(crate) mod gate;
+pub(crate) mod majority;
 pub(crate) mod outage;
 pub(crate) mod position;
 pub(crate) mod refusals;

@@ -149,6 +149,7 @@ pub(crate) struct Standing {
     /// be outdated.
     pub is_cut_off: bool,
     pub has_old_routers: bool,
+    pub reached: super::majority::Reached,
 }
 
 /// The state of the server lists. A delete by pattern compares it before and after its wait, and repeats if it differs.

@@ -30,6 +30,7 @@ use crate::notices::in_force::InForce;
 use crate::notices::polls::{self, Outcome, Post};
 use crate::notices::shared_item::{self, Checked, Checker, Item};
 use crate::notices::statement::{Line, Lines, Statement};
+use crate::pending::majority::Majority;
 use crate::tasks::cluster::Cluster;
 use crate::tasks::task::Task;
 
@@ -235,7 +236,8 @@ impl Poller {
         // After an outage of all servers, poll each before reading. A router without a coordinator may have left
         // notices there.
         let in_use = state.accounts.iter().filter(|account| account.server.is_some());
-        if !posts.is_empty() && posts.iter().all(|post| post.has_failed()) && in_use.count() == posts.len() {
+        let in_use = in_use.count();
+        if !posts.is_empty() && posts.iter().all(|post| post.has_failed()) && in_use == posts.len() {
             self.alone_at.set(Some(now));
         }
         let has_polled = |at| {
@@ -250,10 +252,20 @@ impl Poller {
             standing.reads_until = standing.reads_until.max(reads_until);
             standing.polled_until = standing.polled_until.max(until);
             standing.is_cut_off = is_cut_off;
+            if standing.reached.majority != Majority::NotNeeded {
+                let answers = posts.iter().map(|post| post.answers(self.overdue.get()));
+                standing.reached.polled = (watchers
+                    .iter()
+                    .map(|it| it.server.address.to_string())
+                    .zip(answers))
+                .collect();
+            }
         }
         state.refuse_if_cut_off();
         state.check_lease(now);
-        exchange.known(&mut state, verdict.known);
+        if (state.standing.as_ref()).is_some_and(|standing| standing.reached.vouches(in_use, now)) {
+            exchange.known(&mut state, verdict.known);
+        }
         drop(state);
         if cluster.reaches_servers.replace(verdict.is_any_answering) && !verdict.is_any_answering {
             cluster.ledger.wakers.coordinator.notify_one();

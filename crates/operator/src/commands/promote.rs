@@ -20,7 +20,7 @@ pub(super) fn promote(session: &Session, args: &Promote) -> Result<(), Failure> 
     let answer = request(json!({"dry_run": true}))?;
     let plan: Promotion = read(&answer)?;
     let facts = coordinator::plan(&plan).map_err(Failure::Input)?;
-    if plan.how == How::Unchanged {
+    if plan.how == How::Unchanged && !plan.in_minority {
         session.result(&answer, &facts);
         return Ok(());
     }
@@ -29,9 +29,13 @@ pub(super) fn promote(session: &Session, args: &Promote) -> Result<(), Failure> 
         return Ok(());
     }
     session.inform(&facts);
-    let force = plan.how != How::HandOver;
+    let force = plan.how != How::HandOver || plan.in_minority;
     if force && !args.yes {
-        session.ask("Take over?")?;
+        session.ask(if plan.how == How::TakeOver {
+            "Take over?"
+        } else {
+            "Serve in a minority?"
+        })?;
     }
     let answer = request(json!({"force": force}))?;
     let until = clock::now() + SETTLE_MAX;

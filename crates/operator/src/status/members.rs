@@ -1,6 +1,6 @@
 //! What `hearth status` says of the machines that run `hearth serve`.
 
-use admin_api::change::Change;
+use admin_api::change::{Change, Trouble};
 use admin_api::checks::{Contact, Overview, Pool, Router, Server};
 use admin_api::member::{self, Member, Stage};
 
@@ -76,16 +76,75 @@ fn port(address: &str) -> &str {
     address.rsplit(':').next().unwrap_or_default()
 }
 
-/// The fix for the machine of `server`, which is down. Nothing can be removed without a coordinator.
-fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
+/// The servers of the machines that are down: neither they nor their routers answer.
+fn down(cluster: &Overview) -> impl Iterator<Item = &Server> {
+    let servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
+    servers.filter(|it| {
+        own(cluster).is_some() && it.error.is_some() && !it.leaves && member_of(cluster, it).is_none()
+    })
+}
+
+pub(super) fn is_one_down(cluster: &Overview) -> bool {
+    down(cluster).next().is_some()
+}
+
+/// Whether the problem of its machine covers a router that does not answer.
+pub(super) fn is_down(cluster: &Overview, router: &Router) -> bool {
+    router.report.is_none() && down(cluster).any(|server| share_machine(router, server))
+}
+
+/// Whether no member has a coordinator. Nothing is refilled then, and the counts of replicas are outdated.
+pub(super) fn lacks_coordinator(cluster: &Overview) -> bool {
+    let mut known = cluster
+        .reports()
+        .map(|(_, report)| report.change.cluster.as_ref());
+    own(cluster).is_some()
+        && known.all(|it| it.is_some_and(|it| it.trouble_code == Some(Trouble::Coordinator)))
+}
+
+fn has_role(cluster: &Overview, server: &Server) -> bool {
     let coordinator = super::overview::coordinator(cluster).and_then(|it| it.address.as_deref());
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
-    let first = match coordinator.is_some_and(|admin| host(admin) == host(&server.address)) {
-        true => "`hearth promote` on another machine, and then ",
+    coordinator.is_some_and(|admin| host(admin) == host(&server.address))
+}
+
+/// Whether the problem of its machine covers the coordinator.
+pub(super) fn is_coordinator_down(cluster: &Overview) -> bool {
+    down(cluster).any(|server| has_role(cluster, server))
+}
+
+/// What it means that the machine of `server` is down, as a further sentence of that problem.
+pub(super) fn consequences(cluster: &Overview, server: &Server) -> Option<String> {
+    down(cluster).find(|it| it.address == server.address)?;
+    let keys = match cluster
+        .pools
+        .iter()
+        .any(|pool| pool.copies > down(cluster).count())
+    {
+        true => "Its keys lack a replica",
+        false => "Keys that have no other replica miss",
+    };
+    let role = match has_role(cluster, server) {
+        true => {
+            " It is the coordinator, so nothing is refilled or resized until another machine has that role."
+        }
         false => "",
     };
+    Some(format!(" {keys}, and its application has no cache.{role}"))
+}
+
+/// The fix for the machine of `server`, which is down. Nothing can be removed without a coordinator.
+fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
+    let servers = cluster.pools.iter().map(|pool| pool.servers.len()).sum::<usize>();
+    let first = match has_role(cluster, server) {
+        true if 2 * down(cluster).count() < servers => {
+            "wait until another machine has taken over, which takes about 15 s, or run `hearth promote` there. Then run"
+        }
+        true => "run `hearth promote` on another machine, and then",
+        false => "run",
+    };
     format!(
-        "Start the machine {name}, which takes its place again by itself. If it is gone for good, run {first}`hearth remove {name}`.",
+        "Start the machine {name}, which takes its place again by itself, and restart no other one meanwhile. If it is gone for good, {first} `hearth remove {name}`.",
         name = server.name
     )
 }
@@ -108,14 +167,13 @@ pub(super) fn cure_of_server(cluster: &Overview, server: &Server) -> Option<Stri
 pub(super) fn cure_of_router(cluster: &Overview, router: &Router) -> Option<String> {
     let own = own(cluster)?;
     let mut servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
-    let server = servers.find(|server| share_machine(router, server))?;
-    Some(match (&server.error, router.contact) {
-        (Some(_), _) => cure_of_machine(cluster, server),
-        (None, Contact::Lost) => format!(
+    servers.find(|server| share_machine(router, server) && server.error.is_none())?;
+    Some(match router.contact {
+        Contact::Lost => format!(
             "Its server answers, so the machine runs. Open TCP port {} between all machines, and run `hearth status` there.",
             port(&own.admin)
         ),
-        (None, _) => format!(
+        _ => format!(
             "Its server answers, so the machine runs. Open TCP port {} from {} to it.",
             port(&router.name),
             own.name
@@ -228,7 +286,7 @@ mod tests {
         for words in [
             "Problem:",
             "server web2 is down",
-            "web2:9311 has no session",
+            "Its keys lack a replica",
             "Fix:",
         ] {
             assert_eq!(screen.matches(words).count(), 1, "{words}: {screen}");
@@ -258,7 +316,7 @@ mod tests {
             (
                 3,
                 vec![down.clone(), silent("lost")],
-                2,
+                1,
                 "run `hearth remove web2`",
             ),
             (
@@ -269,8 +327,8 @@ mod tests {
                     coordinates("/routers/0/report/change/cluster"),
                     coordinates("/routers/2/report/change/cluster"),
                 ],
-                2,
-                "run `hearth promote` on another machine, and then `hearth remove web2`",
+                1,
+                "or run `hearth promote` there. Then run `hearth remove web2`",
             ),
             (3, vec![(MEMBER, json!({"copies": 3}))], 1, "web1 has --copies 3"),
             (

@@ -87,6 +87,9 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
         let copies = match change.copies.get(&pool.name) {
+            Some(copies) if members::lacks_coordinator(cluster) => {
+                format!("{} replicas, unchecked without a coordinator", copies.wanted)
+            }
             Some(copies) => format!("{} of {} replicas are in sync", copies.full, copies.wanted),
             None if pool.copies > 1 => format!("{} replicas", pool.copies),
             None => "no replicas".to_owned(),

@@ -16,6 +16,8 @@ const FAILED_SHARE_MAX: f64 = 0.01;
 /// A problem of more routers names only their number.
 const NAMED_MAX: usize = 3;
 
+const NO_REFILL: &str = "No refill runs without a coordinator, so fix that first. Restart no other server.";
+
 /// The problems of the cluster. A change that runs is none.
 pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
     let (mut found, mut silent, change) = (members::problems(cluster), BTreeSet::new(), cluster.change());
@@ -38,11 +40,12 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
                     "the server {} has restarted or was flushed, and is not refilled yet",
                     server.name
                 );
-                found.push(problem(
-                    "restart_unnoticed",
-                    &what,
-                    "Wait. Restart no other server.",
-                ));
+                let cure = if members::lacks_coordinator(cluster) {
+                    NO_REFILL
+                } else {
+                    "Wait. Restart no other server."
+                };
+                found.push(problem("restart_unnoticed", &what, cure));
             }
             // In the last phase, the items of a leaving server are copied.
             let error = server
@@ -64,9 +67,12 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             .copies
             .get(&pool.name)
             .filter(|copies| copies.full < possible.unwrap_or(copies.wanted));
-        if let Some(copies) = copies.filter(|_| change.phase == Phase::Steady || has_silent) {
+        if let Some(copies) =
+            copies.filter(|_| (change.phase == Phase::Steady || has_silent) && !members::is_one_down(cluster))
+        {
             let cure = match copies.filling.join(", ") {
                 _ if pool.servers.len() < copies.wanted && possible.is_none() => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
+                _ if members::lacks_coordinator(cluster) => NO_REFILL.to_owned(),
                 _ if has_silent => "Bring back the servers that are down, or replace them. Restart no other server.".to_owned(),
                 _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their replica there, so restart no other server.".to_owned(),
                 _ if let Some(cure) = without_refill(cluster, &pool.name) => cure,
@@ -86,7 +92,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
     for router in cluster
         .routers
         .iter()
-        .filter(|router| !cluster.is_restarted(router))
+        .filter(|router| !cluster.is_restarted(router) && !members::is_down(cluster, router))
     {
         let (name, why) = (&router.name, router.error.as_deref().unwrap_or_default());
         let of_contact = match router.contact {
@@ -221,11 +227,13 @@ fn of_silent_server(
             ),
         ),
     };
-    problem(
+    let mut found = problem(
         "server_silent",
         &format!("the {kind}server {name} is down at {address}: {why}"),
         &cure,
-    )
+    );
+    found.what.extend(members::consequences(cluster, server));
+    found
 }
 
 /// What the operator should know, although it needs no action now.

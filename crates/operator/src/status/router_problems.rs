@@ -7,7 +7,7 @@ use admin_api::checks::{MovedName, Overview, Report, Unready, Unused};
 
 use super::overview::{Cluster as _, has_just_started, way_to_coordinator};
 use super::problem::{Problem, problem};
-use super::regions;
+use super::{members, regions};
 use crate::cures;
 use crate::text::{count, several, time};
 
@@ -53,6 +53,9 @@ fn of_readiness(cluster: &Overview, report: &Report) -> Vec<Problem> {
             format!("the router does not serve: {why}"),
             "Correct the file of this router, or those of the others.",
         ),
+        // The problem of the member, or of the coordinator's machine, says so.
+        _ if report.unready_code == Some(Unready::InMinority) => {}
+        (Some(_), _) if members::is_coordinator_down(cluster) => {}
         (Some(why), _) if let Some(way) = way_to_coordinator(cluster, report) => {
             add(
                 "coordinator_unusable",

@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use control::internal::is_checking;
+use control::internal::membership::Reach;
 use control::serving::{Event, Gate, Others};
 use invalidation::{InForce, Peers};
 use servers::clock;
@@ -32,15 +33,20 @@ impl Driver {
 
     /// Stores what the ledger knows of the other routers.
     pub(super) fn learn_peers(&mut self, peers: Peers) {
-        let event = if peers.is_cut_off {
+        self.peers = peers;
+        let event = if self.is_cut_off() {
             Event::NetworkLost
         } else {
             Event::NetworkWorks
         };
-        self.peers = peers;
         if self.serving.on(event, clock::now()) {
             self.set_gate();
         }
+    }
+
+    /// Whether the other routers may change the servers without this one.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.peers.is_cut_off || *self.shared.reach.borrow() == Reach::Minority
     }
 
     pub(super) fn set_gate(&mut self) {
@@ -50,9 +56,12 @@ impl Driver {
         self.serving
             .decide(&self.place.settings, &self.seen, others, clock::now());
         let gate = &self.shared.gate;
-        gate.set(match self.awaits_first_notices() {
-            true => Gate::Closed,
-            false => self.serving.gate(),
+        let reach = *self.shared.reach.borrow();
+        gate.set(match (self.serving.gate(), reach) {
+            _ if self.awaits_first_notices() => Gate::Closed,
+            (_, Reach::Minority) | (Gate::Closed, _) => Gate::Closed,
+            (_, Reach::Unknown) => Gate::Paused,
+            (gate, Reach::Enough) => gate,
         });
         self.has_served |= gate.is_open();
         gate.set_start_end(self.start_end());
@@ -74,6 +83,7 @@ impl Driver {
         let is_busy = is_asking || is_checking(&self.serving) || self.awaits_first_notices();
         match (self.has_served, self.has_store_failed) {
             (true, _) => None,
+            _ if *self.shared.reach.borrow() == Reach::Minority => None,
             _ if is_busy && !host::without("StartingRoutersWait") => Some(self.started + START_MAX),
             (false, true) => None,
             (false, false) => Some(self.started + PAUSE_MAX),

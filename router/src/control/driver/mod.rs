@@ -89,11 +89,13 @@ impl Driver {
         let (mut names, mut peers) = (self.shared.names.changes(), self.shared.invalidations.peers());
         let cluster = self.shared.cluster.clone().unwrap_or_default();
         let shared = Arc::clone(&self.shared);
+        let mut reach = shared.reach.subscribe();
         self.names_changed();
         loop {
             self.learn_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
-            stranded::follow(&mut self.stranded, &self.shared, self.peers.is_cut_off);
+            let is_cut_off = self.is_cut_off();
+            stranded::follow(&mut self.stranded, &self.shared, is_cut_off);
             let needs_all =
                 self.seen.offer.is_some() || self.hosts.is_moving() || !ledger.strangers().is_empty();
             reads_all.send_replace(needs_all);
@@ -121,6 +123,7 @@ impl Driver {
                 Some(command) = commands.recv(), if is_free => self.handle(command).await,
                 Ok(()) = names.changed(), if is_free => self.names_changed(),
                 Ok(()) = peers.changed() => {}
+                Ok(()) = reach.changed() => {}
                 () = cluster.is_asked_about.notified() => drop(requests.send(Request::Read)),
                 () = sleep_until(wake.into()) => {}
             }

@@ -130,7 +130,7 @@ impl ClosedRoute {
 
 fn refusal() -> Reply {
     Reply::server_error(
-        "this router has no cluster yet, does not reach its coordinator, or its routes differ from the other routers'",
+        "this router has no cluster yet, does not reach its coordinator or half of its servers, or its routes differ from the other routers'",
     )
 }
 

@@ -1,0 +1,134 @@
+//! Decides whether a member replaces a silent coordinator.
+//!
+//! This only automates `hearth promote`, and is no consensus: two takeovers that do not know of each other end like two
+//! promotions, with the higher term.
+
+use std::time::Duration;
+
+use cluster::transition::ResizeRecord;
+
+use crate::role::{Presence, Report};
+
+/// A restart of the coordinator's service, and most of its pauses, end within this time.
+pub const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
+
+/// What a member without its coordinator concludes from the answers of the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Outlook {
+    /// It reaches more than half of the members with servers.
+    pub has_majority: bool,
+    pub takes_over: bool,
+}
+
+/// `others` has the signed answers of all members that this one reaches.
+pub fn outlook(me: &Report, others: &[&Report], ring: &ResizeRecord) -> Outlook {
+    let (Some(claim), Some(own)) = (&me.claim, &me.presence) else {
+        return Outlook::default();
+    };
+    let kin = || {
+        (others.iter().copied()).filter(|it| {
+            it.claim
+                .as_ref()
+                .is_some_and(|theirs| theirs.is_of_cluster(claim))
+        })
+    };
+    let presences = || kin().filter_map(|it| it.presence.as_ref());
+    let are_most = |counts: &dyn Fn(&Presence) -> bool| {
+        let runs = |address: &String| {
+            presences()
+                .chain([own])
+                .any(|it| counts(it) && it.member.server.iter().any(|it| it.address == *address))
+        };
+        let lists = [&ring.old, &ring.new].into_iter().filter(|list| !list.is_empty());
+        lists
+            .into_iter()
+            .all(|list| 2 * list.iter().filter(|it| runs(&it.address)).count() > list.len())
+    };
+    // A member of 0.4.0 would go on serving in a minority.
+    let all_lack_it = kin()
+        .chain([me])
+        .all(|it| it.claim == me.claim && !it.is_in_touch() && it.presence.is_some());
+    let rank = |it: &Presence| (it.member.name.clone(), it.member.admin.clone());
+    let is_first =
+        own.may_lead && presences().all(|it| !(it.may_lead && it.has_majority) || rank(own) <= rank(it));
+    let has_waited = |it: &Presence| Duration::from_millis(it.unheard_ms) >= TAKEOVER_AFTER;
+    Outlook {
+        has_majority: are_most(&|_| true),
+        takes_over: all_lack_it && is_first && has_waited(own) && are_most(&has_waited) && me.has_records,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use admin_api::build;
+    use admin_api::member::{self, Member};
+    use cluster::Weight;
+    use cluster::transition::Server;
+    use coordination::internal::Origin;
+
+    use super::*;
+    use crate::role::tests::report;
+    use crate::role::{Standing, founding};
+
+    /// `NAME`, changed by words behind `+`. It has not heard the coordinator `a` for long.
+    fn member(text: &str) -> Report {
+        let (name, has) = (&text[..1], |word| text.contains(word));
+        let origin = Origin {
+            unix_ms: 1,
+            id: "1".to_owned(),
+        };
+        let claim = Some(founding(&report("a", None, Standing::Stranded), origin)).filter(|_| !has("+new"));
+        let presence = Presence {
+            member: build!(Member {
+                name: name.to_owned(),
+                server: Some(build!(member::Server {
+                    address: name.to_owned()
+                }))
+            }),
+            may_lead: !has("+unfit"),
+            has_majority: !has("+lonely"),
+            unheard_ms: if has("+paused") { 2000 } else { 10_000 },
+            ..Presence::default()
+        };
+        let standing = if has("+hears") {
+            Standing::Follower
+        } else {
+            Standing::Stranded
+        };
+        Report {
+            presence: Some(presence).filter(|_| !has("+0.4.0")),
+            ..report(name, claim, standing)
+        }
+    }
+
+    #[test]
+    fn only_the_first_fit_member_of_a_majority_that_hears_no_coordinator_takes_over() {
+        for (pool, me, others, expected) in [
+            ("abc", "b", "c", true),
+            ("abc", "c", "b", false),
+            ("abc", "c", "b+unfit", true),
+            ("abc", "b+unfit", "c", false),
+            ("abc", "b", "", false),
+            ("abc", "b", "x", false),
+            ("abc", "b", "c+hears", false),
+            ("abc", "b", "c x+hears", false),
+            ("abc", "b", "c x+0.4.0", false),
+            ("abc", "b+new", "c+new", false),
+            ("abc", "b", "c+paused", false),
+            ("ab", "b", "", false),
+            ("abcd", "b", "c", false),
+            ("abcde", "b+paused", "c d e", false),
+            ("abcde", "c", "b+lonely d e", true),
+        ] {
+            let servers = pool.chars().map(|it| Server {
+                name: it.into(),
+                address: it.into(),
+                weight: Weight::ONE,
+            });
+            let ring = ResizeRecord::first(1, String::new(), servers.collect(), String::new());
+            let reports = Vec::from_iter(others.split_whitespace().map(member));
+            let found = outlook(&member(me), &Vec::from_iter(&reports), &ring);
+            assert_eq!(found.takes_over, expected, "{me} with {others} in {pool}");
+        }
+    }
+}

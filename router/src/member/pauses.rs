@@ -1,0 +1,36 @@
+//! Notices the pauses of a member's own process. What it has not heard meanwhile says nothing about the others.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use servers::clock;
+
+const TICK: Duration = Duration::from_millis(500);
+const GAP_MAX: Duration = Duration::from_millis(1200);
+
+/// The end of the last pause, and the last tick.
+pub(super) struct Pauses(Mutex<(Instant, Instant)>);
+
+impl Pauses {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new((clock::now(), clock::now())))
+    }
+
+    /// Since when the process has run without a pause.
+    pub(super) fn awake_since(&self) -> Instant {
+        let (now, (since, ticked)) = (clock::now(), &mut *self.0.lock());
+        if *ticked + GAP_MAX < now {
+            *since = now;
+        }
+        *ticked = now;
+        *since
+    }
+
+    pub(super) async fn watch(&self) -> Infallible {
+        loop {
+            self.awake_since();
+            tokio::time::sleep(TICK).await;
+        }
+    }
+}
