@@ -18,11 +18,11 @@ const NAME_MAX_BYTES: usize = 63;
     args_override_self = true,
     help_template = "{usage-heading} {usage}\n{options}{after-help}",
     override_usage = "hearth serve [--join A,B,C --admin-token FILE] [OPTIONS]",
-    after_help = "Then `hearth init` once. Dashboard: port 9311. Manual: docs/operate/serve.md"
+    after_help = "Also --zone NAME, and memcached's -t THREADS, -c CLIENTS and -I SIZE.\nThen `hearth init` once. Dashboard: port 9311. Manual: docs/operate/serve.md"
 )]
 pub(crate) struct Options {
     /// Some or all machines [default: only this one]
-    #[arg(long, value_name = "HOST,...", value_delimiter = ',', num_args = 1.., value_parser = machine)]
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',', num_args = 1.., value_parser = machines)]
     join: Vec<String>,
     /// Secret that all machines share. --join needs it
     #[arg(long, value_name = "FILE")]
@@ -72,6 +72,15 @@ pub(crate) struct Options {
     /// Additional port for TLS clients
     #[arg(long, value_name = "PORT", requires = "tls_cert")]
     pub tls_port: Option<String>,
+    // The help names these four in one line.
+    #[arg(long, hide = true, value_parser = name)]
+    pub zone: Option<String>,
+    #[arg(short, long, hide = true)]
+    pub threads: Option<String>,
+    #[arg(short, long, hide = true)]
+    pub conn_limit: Option<String>,
+    #[arg(short = 'I', long, hide = true)]
+    pub max_item_size: Option<String>,
     /// More options of `hearth router`, in quotes
     #[arg(long, value_name = "ARGS", allow_hyphen_values = true)]
     pub router_args: Vec<String>,
@@ -84,9 +93,14 @@ impl Options {
     /// The admin addresses that `--join` names, each once.
     pub(crate) fn join(&self) -> Vec<String> {
         let mut named = Vec::new();
-        for address in self.join.iter().filter(|address| !address.is_empty()) {
-            if !named.contains(address) {
-                named.push(address.clone());
+        for address in self
+            .join
+            .iter()
+            .flat_map(|words| words.split_whitespace())
+            .map(str::to_owned)
+        {
+            if !named.contains(&address) {
+                named.push(address);
             }
         }
         named
@@ -129,12 +143,18 @@ impl Options {
     }
 }
 
-/// Reads `HOST` or `HOST:PORT`, and returns the admin address. A stray comma gives an empty text.
+/// Reads machines that blanks separate, and returns their admin addresses in the same form.
+fn machines(text: &str) -> Result<String, String> {
+    Ok(text
+        .split_whitespace()
+        .map(machine)
+        .collect::<Result<Vec<_>, _>>()?
+        .join(" "))
+}
+
+/// Reads `HOST` or `HOST:PORT`, and returns the admin address.
 fn machine(text: &str) -> Result<String, String> {
     let text = text.trim().trim_start_matches("http://").trim_end_matches('/');
-    if text.is_empty() {
-        return Ok(String::new());
-    }
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, ADMIN_PORT).to_string());
     }
@@ -203,6 +223,7 @@ mod tests {
                 "fd00::1,[fd00::2],[fd00::3]:7",
                 "[fd00::1]:9311 [fd00::2]:9311 [fd00::3]:7",
             ),
+            ("a\tb,\tc", "a:9311 b:9311 c:9311"),
             ("http://a:9311/", "a:9311"),
         ] {
             let options = read(&format!("serve --admin-token t --join {list}")).unwrap();

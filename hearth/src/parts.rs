@@ -31,9 +31,15 @@ impl Words {
         self
     }
 
-    fn with_threads(self) -> Self {
+    /// Adds the options that both parts get.
+    fn with_common(self, options: &Options) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        self.with("-t", Some(cores.min(THREADS_MAX).to_string()))
+        let threads = options
+            .threads
+            .clone()
+            .unwrap_or_else(|| cores.min(THREADS_MAX).to_string());
+        self.with("-t", Some(threads))
+            .with("-I", options.max_item_size.as_ref())
     }
 }
 
@@ -55,7 +61,7 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
             "--drain-timeout 1s -c 4096",
             if tls.is_some() { "-Z" } else { "" },
         ])
-        .with_threads()
+        .with_common(options)
         .with("-l", Some(ip.to_string()))
         .with("-p", Some(SERVER_PORT.to_string()))
         .with("-m", options.memory_limit.as_ref())
@@ -105,9 +111,10 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
 pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, String> {
     let words = Words::default()
         .all(&["--drain-timeout 3s --spool-sync each --flush-all-policy broadcast"])
-        .with_threads()
+        .with_common(options)
         // A get reads the replica in the router's zone first.
-        .with("--zone", Some(name))
+        .with("--zone", Some(options.zone.as_deref().unwrap_or(name)))
+        .with("--conn-limit", options.conn_limit.as_ref())
         .with("--admin-token", options.admin_token.as_ref())
         .with("-p", options.port.as_ref())
         .with("-Y", options.auth_file.as_ref())
@@ -210,6 +217,20 @@ mod tests {
                 node.config.memory_limit_bytes
             ),
             (2, 1 << 30)
+        );
+    }
+
+    #[test]
+    fn memcacheds_options_reach_the_part_that_clients_meet() {
+        let (proxy, node) = lines(&["-t", "3", "-c", "70", "-I", "2m", "--zone", "east"]).unwrap();
+        let router = proxy.options();
+        assert_eq!(
+            (router.threads, router.conn_limit, router.max_item_size),
+            (3, 70, 2 << 20)
+        );
+        assert_eq!(
+            (node.config.threads, &router.zone),
+            (3, &Some(router::OwnZone::Named("east".to_owned())))
         );
     }
 

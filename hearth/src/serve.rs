@@ -12,7 +12,9 @@ use admin_api::build;
 use admin_api::member::{Member, Server, Stage};
 use cache_node::embedded::internal as node;
 use router::OwnZone;
-use router::embedded::internal::{self as proxy, Ending, Identity, OpenServer, Ports, SavedItems, Wishes};
+use router::embedded::internal::{
+    self as proxy, Ending, Identity, OpenServer, Ports, SavedItems, Security, Wishes,
+};
 use service::admin::Token;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
@@ -103,6 +105,10 @@ impl<'o> Prepared<'o> {
             admin_port: ADMIN_PORT,
             state: state.clone(),
             copies: options.copies.into(),
+            security: Security {
+                authentication: options.auth_file.is_some(),
+                tls: options.tls_ca.is_some(),
+            },
         };
         let identity = Identity::find(wishes, token, |what| eprintln!("hearth: {what}"));
         let identity = identity.await.map_err(Refused)?;
@@ -130,7 +136,7 @@ impl<'o> Prepared<'o> {
         ports::expect_free(clients, &admins, address.as_slice()).map_err(Refused)?;
         router.options_mut().listen = ports.clients[0].ip();
         router.log_to_stderr().map_err(Refused)?;
-        identity.configure(router.options_mut(), uses_tls).await;
+        identity.configure(router.options_mut()).await;
         router.check().map_err(Refused)?;
         Ok(Self {
             options,

@@ -208,6 +208,8 @@ pub mod internal {
     use std::net::SocketAddr;
     use std::sync::{Arc, OnceLock};
 
+    pub use control::internal::role::Security;
+
     use crate::args::{CommandLine, Host, Options, hints};
     pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
     use crate::net::service_manager;

@@ -93,6 +93,7 @@ pub enum Code {
     AddressUnproven,
     InMinority,
     ServesAlone,
+    DiskFull,
     #[default]
     #[serde(other)]
     NotJoined,
@@ -116,6 +117,7 @@ impl Code {
             Self::AddressUnproven => "address_unproven",
             Self::InMinority => "in_minority",
             Self::ServesAlone => "serves_alone",
+            Self::DiskFull => "disk_full",
             Self::NotJoined => "not_joined",
         }
     }

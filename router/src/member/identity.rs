@@ -9,7 +9,7 @@ use std::time::Duration;
 use admin_api::build;
 use admin_api::member::{Code, Member, Problem, Server, Stage};
 use control::internal::membership::{Choice, Entry, Place, choose};
-use control::internal::role::Presence;
+use control::internal::role::{Presence, Security};
 use host::disk::Disk;
 use service::admin::Token;
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ pub struct Wishes {
     pub admin_port: u16,
     pub state: PathBuf,
     pub copies: usize,
+    pub security: Security,
 }
 
 /// What a start does with the items that the server has saved.
@@ -152,6 +153,13 @@ impl Identity {
         {
             return Err(format!("{what}. {cure}"));
         }
+        let security = identity.wishes.security;
+        if let Some(cluster) = (identity.saved.cluster.as_ref())
+            .filter(|_| identity.saved.security.is_some_and(|it| it != security))
+            && let Some(why) = identity.survey().await.unfit_security(cluster, security)
+        {
+            return Err(why);
+        }
         Ok(identity)
     }
 
@@ -200,13 +208,14 @@ impl Identity {
                 problems: Vec::from_iter(is_new.then(|| not_joined(name, ""))),
             }),
             placed_at: saved.place.as_ref().map(|place| place.address.clone()),
+            security: Some(self.wishes.security),
             ..Presence::default()
         });
     }
 
     /// Gives the router its state directory, its way to the cluster and its pool. The pool's list counts only if this
     /// member is alone or founds the cluster. One without a server takes that of the cluster, and waits until there is one.
-    pub async fn configure(&self, options: &mut Options, uses_tls: bool) {
+    pub async fn configure(&self, options: &mut Options) {
         let is_alone = self.wishes.join.is_empty();
         let mut named = addresses_of(&self.join);
         named.push(self.admin.to_string());
@@ -216,7 +225,11 @@ impl Identity {
         options.sharded = match self.own().server {
             Some(server) => vec![server.entry()],
             None => {
-                let tls = if uses_tls { ":ascii:tls" } else { "" };
+                let tls = if self.wishes.security.tls {
+                    ":ascii:tls"
+                } else {
+                    ""
+                };
                 Vec::from_iter(
                     self.await_servers()
                         .await
@@ -298,6 +311,7 @@ impl Identity {
             });
         }
         (saved.admin, saved.name, saved.join) = (self.admin, Some(name.clone()), self.wishes.join.clone());
+        saved.security = Some(self.wishes.security);
         if self.written.as_ref() == Some(&self.saved) {
             return Ok(());
         }

@@ -84,14 +84,24 @@ impl Keeper<'_> {
                 },
             };
             problems.extend(self.membership.minority_problem());
-            self.offer_to_lead();
+            let (name, state) = (
+                self.identity.wishes.name.clone(),
+                self.identity.wishes.state.clone(),
+            );
+            let of_disk = self
+                .identity
+                .disk
+                .run(move |_| super::disk_room::problem(&name, &state))
+                .await;
+            self.offer_to_lead(of_disk.as_ref());
+            problems.extend(of_disk);
             log_new(&problems, &self.membership.own().problems);
             (self.membership.presence).send_modify(|own| own.member.problems = problems);
             sleep(pause).await;
         }
     }
 
-    fn offer_to_lead(&self) {
+    fn offer_to_lead(&self, of_disk: Option<&Problem>) {
         let Membership {
             shared,
             presence,
@@ -102,8 +112,10 @@ impl Keeper<'_> {
         let is_listed = server
             .zip(ring)
             .is_some_and(|(own, ring)| ring.new.iter().any(|it| it.name == own.name));
-        let can_write =
-            !self.has_save_failed && !self.has_promotion_failed && shared.invalidations.disk().1.is_none();
+        let can_write = of_disk.is_none()
+            && !self.has_save_failed
+            && !self.has_promotion_failed
+            && shared.invalidations.disk().1.is_none();
         let may_lead =
             is_listed && can_write && self.identity.is_proven && !is_stopping.load(Ordering::Relaxed);
         presence.send_modify(|own| own.may_lead = may_lead);

@@ -6,6 +6,7 @@
 //! then:  records, signed answers of the others ─▶ membership ─▶ a request to the control loop, problems
 //! ```
 
+mod disk_room;
 mod neighbours;
 mod pauses;
 mod saved;

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use control::internal::membership::Place;
+use control::internal::role::Security;
 use host::disk::{Files, Survives};
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ pub(super) struct Saved {
     pub cluster: Option<String>,
     /// `None` if its server has never been in the pool.
     pub place: Option<Place>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<Security>,
     /// The servers that answered when an operator let it serve in a minority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alone_with: Option<std::collections::BTreeSet<String>>,
@@ -46,6 +49,7 @@ impl Saved {
             join: Vec::new(),
             cluster: None,
             place: None,
+            security: None,
             alone_with: None,
         }
     }

@@ -67,6 +67,7 @@ impl MemberStart {
             admin_port: coordinator::PORT,
             state: state.to_owned(),
             copies: 2,
+            security: control::internal::role::Security::default(),
         };
         let disk = host::disk::Disk::start().map_err(|error| error.to_string())?;
         disk.files().create_folder(state).or_else(|error| {
@@ -81,7 +82,7 @@ impl MemberStart {
             zone: self.name.clone()
         })));
         (line.options.config, line.options.zone) = (None, Some(OwnZone::Named(self.name)));
-        identity.configure(&mut line.options, false).await;
+        identity.configure(&mut line.options).await;
         line.has_default_partition = true;
         line.host = Some(Host {
             presence: identity.presence.clone(),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use admin_api::member::{Code, Member, Problem, Stage};
 
-use crate::role::Report;
+use crate::role::{Report, Security};
 
 /// What was found at one admin address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,6 +118,29 @@ impl Survey {
                         stop it, and empty its --state directory.";
             Some(Problem::new(Code::OtherCluster, what, cure))
         })
+    }
+
+    /// Why a member of `cluster` must not start with its changed `security`. Its router and the running servers, or the
+    /// other way round, would refuse each other, and clients would lose their sessions.
+    pub fn unfit_security(&self, cluster: &str, security: Security) -> Option<String> {
+        let mut kin = self
+            .proven()
+            .filter(|(_, peer, _)| peer.member.cluster.as_deref() == Some(cluster));
+        let (name, theirs) = kin.find_map(|(_, peer, report)| {
+            Some((
+                &peer.member.name,
+                report.presence.as_ref()?.security.filter(|it| *it != security)?,
+            ))
+        })?;
+        let what = if theirs.tls == security.tls {
+            "authentication (-Y)"
+        } else {
+            "TLS between machines (--tls-ca)"
+        };
+        Some(format!(
+            "this start would switch {what} on or off, but {name} runs with the former setting. Give all machines the new \
+             options, stop all members, and then start them. That keeps the items. Or start this one with its former options"
+        ))
     }
 
     /// The problem that two members advertise the same address. Each would take the other's server for its own.

@@ -103,6 +103,14 @@ pub struct Presence {
     pub unheard_ms: u64,
     /// Whether it lacks the coordinator, and reaches more than half of the members with servers.
     pub has_majority: bool,
+    pub security: Option<Security>,
+}
+
+/// What a member's server demands of routers, and its router offers. All members need the same.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Security {
+    pub authentication: bool,
+    pub tls: bool,
 }
 
 impl Report {

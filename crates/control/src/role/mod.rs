@@ -24,7 +24,9 @@ mod step;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Presence, Report, Standing};
+pub use facts::{
+    ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Presence, Report, Security, Standing,
+};
 pub use newest::{Holdings, Newest};
 pub use promotion::{Obstacle, Promotion, hand_over_obstacle, promotion};
 pub use stale::{Served, Stale, stale_keys};
