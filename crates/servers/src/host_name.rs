@@ -132,7 +132,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
         if let Some(&next) = waiting.next() {
             // An address counts as failed until it accepts, because the caller may give up at any time.
             edit(host, |name| name.try_last(next.ip()));
-            attempts.spawn(async move { Ok((next.ip(), TcpStream::connect(next).await?)) });
+            attempts.spawn(async move { Ok((next.ip(), crate::own_address::connect(next).await?)) });
         }
         match timeout(HEAD_START, attempts.join_next()).await {
             Ok(Some(attempt)) => match attempt? {

@@ -40,6 +40,7 @@ pub mod health;
 pub mod server;
 
 pub mod limited;
+mod own_address;
 mod own_window;
 pub mod plain;
 mod spool;
@@ -59,6 +60,11 @@ pub mod internal {
     pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
     pub use crate::reply_times::ReplyTimes;
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
+
+    /// The machine's own addresses.
+    pub mod own_address {
+        pub use crate::own_address::{is_own, towards};
+    }
 
     /// Servers that demand credentials.
     pub mod authentication {

@@ -62,7 +62,7 @@ pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let first = host::random::below(addresses.len());
     let (before, from) = addresses.split_at(first.min(addresses.len()));
     for address in from.iter().chain(before) {
-        match TcpStream::connect(address).await {
+        match crate::own_address::connect(*address).await {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
                 keep_alive(&stream)?;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::member::{Member, Server};
 use admin_api::preview::Preview;
 use async_trait::async_trait;
-use control::internal::membership::{self, Answer, Asked, Entry, Interfaces, Peer, Survey};
+use control::internal::membership::{Answer, Asked, Entry, Interfaces, Peer, Survey};
 use control::internal::role::Report;
 use futures_util::future::join_all;
 use serde_json::json;
-use servers::internal::host_name;
+use servers::internal::{host_name, own_address};
 use service::admin::{Token, client};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -48,35 +48,13 @@ pub(crate) trait Neighbours: Interfaces + Send + Sync {
 
 struct System(Option<Token>);
 
-/// The source address of packets to `destination`, from a socket that is bound to `bound`. Nothing is sent.
-fn source(bound: IpAddr, destination: IpAddr) -> io::Result<IpAddr> {
-    /// Any port would do.
-    const DISCARD_PORT: u16 = 9;
-    let socket = UdpSocket::bind((bound, 0))?;
-    socket.connect((destination, DISCARD_PORT))?;
-    Ok(socket.local_addr()?.ip())
-}
-
 impl Interfaces for System {
-    /// A successful bind is no proof, because `ip_nonlocal_bind` allows any address.
     fn is_own(&self, ip: IpAddr) -> bool {
-        source(ip, ip).is_ok()
+        own_address::is_own(ip)
     }
 
     fn source(&self, destination: IpAddr) -> Option<IpAddr> {
-        let any = if destination.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        Some(match source(any, destination).ok()? {
-            IpAddr::V6(ip) => membership::stable(
-                ip,
-                &std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default(),
-            )
-            .into(),
-            ip @ IpAddr::V4(_) => ip,
-        })
+        own_address::towards(destination)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Chooses the address at which the other machines reach this one.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 /// A word of `--join`, with all its addresses. A name that does not resolve has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,32 +49,6 @@ pub fn choose(join: &[Entry], former: Option<IpAddr>, interfaces: &dyn Interface
         .or_else(|| all().filter(|_| is_all_loopback).find_map(source).map(Choice::Named))
 }
 
-/// Replaces a temporary IPv6 address, which expires within days, by a stable one of the same link and prefix. `table` is
-/// the text of `/proc/net/if_inet6`.
-pub fn stable(source: Ipv6Addr, table: &str) -> Ipv6Addr {
-    // IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED and IFA_F_TENTATIVE of linux/if_addr.h.
-    const TEMPORARY: u8 = 0x01;
-    const UNFIT: u8 = TEMPORARY | 0x08 | 0x20 | 0x40;
-    let rows = Vec::from_iter(table.lines().filter_map(|line| {
-        let [address, link, _, _, flags, ..] = Vec::from_iter(line.split_whitespace())[..] else {
-            return None;
-        };
-        let address = u128::from_str_radix(address, 16).ok()?;
-        Some((
-            address,
-            (link, address >> 64),
-            u8::from_str_radix(flags, 16).ok()?,
-        ))
-    }));
-    let temporary =
-        (rows.iter()).find(|(address, _, flags)| *address == source.to_bits() && flags & TEMPORARY != 0);
-    let other = temporary.and_then(|(_, network, _)| {
-        rows.iter()
-            .find(|(_, its, flags)| its == network && flags & UNFIT == 0)
-    });
-    other.map_or(source, |(address, ..)| Ipv6Addr::from_bits(*address))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -119,21 +93,6 @@ mod tests {
             let found = choose(&entries, former.parse().ok(), &Own(own.to_vec()));
             let found = found.map(|it| format!("{it:?}")).unwrap_or_default();
             assert_eq!(found, chosen, "{join} after {former}");
-        }
-    }
-
-    #[test]
-    fn a_stable_address_replaces_a_temporary_one_of_its_network() {
-        let table = "fd000000000000000000000000000009 02 40 00 a0 eth0\n\
-                     fd00000000000000aaaaaaaaaaaaaaaa 02 40 00 01 eth0\n\
-                     fd000000000000000000000000000003 02 40 00 82 eth0\n\
-                     fd01000000000000aaaaaaaaaaaaaaaa 02 40 00 01 eth0\n";
-        for (source, expected) in [
-            ("fd00::aaaa:aaaa:aaaa:aaaa", "fd00::3"),
-            ("fd00::9", "fd00::9"),
-            ("fd01::aaaa:aaaa:aaaa:aaaa", "fd01::aaaa:aaaa:aaaa:aaaa"),
-        ] {
-            assert_eq!(stable(source.parse().unwrap(), table).to_string(), expected);
         }
     }
 }

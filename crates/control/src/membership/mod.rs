@@ -9,7 +9,7 @@ mod place;
 mod quorum;
 mod takeover;
 
-pub use address::{Choice, Entry, Interfaces, choose, stable};
+pub use address::{Choice, Entry, Interfaces, choose};
 pub use place::{Facts, Listed, Place, Step, next};
 pub use quorum::{Quorum, Reach, has_half};
 pub use survey::{Answer, Asked, Peer, Refusal, Survey, is_unproven, port_closed};
