@@ -48,8 +48,10 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let merged = round.view.rings.get(pool).and_then(|ring| {
         let stored = stored.map(|stored| &stored.record);
         let is_outdated = round.deployment.has_peers && is_outdated(round, pool, desired, &ring.record);
-        // A member has edited the list in force, and must neither undo nor force the change of another one.
-        if desired.from == MEMBER && (stored.is_some() || ring.record.phase != Phase::Steady) {
+        // A member must neither undo the change of another one, nor force that of an operator.
+        let is_kept = |it: &Server| ring.record.new.contains(it) || desired.servers.contains(it);
+        let may_amend = |stored: &DesiredState| stored.from == MEMBER && stored.servers.iter().all(is_kept);
+        if desired.from == MEMBER && !(stored.is_none_or(may_amend) && ring.record.phase == Phase::Steady) {
             return None;
         }
         let desired = DesiredState {

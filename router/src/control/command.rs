@@ -40,7 +40,7 @@ pub(crate) struct ListChange {
     /// Skips the safety checks: many servers may be removed at once, and new servers are flushed.
     pub force: bool,
     pub how: KeyMigration,
-    /// Whether a member asks for its own place. Such a request is dropped if another change runs or waits.
+    /// Whether a member asks for its own place. Such a request is dropped if it would undo another change.
     pub is_members: bool,
 }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use admin_api::member::{Code, Member, Problem, Server, Stage};
 use cluster::Weight;
 use cluster::transition::Phase;
+use control::internal::MEMBER;
 use control::internal::membership::{self, Choice, Facts, Listed, Peer, Place, Step, Survey, port_closed};
 use coordination::records::PoolRecord;
 use futures_util::future::join_all;
@@ -248,6 +249,21 @@ impl Keeper<'_> {
         (own.record.heard > 0 && self.role.report().is_in_touch()).then(|| (ring.record.clone(), is_idle))
     }
 
+    /// The list into which the `own` server may go now, if the pool still has the servers of `decided`. Another member's
+    /// change may wait for this server at its former address, and is then amended.
+    fn list_to_edit(&self, own: &Server, decided: &PoolRecord) -> Option<PoolRecord> {
+        let (mut record, is_idle) = self.record().filter(|(now, _)| now.new == decided.new)?;
+        if is_idle {
+            return Some(record);
+        }
+        let view = Arc::clone(&self.membership.shared.cluster.as_ref()?.view.lock());
+        let want = &view.wants.get(POOL)?.record;
+        let lacks_own = (want.servers.iter()).any(|it| it.name == own.name && it.address != own.address);
+        record.new.clone_from(&want.servers);
+        record.spread = want.spread.clone().unwrap_or(record.spread);
+        (record.phase == Phase::Steady && want.from == MEMBER && lacks_own).then_some(record)
+    }
+
     async fn look(&mut self) -> Look {
         let cluster = self.role.coordinator().map(|it| it.cluster_id);
         let alone_with = self.membership.alone_with.lock().clone();
@@ -275,9 +291,7 @@ impl Keeper<'_> {
         };
         let Look(mut problems, pause) = match (&own.server, self.record()) {
             (_, None) => self.without_coordinator(&own).await,
-            (Some(server), Some((record, is_idle))) => {
-                self.look_at_pool(&own, server, &record, is_idle).await
-            }
+            (Some(server), Some((record, _))) => self.look_at_pool(&own, server, &record).await,
             (None, Some(_)) => Look(Vec::new(), USUAL),
         };
         if self
@@ -309,13 +323,7 @@ impl Keeper<'_> {
         Look(problems, BUSY * 2)
     }
 
-    async fn look_at_pool(
-        &mut self,
-        own: &Member,
-        server: &Server,
-        record: &PoolRecord,
-        is_idle: bool,
-    ) -> Look {
+    async fn look_at_pool(&mut self, own: &Member, server: &Server, record: &PoolRecord) -> Look {
         self.log_copies(own, record.spread.copies);
         let step = self.decide(own, server, record).await;
         if self.logged.0.replace(step.clone()).as_ref() != Some(&step) {
@@ -343,7 +351,7 @@ impl Keeper<'_> {
                     .await;
                 return unjoined("", BUSY);
             }
-            _ if !is_idle => return unjoined("", BUSY),
+            _ if self.list_to_edit(server, record).is_none() => return unjoined("", BUSY),
             Step::Add => BTreeMap::new(),
             Step::Move(moves) => moves,
         };
@@ -363,15 +371,13 @@ impl Keeper<'_> {
             let from = format!("the coordinator at {coordinator}");
             return Look(vec![port_closed(&from, &own.name, &server.address, &why)], USUAL);
         }
-        if self
-            .record()
-            .is_none_or(|(now, is_idle)| !is_idle || now.new != record.new)
-        {
+        let Some(base) = self.list_to_edit(server, record) else {
             return unjoined("", BUSY);
-        }
+        };
+
         let change = ListChange {
             pool: POOL.to_owned(),
-            list: edited(record, server, &moves),
+            list: edited(&base, server, &moves),
             // A server without a place was emptied at its start, but routers may have stored their own items there since.
             force: true,
             is_members: true,

@@ -289,7 +289,11 @@ impl Driver {
         change: &ListChange,
     ) -> Result<(String, Option<Placement>), ChangeError> {
         let name = &change.pool;
-        if change.is_members && self.open_request(name).is_some() {
+        if change.is_members
+            && self
+                .open_request(name)
+                .is_some_and(|it| it.from != control::internal::MEMBER)
+        {
             return Ok((name.clone(), None));
         }
         let mut definition = self.own.config.with_servers(name, change.list.clone())?;
