@@ -431,7 +431,17 @@ impl Site {
                 self.retired.replace(Some(self.stop(all[0], End::Orderly).await));
                 self.set_name(&name, None);
             }
-            Happening::Restart => self.restart((one, one), End::Orderly, lasts, |_| {}).await,
+            Happening::Restart => {
+                let host = self.stop(all[0], End::Orderly).await;
+                if !all[1..].iter().any(|it| self.leads(*it)) {
+                    self.world.fail(
+                        Broken::NoService,
+                        "the coordinator has stopped without a hand-over",
+                    );
+                }
+                sleep(lasts).await;
+                self.boot(all[0], host);
+            }
             Happening::RestartAll => self.restart((&all, &all), End::Orderly, lasts, |_| {}).await,
             Happening::Reboot(end) => self.restart((one, one), end, lasts, reboots).await,
             Happening::PowerFailure => {

@@ -161,21 +161,3 @@ fn removed_machines_stay_out_and_the_first_ones_may_all_retire() {
     site.has_servers("web4=4 web5=5");
     site.has_keys("1");
 }
-
-#[test]
-fn the_others_serve_on_without_the_coordinator_and_status_names_the_commands() {
-    let mut site = Site::warm(&[2, 3, 4]);
-    site.crash(2);
-    site.status_says(3, 1, &["hearth promote", "`hearth remove web2`"]);
-    site.has_keys("1");
-    site.hearth(3, "promote --yes");
-    let said = site.hearth(3, "remove web2 --yes");
-    assert!(said.contains("no longer uses web2"), "{said}");
-    site.has_servers("web3=3 web4=4");
-    site.has_keys("1");
-    site.store(4, "2");
-
-    site.boot(&[(2, "")]);
-    site.status_says(2, 0, &["`hearth add web2`", "3 routers"]);
-    site.has_keys("2");
-}

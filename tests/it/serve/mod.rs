@@ -1,6 +1,9 @@
 //! `hearth serve`: the same line on each machine makes a cluster, whose membership follows the machines.
 
 mod defaults;
+mod healing;
 mod membership;
 mod mistakes;
+mod networks;
+mod restarts;
 mod site;

@@ -48,7 +48,7 @@ const findings = (status, cluster) => {
     const effect = copies ? (copies.full ? `other servers of pool ${pool.name} have replicas of all keys, and answer for them.` : `some keys of pool ${pool.name} may have no other replica, and are misses.`)
       : pool.servers.every((server) => server.share === null) ? `the other servers of pool ${pool.name} have the same keys, and answer for them.`
       : `${amount(share, "percent")} of the keys of pool ${pool.name} are misses, or fail over.`;
-    add("bad", names.length > 3 ? `${names.length} servers are down` : `${listed(names)} ${verb} down`, `While ${listed(names)} ${verb} down, ${effect}`);
+    add("bad", names.length > 3 ? `${names.length} servers are down` : `${listed(names)} ${verb} down`, `While ${listed(names)} ${verb} down, ${effect}`, "machine_down");
   }
   for (const { code, title, what } of cluster.overload) add("bad", title, what, code);
   for (const { server, refusal } of [...new Map(status.stuck_deletes.map((one) => [one.server, one])).values()].slice(0, 5)) {
@@ -65,7 +65,7 @@ const findings = (status, cluster) => {
   }
   if (cluster.coordinator?.trouble) add("warn", "The coordinator has a problem", `Resizes wait for the coordinator: ${cluster.coordinator.trouble}`, "coordinator_unusable", "configuration_differs");
   for (const router of cluster.routers.filter((router) => router.unready || !router.has_session || router.missing).slice(0, 5)) {
-    if (router.unready) add("warn", `Router ${router.name} is not ready`, `Router ${router.name} is not ready: ${router.unready}.`, "router_unready", "router_stopping");
+    if (router.unready) add("warn", `Router ${router.name} is not ready`, `Router ${router.name} is not ready: ${router.unready}.`, "router_unready", "router_stopping", "in_minority");
     else if (!router.has_session) add("warn", `Router ${router.name} is lost`, `Router ${router.name} has stopped, or does not reach the coordinator. Resizes wait for it.`, "router_lost");
     else add("warn", `Router ${router.name} is unreachable`, `Router ${router.name} is unreachable: ${router.missing}. Give it an --admin address that the other routers reach.`, "router_silent");
   }
@@ -123,7 +123,10 @@ const drawState = (status, cluster) => {
   const [first] = [...troubles, ...others, ...fall, ...own], [tone, words] = first ? [first.tone, first.title] : allWell(status);
   showState(tone, words, `Hearth router on ${status.host}`);
   put("about", `version ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")} here`);
-  const isNew = ({ codes }) => !checked.some(({ code }) => codes.includes(code)), rest = [...own, ...fall].filter(isNew);
+  /* The problem of a member's machine names all its consequences. */
+  const isMachineDown = checks?.routers?.[0]?.report?.member && checked.some(({ code }) => code === "server_silent");
+  const covered = [...checked.map(({ code }) => code), ...(isMachineDown ? ["machine_down", "copies_missing", "coordinator_unusable", "router_lost", "router_silent"] : [])];
+  const isNew = ({ codes }) => !covered.some((code) => codes.includes(code)), rest = [...own, ...fall].filter(isNew);
   /* Drawing the same again would end a selection of text, and a screen reader would repeat it. */
   const said = JSON.stringify([checked, rest]), list = (some) => { const made = make("div"); made.append(...some.map(problemOf)); return made; };
   if (byId("alarm").dataset.said !== said) byId("alarm").replaceChildren(...(checked.length ? [folded("problems", checked, list, 3)] : []), ...rest.map(problemOf));

@@ -1,0 +1,111 @@
+//! The coordinator's role moves by itself, and a minority serves nothing stale.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tests::client::Client;
+use tests::network::Network;
+use tests::{eventually, scrape};
+
+use super::site::{KEYS, PATIENCE, Site, hits, run, start, store, words};
+
+fn role(site: &Site, at: u8) -> Value {
+    serde_json::from_str(&scrape::get(site.running[&at].admin(), "/coordinator").1).expect("JSON")
+}
+
+#[test]
+fn a_majority_replaces_a_dead_coordinator_and_its_machine_is_one_problem() {
+    let mut site = Site::warm(&[2, 3, 4]);
+    site.crash(2);
+    for expected in ["web2", "coordinator on web3"] {
+        let said = site.status_says(
+            4,
+            1,
+            &[expected, "`hearth remove web2`", "Its keys lack a replica"],
+        );
+        assert_eq!(said.matches("Problem:").count(), 1, "{said}");
+        site.has_keys("1");
+    }
+    let said = site.hearth(3, "remove web2 --yes");
+    assert!(said.contains("no longer uses web2"), "{said}");
+    site.has_servers("web3=3 web4=4");
+    site.has_keys("1");
+    site.store(4, "2");
+
+    site.boot(&[(2, "")]);
+    site.status_says(2, 0, &["`hearth add web2`", "3 routers"]);
+    site.has_keys("2");
+}
+
+#[test]
+fn a_sole_survivor_serves_only_by_order_and_until_another_member_answers() {
+    let mut site = Site::warm(&[2, 3, 4]);
+    site.crash(3);
+    site.crash(4);
+    site.status_says(2, 1, &["Fewer than half", "`hearth promote` on web2"]);
+    assert_eq!(scrape::get(site.running[&2].admin(), "/readyz").0, 503);
+    assert_eq!(hits(&mut site.client(2), "1"), 0);
+    assert!(site.client(2).ask("delete other").starts_with("SERVER_ERROR"));
+
+    let said = site.hearth(2, "promote --yes");
+    assert!(said.contains("stale values"), "{said}");
+    for _ in 0..2 {
+        site.status_says(2, 1, &["by an operator's order"]);
+        eventually(PATIENCE, "it serves its replicas", || {
+            Some(hits(&mut site.client(2), "1"))
+                .filter(|hits| *hits > KEYS / 2)
+                .ok_or_else(|| "it misses".to_owned())
+        });
+        site.stop(&[2]);
+        site.boot(&[(2, "")]);
+    }
+    site.boot(&[(3, ""), (4, "")]);
+    site.has_servers("web2=2 web3=3 web4=4");
+    assert_eq!(role(&site, 2)["coordinator"], role(&site, 3)["coordinator"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
+    let mut network = match Network::new() {
+        Ok(network) => network,
+        Err(reason) => return crate::skipped("several machines", &reason),
+    };
+    let machines = [1, 2, 3].map(|number| network.machine(number, Duration::ZERO));
+    let site = Site::new(&[]);
+    let token = format!("--admin-token {}", site.path("token"));
+    let _members = [0, 1, 2].map(|place| {
+        let state = site.path(&format!("state{place}"));
+        let line = format!("serve --join 10.0.0.1,10.0.0.2,10.0.0.3 {token} --name web{place} --state {state} --persist off -t 1");
+        machines[place].on(|| start(&words(&line)))
+    });
+    let (code, said) = machines[0].on(|| run(&words(&format!("init {token}"))));
+    assert_eq!(code, 0, "{said}");
+    let client = |place: usize| machines[place].on(|| Client::behind_router(([127, 0, 0, 1], 11211).into()));
+    let status_says = |place: usize, expected: &str| {
+        eventually(PATIENCE, expected, || {
+            let (_, said) = machines[place].on(|| run(&words("status")));
+            said.contains(expected).then_some(()).ok_or(said)
+        });
+    };
+    store(&mut client(0), "1");
+
+    network.cut(&machines[0]);
+    status_says(0, "Fewer than half");
+    status_says(1, "coordinator on web1");
+    eventually(PATIENCE, "the majority stores all keys", || {
+        let mut client = client(1);
+        let mut replies =
+            (0..KEYS).map(|key| client.try_set(&format!("key:{key}"), 0, b"2").unwrap_or_default());
+        replies.find(|reply| reply != "STORED").map_or(Ok(()), Err)
+    });
+    assert_eq!(hits(&mut client(0), "2"), 0);
+
+    network.stretch(&machines[0], Duration::ZERO);
+    eventually(PATIENCE, "it serves the new values", || {
+        Some(hits(&mut client(0), "2"))
+            .filter(|hits| *hits == KEYS)
+            .ok_or_else(|| "it misses".to_owned())
+    });
+    status_says(0, "All is well.");
+}
