@@ -1,11 +1,12 @@
 //! The places of a member's state and of its items.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use tracing::{info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -37,19 +38,59 @@ pub(crate) fn lock(path: &Path) -> Result<(PathBuf, File), String> {
     }
 }
 
+fn default_for_items(state: &Path) -> PathBuf {
+    let hash = xxh3_64(state.as_os_str().as_encoded_bytes());
+    Path::new(SHARED_MEMORY).join(format!("hearth-serve-{hash:016x}"))
+}
+
+/// Every user can create a name in shared memory first.
+fn is_own_directory(found: &Metadata) -> bool {
+    found.is_dir() && found.uid() == rustix::process::geteuid().as_raw()
+}
+
+/// Deletes the items that the member of `state` has left in shared memory, for a start that does not use that default.
+/// They would take their memory until the next reboot. They stay if `persist` names their directory.
+pub(crate) fn free_shared_memory(state: &Path, persist: Option<&Path>) {
+    let path = default_for_items(state);
+    match remove_unused(&path, persist) {
+        Ok(false) => {}
+        Ok(true) => {
+            info!(directory = %path.display(), "deleted the items of an earlier start, to free their memory")
+        }
+        Err(error) => {
+            warn!(directory = %path.display(), %error, "cannot delete the items of an earlier start, which still take memory")
+        }
+    }
+}
+
+/// Returns whether it has removed the directory `items`.
+fn remove_unused(items: &Path, persist: Option<&Path>) -> io::Result<bool> {
+    if !items
+        .symlink_metadata()
+        .is_ok_and(|found| is_own_directory(&found))
+    {
+        return Ok(false);
+    }
+    let real = items.canonicalize()?;
+    if persist.is_some_and(|named| named.canonicalize().is_ok_and(|named| named.starts_with(&real))) {
+        return Ok(false);
+    }
+    // A running server holds this lock. Containers can share their /dev/shm, and have the same path for their state.
+    let directory = File::open(items)?;
+    directory.try_lock()?;
+    fs::remove_dir_all(items).map(|()| true)
+}
+
 /// Creates the directory in shared memory that belongs to the state directory `state`, or says why the items do not
 /// fit there.
 pub(crate) fn in_shared_memory(state: &Path, item_bytes: u64) -> Result<PathBuf, String> {
-    let hash = xxh3_64(state.as_os_str().as_encoded_bytes());
-    let path = Path::new(SHARED_MEMORY).join(format!("hearth-serve-{hash:016x}"));
+    let path = default_for_items(state);
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     match DirBuilder::new().mode(0o700).create(&path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(failed(error)),
         _ => {}
     }
-    // Every user can create this name first.
-    let found = path.symlink_metadata().map_err(failed)?;
-    if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+    if !is_own_directory(&path.symlink_metadata().map_err(failed)?) {
         return Err(format!("{} is not a directory of this user", path.display()));
     }
     let files = fs::read_dir(&path).map_err(failed)?.flatten();
@@ -74,7 +115,28 @@ pub(crate) fn in_shared_memory(state: &Path, item_bytes: u64) -> Result<PathBuf,
 
 #[cfg(test)]
 mod tests {
-    use super::{lock, state};
+    use std::fs::{self, File};
+    use std::path::Path;
+
+    use super::{lock, remove_unused, state};
+
+    #[test]
+    fn former_items_stay_only_if_they_are_named_in_use_or_behind_a_link() {
+        let folder = tempfile::tempdir().unwrap();
+        let [items, link] = ["items", "link"].map(|name| folder.path().join(name));
+        let off = Some(Path::new("off"));
+        assert!(!remove_unused(&items, off).unwrap());
+        fs::create_dir(&items).unwrap();
+        fs::write(items.join("shard-0"), "items").unwrap();
+        std::os::unix::fs::symlink(&items, &link).unwrap();
+        assert!(!remove_unused(&link, off).unwrap());
+        assert!(!remove_unused(&items, Some(&link)).unwrap());
+        let server = File::open(&items).unwrap();
+        server.lock().unwrap();
+        assert!(remove_unused(&items, off).is_err() && items.join("shard-0").exists());
+        drop(server);
+        assert!(remove_unused(&items, off).unwrap() && !items.exists());
+    }
 
     #[test]
     fn only_one_member_uses_a_state_directory() {

@@ -152,6 +152,9 @@ impl<'o> Prepared<'o> {
     async fn serve(mut self) -> Result<Option<Ending>, Error> {
         let mut signals = Signals::new().map_err(failed("receive signals"))?;
         self.introduce();
+        if self.options.persist.is_some() || self.options.no_server {
+            directories::free_shared_memory(&self.state, self.options.persist.as_deref());
+        }
         let other_bytes = self
             .server
             .as_ref()

@@ -20,6 +20,7 @@ use crate::clients::{CloseReason, State};
 use crate::clock::Stopwatch;
 use crate::node::Node;
 use crate::recorder::Recorder;
+use crate::store::Shortage;
 
 /// Interval of the maintenance while it has work. A node at rest only wakes for the sweep.
 const TICK: Duration = Duration::from_millis(100);
@@ -202,6 +203,7 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
     let mut reports = interval(MEMORY_REPORT);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = node.memory_kicks.load(Ordering::Relaxed);
+    let mut shortage = None;
     loop {
         tokio::select! {
             _ = reports.tick(), if node.memory_kicks.load(Ordering::Relaxed) > reported => {
@@ -220,6 +222,7 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
             _ = ticks.tick(), if has_work => has_work = maintain(node).await || passed.is_none(),
             _ = sweeps.tick() => {
                 has_work = has_work || maintain(node).await;
+                shortage = log_shortage(node, shortage);
                 end_silent_clients(node);
                 if let Some(recorder) = recorder {
                     recorder.tick(node);
@@ -228,6 +231,40 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
             }
         }
     }
+}
+
+/// Returns the store's shortage of memory, and logs it if it differs from the `logged` one.
+fn log_shortage(node: &Node, logged: Option<Shortage>) -> Option<Shortage> {
+    let shortage = node.store.shortage();
+    if shortage == logged {
+        return shortage;
+    }
+    let (used_mib, limit_mib) = (
+        node.store.counters().used_bytes >> 20,
+        node.store.memory_limit() >> 20,
+    );
+    match shortage {
+        Some(Shortage::NoSpace) => error!(
+            directory = node
+                .config
+                .persist
+                .as_ref()
+                .map(|path| tracing::field::display(path.display())),
+            used_mib,
+            limit_mib,
+            "no space is left on the file system of --persist, so the server evicts below its memory limit: free space there"
+        ),
+        Some(Shortage::NoMemory) => error!(
+            used_mib,
+            limit_mib,
+            "the system refuses more memory, so the server evicts below its memory limit: free memory, or lower -m"
+        ),
+        None => info!(
+            used_mib,
+            limit_mib, "the server can grow to its memory limit again"
+        ),
+    }
+    shortage
 }
 
 /// Removes the items that `hearth forget` has hidden. It works and pauses in turns of 2 ms. Never returns.

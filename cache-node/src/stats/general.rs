@@ -59,6 +59,9 @@ fn write(node: &Node, mut lines: Lines<'_>) {
     if let Some(admin) = node.config.admin {
         lines.line("hearth_admin_address", admin);
     }
+    if let Some(shortage) = node.store.shortage() {
+        lines.line("hearth_memory_shortage", shortage.name());
+    }
     // Routers would take each refused command in `cmd_flush` for a loss of all items.
     if !node.config.flush_enabled {
         lines.line("hearth_flush_disabled", 1);

@@ -180,6 +180,25 @@ pub enum StoreError {
     OutOfMemory,
 }
 
+/// Why the store cannot grow to its memory limit at present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    /// The file system from which its memory is mapped is full.
+    NoSpace,
+    /// The system refuses to map more memory.
+    NoMemory,
+}
+
+impl Shortage {
+    /// The value of `hearth_memory_shortage` in `stats`. Routers read it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::NoSpace => "no_space",
+            Self::NoMemory => "no_memory",
+        }
+    }
+}
+
 macro_rules! store_counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// Gauges and totals of a store, summed over its shards.

@@ -25,6 +25,7 @@ use protocol::UnixSeconds;
 
 use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::sync::{Mutex, MutexGuard};
+pub(crate) use api::Shortage;
 pub use api::{
     CasPatch, Change, End, Lookup, NewItem, NewValue, Patch, Read, Seconds, StoreConfig, StoreCounters,
     StoreError, Updated,
@@ -100,7 +101,7 @@ impl Store {
     }
 
     /// Checks that the system grants what an empty store maps: an extent for each shard, and one for their tables. A
-    /// store that is refused more memory later goes on with what it has.
+    /// store that is refused more memory later goes on with what it has, and asks again each second.
     pub(crate) fn check_memory(config: &StoreConfig) -> io::Result<()> {
         let geometry = Geometry::new(config);
         let extents = (0..=geometry.shards).map(|_| Region::anonymous(geometry.extent_bytes));
@@ -467,6 +468,11 @@ impl Store {
         for shard in &self.shards {
             shard.0.lock().set_limit(frames);
         }
+    }
+
+    /// Why a shard cannot grow to its share of the memory limit.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.shards.iter().find_map(|shard| shard.0.lock().shortage())
     }
 
     /// Returns the store's memory limit in bytes.

@@ -52,6 +52,9 @@ pub struct Server {
     pub items: Option<u64>,
     pub bytes: Option<u64>,
     pub limit_bytes: Option<u64>,
+    /// Why it cannot grow to that limit at present.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_shortage: Option<Shortage>,
     /// The items that it has evicted since its start.
     pub evictions: Option<u64>,
     /// The median time of its replies to this router in the last minute. Without traffic, that of a probe.
@@ -62,6 +65,17 @@ pub struct Server {
     pub version: Option<String>,
     #[serde(flatten)]
     pub more: crate::More,
+}
+
+/// Why a server gets no more memory. The names are those of `hearth_memory_shortage` in its `stats`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Shortage {
+    /// The file system of its `--persist` directory is full.
+    NoSpace,
+    #[serde(other)]
+    NoMemory,
 }
 
 /// A router of the cluster.

@@ -243,6 +243,7 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
                 server.items = contents.memory.map(|_| contents.items);
                 server.bytes = contents.memory.and(contents.used_bytes);
                 server.limit_bytes = contents.memory.map(|(_, limit)| limit);
+                server.memory_shortage = contents.shortage;
                 server.evictions = contents.evictions;
                 (server.more).extend(
                     contents

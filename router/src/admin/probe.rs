@@ -5,6 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
@@ -30,6 +31,7 @@ pub(super) struct Contents {
     pub used_bytes: Option<u64>,
     /// The bytes in use and their limit, of the memory and the disk together.
     pub room: Option<(u64, u64)>,
+    pub shortage: Option<Shortage>,
     pub items: u64,
     pub evictions: Option<u64>,
     /// The admin address of a `cache-node`, if other programs can reach it as they reach the server.
@@ -68,6 +70,8 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
             )
         }),
         used_bytes: number("total_malloced").or(item_bytes),
+        shortage: (stats.get("hearth_memory_shortage"))
+            .and_then(|cause| serde_json::from_value(cause.as_str().into()).ok()),
         items: number("curr_items").unwrap_or(0),
         evictions: EVICTIONS
             .into_iter()

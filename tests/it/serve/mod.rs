@@ -7,3 +7,4 @@ mod mistakes;
 mod networks;
 mod restarts;
 mod site;
+mod upkeep;

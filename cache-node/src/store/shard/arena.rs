@@ -9,6 +9,8 @@ use arrayvec::ArrayVec;
 use mapped::{MappedFile, Region};
 use prefetch_index::prefetch_index;
 
+use crate::store::api::Shortage;
+
 /// The size and alignment of a CPU cache line.
 pub(super) const LINE_BYTES: usize = 64;
 
@@ -59,9 +61,17 @@ pub(super) struct Arena {
     pub(super) made: u32,
     /// The maximum number of frames in use at a time.
     limit: u32,
-    /// An upper limit on the number of memory frames. It is lowered to the number already allocated if the
-    /// system refuses more memory.
-    ceiling: u32,
+    ceiling: Option<Ceiling>,
+}
+
+/// Bounds the limit from the moment at which the system refuses a frame, until it grants one again. Writes meanwhile
+/// evict, instead of failing one by one.
+#[derive(Debug, Clone, Copy)]
+struct Ceiling {
+    frames: u32,
+    cause: Shortage,
+    /// The second of the last retry, in store time.
+    retried_at: Option<u32>,
 }
 
 impl Arena {
@@ -83,7 +93,7 @@ impl Arena {
             released: 0,
             made: 0,
             limit: limit_frames,
-            ceiling: u32::MAX,
+            ceiling: None,
         }
     }
 
@@ -112,7 +122,42 @@ impl Arena {
     }
 
     pub(super) fn set_limit(&mut self, frames: u32) {
-        self.limit = frames.min(self.ceiling);
+        self.limit = self.ceiling.map_or(frames, |ceiling| frames.min(ceiling.frames));
+    }
+
+    /// Why the arena cannot have `frames` frames, if the system has refused them.
+    pub(super) fn shortage_below(&self, frames: u32) -> Option<Shortage> {
+        let ceiling = self.ceiling.filter(|ceiling| ceiling.frames < frames)?;
+        Some(ceiling.cause)
+    }
+
+    /// Asks for the refused frame again, at most once a second. If the system grants it, the limit can be raised.
+    pub(super) fn retry(&mut self, now: u32) {
+        let Some(ceiling) = &mut self.ceiling else { return };
+        if ceiling.retried_at.replace(now) == Some(now) {
+            return;
+        }
+        let granted = match self.free[..self.released].last() {
+            Some(&frame) => self.reserve(frame),
+            None => self.back_next(),
+        };
+        if granted.is_ok() {
+            self.ceiling = None;
+        }
+    }
+
+    /// Lowers the limit to the frames in use, because the system has refused another.
+    #[cold]
+    fn stop_growing(&mut self, error: &io::Error) {
+        self.limit = self.in_use();
+        self.ceiling = Some(Ceiling {
+            frames: self.limit,
+            cause: match self.is_mapped() && error.kind() != io::ErrorKind::OutOfMemory {
+                true => Shortage::NoSpace,
+                false => Shortage::NoMemory,
+            },
+            retried_at: None,
+        });
     }
 
     /// Returns up to `frames` free frames to the system, while more are resident than the limit allows. Returns
@@ -138,19 +183,16 @@ impl Arena {
         }
         if let Some(&frame) = self.free.last() {
             if self.released == self.free.len() {
-                if self.reserve(frame).is_err() {
-                    self.ceiling = self.in_use();
-                    self.limit = self.ceiling;
+                if let Err(error) = self.reserve(frame) {
+                    self.stop_growing(&error);
                     return None;
                 }
                 self.released -= 1;
             }
             return self.free.pop();
         }
-        if self.back_next().is_err() {
-            // The system refused more memory, so lower the limit to what is allocated.
-            self.ceiling = self.made;
-            self.limit = self.limit.min(self.made);
+        if let Err(error) = self.back_next() {
+            self.stop_growing(&error);
             return None;
         }
         let frame = self.made;
@@ -372,7 +414,45 @@ mod tests {
         arena.extent_shift = 62;
         assert_eq!(arena.take(), None);
         arena.set_limit(u32::MAX);
-        assert_eq!(arena.limit(), u32::MAX - 1, "it does not ask again");
+        assert_eq!(arena.limit(), u32::MAX - 1, "writes do not ask again");
+    }
+
+    #[test]
+    fn a_refused_frame_is_asked_for_once_a_second_until_it_is_granted() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("frames");
+        let writable = MappedFile::new(std::fs::File::create_new(&path).unwrap()).unwrap();
+        // A file that is open only for reading refuses space, as a full device does.
+        let other = folder.path().join("full");
+        std::fs::write(&other, "").unwrap();
+        let mut spare = Some(MappedFile::new(std::fs::File::open(&other).unwrap()).unwrap());
+        let mut arena = Arena::new(4096, 16384, 4, Some(writable));
+        for (now, was_released) in [(10, false), (20, true)] {
+            if was_released {
+                (1..4).for_each(|frame| arena.give_back(frame));
+                arena.set_limit(1);
+                arena.release(4);
+                arena.set_limit(4);
+            } else {
+                assert_eq!(arena.take(), Some(0));
+            }
+            std::mem::swap(&mut arena.file, &mut spare);
+            assert_eq!(arena.take(), None);
+            arena.retry(now);
+            std::mem::swap(&mut arena.file, &mut spare);
+            arena.retry(now);
+            arena.set_limit(4);
+            assert_eq!(
+                (arena.limit(), arena.shortage_below(4)),
+                (1, Some(Shortage::NoSpace))
+            );
+            assert_eq!(arena.shortage_below(1), None, "a lower limit lacks nothing");
+
+            arena.retry(now + 1);
+            arena.set_limit(4);
+            assert_eq!(arena.shortage_below(4), None);
+            assert_eq!(std::iter::from_fn(|| arena.take()).count(), 3);
+        }
     }
 
     #[test]

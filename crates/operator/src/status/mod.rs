@@ -7,6 +7,7 @@ mod problem;
 mod problems;
 mod regions;
 mod router_problems;
+mod shortage;
 mod slow;
 mod unwritten;
 mod versions;

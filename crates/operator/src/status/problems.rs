@@ -8,7 +8,7 @@ use admin_api::checks::{Contact, Overview, Report, Server};
 use super::overview::{Cluster as _, period};
 use super::problem::{Problem, problem};
 use super::router_problems::{CREDENTIALS_FIX, of_router};
-use super::{members, regions, slow, unwritten};
+use super::{members, regions, shortage, slow, unwritten};
 use crate::text::{millis, percent, sentence, several};
 
 /// If a larger share of the requests has failed in the last minute, a note says so.
@@ -144,6 +144,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         let is_unused = |(_, report): (_, &Report)| report.unused_servers.contains_key(server);
         silent.contains(server) || cluster.reports().any(is_unused)
     };
+    found.extend(shortage::problems(cluster));
     let felt = cluster.recent().findings(is_down).into_iter();
     found.extend(felt.map(|finding| problem(finding.code, &finding.what, finding.cure)));
     found

@@ -15,6 +15,7 @@ use eviction::Queue;
 use expired_values::ValueScan;
 
 use super::Shard;
+use crate::store::api::Shortage;
 
 /// Minimum number of stored records that each write examines to free memory when it is short. Larger writes
 /// examine proportionally more.
@@ -200,6 +201,11 @@ impl Shard {
         self.approach_limit();
     }
 
+    /// Why the shard cannot grow to its limit.
+    pub(in crate::store) fn shortage(&self) -> Option<Shortage> {
+        self.arena.shortage_below(self.reclaim.limit)
+    }
+
     /// Moves the arena's frame limit toward the target, less the memory of the table of large values. It is
     /// raised at once, but lowered only as frames become free.
     pub(super) fn approach_limit(&mut self) {
@@ -220,6 +226,7 @@ impl Shard {
         }
         let has_expiry_work = self.move_window(now) || self.may_have_expired_values(now);
         self.tend_loans(now);
+        self.arena.retry(now);
         self.approach_limit();
         let shrunk = self.shrink_index(cells / 8);
         if self.arena.available() < self.reclaim.reserve || self.is_clearing() {
