@@ -17,8 +17,9 @@ pub enum Command {
     /// Move servers to new addresses, and wait until the old ones may be switched off
     #[command(after_help = "Example: hearth replace cache2=10.0.0.9:11211")]
     Replace(Replace),
-    /// Wait until no resize is running or waiting
-    Wait(Wait),
+    /// Wait until resizes and refills have ended, or with --safe until a machine may stop
+    #[command(after_help = "Example: hearth wait --safe --within 30m")]
+    Wait(Until),
     /// Continue a resize that waits for your confirmation
     Confirm(Confirm),
     /// Cancel a resize, and return to the former servers
@@ -40,14 +41,15 @@ impl Command {
     pub(crate) const fn target(&self) -> &Target {
         match self {
             Self::Status(target)
-            | Self::Wait(Wait { target, .. })
             | Self::Top(Top { target, .. })
             | Self::Key(Key { target, .. })
             | Self::Delete(Delete { target, .. }) => target,
             Self::Add(Add { change, .. })
             | Self::Remove(Remove { change, .. })
             | Self::Replace(Replace { change, .. }) => &change.wait.target,
-            Self::Confirm(Confirm { wait, .. }) | Self::Abort(Abort { wait, .. }) => &wait.target,
+            Self::Wait(Until { wait, .. })
+            | Self::Confirm(Confirm { wait, .. })
+            | Self::Abort(Abort { wait, .. }) => &wait.target,
         }
     }
 }
@@ -79,6 +81,17 @@ pub struct Wait {
     pub(crate) within: Option<Duration>,
     #[command(flatten)]
     pub(crate) target: Target,
+}
+
+/// The arguments of `hearth wait`.
+#[derive(Debug, clap::Args)]
+pub struct Until {
+    /// Succeed only when any one machine can stop, and leave a majority and a replica of each key that is not evicted.
+    /// Fail at once if waiting cannot help
+    #[arg(long)]
+    pub(crate) safe: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }
 
 /// The options of the commands that change servers.

@@ -1,6 +1,7 @@
 //! Reboots, and memory that is short or unequal.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -9,6 +10,7 @@ use tests::process::{Process, Program};
 use tests::{eventually, ports};
 
 use super::site::{PATIENCE, Site, run, start, stop, store, words};
+use crate::manual::root;
 
 #[test]
 #[ignore = "needs namespaces"]
@@ -105,4 +107,105 @@ fn persist_off_frees_the_items_of_an_earlier_start() {
     assert!(items.exists());
     let _member = start(&words(&format!("{line} --persist off")));
     assert!(fs::remove_dir_all(items).is_err(), "{items:?} was left");
+}
+
+/// Stands in for `ssh`. A reboot is a file for the test, which writes a new boot id before the member starts.
+const SSH: &str = r#"#!/bin/sh
+[ "$1" != -o ] || shift 2
+host=$1 program=$2
+shift 2
+case $program in
+  hearth) exec "$HEARTH" "$@" --router "$(cat "$SITE/$host.admin")" ;;
+  cat) cat "$SITE/$host.boot" || exit 255 ;;
+  sudo) touch "$SITE/$host.reboot"; exit 255 ;;
+esac
+"#;
+
+#[test]
+fn the_manuals_rolling_reboot_loses_no_key() {
+    let page = fs::read_to_string(root().join("docs/operate/rolling-reboot.md")).expect("the page");
+    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("bash\n"));
+    let script = blocks.find(|block| block.contains("hearth wait --safe"));
+    let mut site = Site::warm(&[1, 2, 3]);
+    let folder = site.folder.path().to_owned();
+    let file = |number: u8, kind: &str| folder.join(format!("web{number}.{kind}"));
+    fs::write(folder.join("ssh"), SSH).expect("written");
+    fs::set_permissions(folder.join("ssh"), fs::Permissions::from_mode(0o755)).expect("executable");
+    for number in 1..=3 {
+        fs::write(file(number, "admin"), site.admin(number)).expect("written");
+        fs::write(file(number, "boot"), "first").expect("written");
+    }
+    let path = format!(
+        "{}:{}",
+        folder.display(),
+        std::env::var("PATH").unwrap_or_default()
+    );
+    let mut playbook = Command::new("sh");
+    playbook.args([
+        "-c",
+        script.expect("the script"),
+        "rolling-reboot",
+        "web1",
+        "web2",
+        "web3",
+    ]);
+    playbook.env("PATH", path).env("SITE", &folder);
+    playbook.env("HEARTH", Program::Hearth.locate().expect("built"));
+    let mut playbook = Killed(playbook.spawn().expect("it starts"));
+    for number in 1..=3 {
+        eventually(PATIENCE, "the script reboots the next machine", || {
+            fs::remove_file(file(number, "reboot")).map_err(|error| error.to_string())
+        });
+        site.shut_down(number);
+        fs::write(file(number, "boot"), "second").expect("written");
+        site.boot(&[(number, "")]);
+    }
+    let status = eventually(PATIENCE, "the script ends", || {
+        playbook
+            .0
+            .try_wait()
+            .expect("a child")
+            .ok_or("it runs".to_owned())
+    });
+    assert!(status.success());
+    site.has_keys("1");
+}
+
+#[test]
+fn wait_outlasts_each_refill_and_only_safe_waits_for_a_machine_that_is_down() {
+    let mut site = Site::warm(&[1, 2, 3]);
+    site.hearth(1, "wait --safe --within 90s");
+    for number in [2, 3] {
+        site.shut_down(number);
+        site.hearth(1, "wait --within 90s");
+        let (code, said) = run(&site.command(1, "wait --safe --within 1s"));
+        assert!(
+            code == 1 && said.contains(&format!("web{number} is down")),
+            "{said}"
+        );
+        site.boot(&[(number, "")]);
+        site.hearth(number, "wait --within 90s");
+    }
+    site.has_keys("1");
+
+    site.hearth(1, "remove web3 --yes");
+    let (code, said) = run(&site.command(1, "wait --safe --within 90s"));
+    assert!(
+        code == 1 && said.contains("no majority") && !said.contains("after"),
+        "{said}"
+    );
+}
+
+#[test]
+fn safe_guides_a_rolling_change_of_copies() {
+    let mut site = Site::warm(&[1, 2, 3]);
+    site.hearth(1, "wait --safe --within 90s");
+    for number in 1..=3 {
+        site.shut_down(number);
+        site.boot(&[(number, "--copies 3")]);
+        site.hearth(number, "wait --within 60s");
+        site.hearth(number, "wait --safe --within 60s");
+    }
+    assert!(site.hearth(1, "status").contains("3 of 3 replicas"));
+    site.has_keys("1");
 }

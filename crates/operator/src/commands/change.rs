@@ -17,13 +17,13 @@ use crate::session::{Failure, Session, pause, read};
 use crate::text::{count, paragraph, sentence};
 use crate::{args, coordinator, cures, preview};
 
-const POLL: Duration = Duration::from_millis(200);
+pub(super) const POLL: Duration = Duration::from_millis(200);
 /// How long a new server may take to answer. It has often just been started.
 const START_PATIENCE: Duration = Duration::from_secs(5);
 /// How long the look-up of its name may take. Each name server that is down adds seconds for each search domain.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(90);
 /// How long the router may be away during a change, for example for a restart.
-const ABSENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// How often the progress is printed if there is no terminal.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
@@ -300,8 +300,13 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
     }
 }
 
-pub(super) fn wait(session: &Session, args: &args::Wait) -> Result<(), Failure> {
-    let (began, mut is_told) = (clock::now(), false);
+/// Waits until no change runs or waits. Returns the result for `--json`, and its text.
+pub(super) fn await_changes(
+    session: &Session,
+    args: &args::Wait,
+    began: Instant,
+) -> Result<(Value, String), Failure> {
+    let mut is_told = false;
     // A script may have edited the file just now. The router delays its answer while it loads.
     while read::<Change>(&session.get("/change?edits")?)?.loading {
         if let Some(within) = args.within.filter(|within| began + *within <= clock::now()) {
@@ -331,7 +336,12 @@ enum Cold {
     WasAskedFor,
 }
 
-fn await_rest(session: &Session, args: &args::Wait, cold: Cold, began: Instant) -> Result<(), Failure> {
+fn await_rest(
+    session: &Session,
+    args: &args::Wait,
+    cold: Cold,
+    began: Instant,
+) -> Result<(Value, String), Failure> {
     let mut losses = Losses::default();
     let (result, change) = follow(session, Goal::default(), args, began, &mut losses)?;
     if cold == Cold::Fails {
@@ -341,11 +351,10 @@ fn await_rest(session: &Session, args: &args::Wait, cold: Cold, began: Instant) 
         .notes
         .iter()
         .map(|note| paragraph("Note: ", &sentence(note)));
-    session.result(
-        &result,
-        &format!("No change runs or waits.\n{}", String::from_iter(notes)),
-    );
-    Ok(())
+    Ok((
+        result,
+        format!("No change runs or waits.\n{}", String::from_iter(notes)),
+    ))
 }
 
 pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Failure> {
@@ -382,12 +391,14 @@ pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Fai
             session.post("/topology", &json!({"force": true}))?;
         }
     }
-    await_rest(
+    let (result, text) = await_rest(
         session,
         &args.wait,
         if args.cold { Cold::WasAskedFor } else { Cold::Fails },
         clock::now(),
-    )
+    )?;
+    session.result(&result, &text);
+    Ok(())
 }
 
 pub(super) fn abort(session: &Session, args: &args::Abort) -> Result<(), Failure> {
@@ -397,7 +408,9 @@ pub(super) fn abort(session: &Session, args: &args::Abort) -> Result<(), Failure
         decide(session, &change, effect, "Cancel the change?", args.yes)?;
         session.post("/change/abort", &Value::Null)?;
     }
-    wait(session, &args.wait)
+    let (result, text) = await_changes(session, &args.wait, clock::now())?;
+    session.result(&result, &text);
+    Ok(())
 }
 
 /// Shows why a change waits and what the command does to it, and asks.

@@ -5,6 +5,7 @@ mod init;
 mod keys;
 mod members;
 mod promote;
+mod wait;
 mod watch;
 
 use std::process::ExitCode;
@@ -69,7 +70,7 @@ fn carry_out(session: &Session, command: &Command) -> Result<ExitCode, Failure> 
         Command::Add(args) => change::add(session, args),
         Command::Remove(args) => change::remove(session, args),
         Command::Replace(args) => change::replace(session, args),
-        Command::Wait(args) => change::wait(session, args),
+        Command::Wait(args) => wait::wait(session, args),
         Command::Confirm(args) => change::confirm(session, args),
         Command::Abort(args) => change::abort(session, args),
         Command::Key(args) => keys::inspect(session, args),

@@ -5,6 +5,7 @@ pub(crate) mod members;
 mod overview;
 mod problem;
 mod problems;
+pub(crate) mod readiness;
 mod regions;
 mod router_problems;
 mod shortage;

@@ -1,0 +1,2 @@
+# shellcheck shell=bash
+elsewhere 'hearth wait --safe' tests/it/serve/upkeep.rs
