@@ -209,3 +209,25 @@ fn safe_guides_a_rolling_change_of_copies() {
     assert!(site.hearth(1, "status").contains("3 of 3 replicas"));
     site.has_keys("1");
 }
+
+#[test]
+fn status_states_the_capacity_that_the_smallest_member_leaves_and_its_evictions() {
+    let mut site = Site::warm(&[1, 2, 3]);
+    let said = site.status_says(1, 0, &["usable capacity 96.0 MiB"]);
+    assert!(
+        !said.contains("unequal") && !said.contains("were evicted"),
+        "{said}"
+    );
+    site.shut_down(3);
+    site.boot(&[(3, "-m 4")]);
+    site.status_says(
+        1,
+        0,
+        &["usable capacity 6.0 MiB", "Memory is unequal", "web3 has only"],
+    );
+    let (mut client, page) = (site.client(1), "p".repeat(20_000));
+    (0..500).for_each(|key| client.set(&format!("page:{key}"), &page));
+    site.status_says(1, 0, &["2 of 2 replicas are in sync", "evicted on web3."]);
+    let status: serde_json::Value = serde_json::from_str(&site.hearth(1, "status --json")).expect("JSON");
+    assert_eq!(status["usable_capacity_bytes"]["main"], 6 << 20);
+}

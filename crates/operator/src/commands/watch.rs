@@ -1,5 +1,6 @@
 //! `hearth status` and `hearth top`.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -11,6 +12,7 @@ use serde_json::json;
 
 use crate::args;
 use crate::session::{Failure, Session, pause, read};
+use crate::status::capacity::Capacity;
 use crate::status::{self, Cluster as _};
 use crate::terminal::{self, KEY_WAIT, Keys};
 use crate::text::{WIDTH, paragraph, time};
@@ -39,6 +41,9 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
     answer["hit_rate"] = json!(status::hit_rate(&cluster));
     answer["pending_deletes"] = json!(status::pending_deletes(&cluster));
     answer["why_reads_miss"] = json!(status::why_reads_miss(&cluster));
+    let capacities =
+        (cluster.pools.iter()).filter_map(|pool| Some((&pool.name, Capacity::of(pool)?.usable_bytes)));
+    answer["usable_capacity_bytes"] = json!(BTreeMap::from_iter(capacities));
     let verdict = status::Verdict::of(&cluster, &problems);
     answer["ok"] = json!(verdict == status::Verdict::Well);
     (answer["problems"], answer["notes"]) = (json!(problems), json!(notes));

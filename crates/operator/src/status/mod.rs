@@ -1,6 +1,7 @@
 //! The screen of `hearth status`.
 
 mod backlog;
+pub(crate) mod capacity;
 pub(crate) mod members;
 mod overview;
 mod problem;
@@ -100,7 +101,10 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
             pool.servers.iter().filter(|server| !server.leaves).count(),
             "server",
         );
-        out += &paragraph("Pool      ", &format!("{}: {servers}, {copies}", pool.name));
+        out += &paragraph(
+            "Pool      ",
+            &format!("{}: {servers}, {copies}{}", pool.name, capacity::summary(pool)),
+        );
     }
     out.extend(regions::summaries(cluster).map(|summary| paragraph("Region    ", &summary)));
     out.extend(backlog::summary(cluster).map(|summary| paragraph("Deletes   ", &summary)));

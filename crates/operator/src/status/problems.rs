@@ -8,7 +8,7 @@ use admin_api::checks::{Contact, Overview, Report, Server};
 use super::overview::{Cluster as _, period};
 use super::problem::{Problem, problem};
 use super::router_problems::{CREDENTIALS_FIX, of_router};
-use super::{members, regions, shortage, slow, unwritten};
+use super::{capacity, members, regions, shortage, slow, unwritten};
 use crate::text::{millis, percent, sentence, several};
 
 /// If a larger share of the requests has failed in the last minute, a note says so.
@@ -270,6 +270,7 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
         }
     }
     notes.extend(unwritten::notes(cluster));
+    notes.extend(capacity::notes(cluster));
     let sum = |of: fn(&Report) -> f64| cluster.reports().map(|(_, report)| of(report)).sum::<f64>();
     let failed = sum(|report| report.errors_per_second) / sum(|report| report.requests_per_second);
     if failed > FAILED_SHARE_MAX {
