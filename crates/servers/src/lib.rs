@@ -25,6 +25,8 @@
 
 pub use host::clock;
 
+mod own_address;
+
 mod authentication;
 mod beat;
 mod host_name;
@@ -40,7 +42,6 @@ pub mod health;
 pub mod server;
 
 pub mod limited;
-mod own_address;
 mod own_window;
 pub mod plain;
 mod spool;

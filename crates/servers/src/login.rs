@@ -12,22 +12,24 @@ use tracing::{error, info, warn};
 
 /// The longest reply to `version` or to a login.
 const LINE_MAX_BYTES: usize = 256;
+/// How many users of the file are tried. memcached's file has at most as many.
+const USERS_MAX: usize = 8;
 
-/// A user and a password from a file.
+/// The users and passwords of a file.
 pub struct Login {
     file: PathBuf,
-    /// The command that logs in.
-    command: ArcSwap<Vec<u8>>,
+    /// The command that logs in, for each user.
+    commands: ArcSwap<Vec<Vec<u8>>>,
     /// Whether the file is unusable, and whether the last login was refused. Each is logged when it begins.
     is_unreadable: AtomicBool,
     is_refused: AtomicBool,
 }
 
 impl Login {
-    /// Reads the first `USER:PASSWORD` of a file. The servers' own file of users has this format.
+    /// Reads the lines `USER:PASSWORD` of a file. The servers' own file of users has this format.
     pub fn read(file: &Path) -> io::Result<Self> {
         Ok(Self {
-            command: ArcSwap::from_pointee(command(&secret_file::text(file)?)?),
+            commands: ArcSwap::from_pointee(commands(&secret_file::text(file)?)?),
             file: file.to_owned(),
             is_unreadable: AtomicBool::new(false),
             is_refused: AtomicBool::new(false),
@@ -36,11 +38,11 @@ impl Login {
 
     /// Reads the file again. After an error, the former login stays in use.
     pub(crate) fn reread(&self) {
-        let read = secret_file::text(&self.file).and_then(|text| command(&text));
+        let read = secret_file::text(&self.file).and_then(|text| commands(&text));
         let was_unreadable = self.is_unreadable.swap(read.is_err(), Relaxed);
         match read {
-            Ok(command) if command != **self.command.load() => {
-                self.command.store(Arc::new(command));
+            Ok(commands) if commands != **self.commands.load() => {
+                self.commands.store(Arc::new(commands));
                 info!("new credentials for servers loaded");
             }
             Err(error) if !was_unreadable => {
@@ -60,7 +62,18 @@ impl Login {
         if !ask(stream, b"version\r\n").await?.starts_with("CLIENT_ERROR") {
             return Ok(());
         }
-        let reply = ask(stream, &self.command.load_full()).await?;
+        // While a password is rotated, some servers know only the later user.
+        let mut reply = String::new();
+        for command in self.commands.load_full().iter() {
+            match ask(stream, command).await {
+                Ok(answer) => reply = answer,
+                Err(error) if reply.is_empty() => return Err(error),
+                Err(_closed_after_a_refusal) => break,
+            }
+            if reply == "STORED" {
+                break;
+            }
+        }
         let was_refused = self.is_refused.swap(reply != "STORED", Relaxed);
         if reply == "STORED" {
             return Ok(());
@@ -76,11 +89,17 @@ impl Login {
     }
 }
 
-/// The command that logs in as the first user of a file.
-fn command(file: &[u8]) -> io::Result<Vec<u8>> {
+/// The commands that log in as the users of a file. Only its first line must be valid.
+fn commands(file: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
-    let mut lines = file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let line = lines.find(|line| !line.is_empty()).unwrap_or_default();
+    let lines = file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let mut lines = lines.filter(|line| !line.is_empty());
+    let first = command(lines.next().unwrap_or_default())?;
+    let others = lines.filter_map(|line| command(line).ok());
+    Ok([first].into_iter().chain(others).take(USERS_MAX).collect())
+}
+
+fn command(line: &[u8]) -> io::Result<Vec<u8>> {
     let mut parts = line.splitn(2, |byte| *byte == b':');
     match (parts.next().map(<[u8]>::trim_ascii), parts.next()) {
         (Some(user), Some(password)) if !user.is_empty() && !user.contains(&b' ') => {
@@ -113,16 +132,17 @@ async fn ask(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), command: &[u8])
 
 #[cfg(test)]
 mod tests {
-    use super::command;
+    use super::commands;
 
     #[test]
-    fn the_first_user_of_the_file_logs_in() {
+    fn the_users_of_the_file_log_in_in_turn() {
         for file in ["app:se:c ret", "\u{feff}\r\napp:se:c ret\r\nother:x\r\n"] {
-            let command = command(file.as_bytes()).unwrap();
-            assert_eq!(command, b"set login 0 -1 12\r\napp se:c ret\r\n", "{file:?}");
+            let commands = commands(file.as_bytes()).unwrap();
+            assert_eq!(commands[0], b"set login 0 -1 12\r\napp se:c ret\r\n", "{file:?}");
+            assert_eq!(commands.len(), 1 + file.matches("other").count());
         }
         for wrong in ["", "secret", ":secret", "two words:secret"] {
-            let error = command(wrong.as_bytes()).unwrap_err();
+            let error = commands(wrong.as_bytes()).unwrap_err();
             assert!(!error.to_string().contains("secret"));
         }
     }

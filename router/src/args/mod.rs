@@ -670,7 +670,7 @@ pub struct Options {
     pub auth_file: Option<PathBuf>,
     /// File with USER:PASSWORD for servers that require authentication
     ///
-    /// The router uses the first line, and reads the file again when it changes. It sends the password only to servers
+    /// The router tries its users in turn, and reads the file again when it changes. It sends the password only to servers
     /// that ask for credentials, such as `cache-node -Y` and `memcached -Y`.
     ///
     /// Example: --server-login /etc/hearth/server-login

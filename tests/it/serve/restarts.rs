@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 
 use tests::process::{Process, Program};
 
-use super::site::{KEYS, PATIENCE, Site, hits, run, stop};
+use super::site::{KEYS, PATIENCE, Site, hits, run, stop, store};
 
 #[test]
 fn the_service_manager_gets_the_client_sockets_and_clients_can_connect_while_the_member_is_stopped() {
@@ -43,4 +43,26 @@ fn authentication_is_switched_on_for_all_members_at_once_and_costs_no_item() {
     let mut client = site.client(3);
     client.set("login", "shop secret");
     assert_eq!(hits(&mut client, "1"), KEYS);
+}
+
+#[test]
+fn a_password_is_rotated_one_machine_at_a_time() {
+    let mut site = Site::new(&[2, 3, 4]);
+    fs::write(site.path("users"), "old:secret\nnew:better\n").expect("written");
+    site.options = format!("-Y {}", site.path("users"));
+    site.found();
+    let client = |site: &Site, at| {
+        let mut client = site.client(at);
+        client.set("login", "new better");
+        client
+    };
+    store(&mut client(&site, 2), "1");
+    fs::write(site.path("fewer"), "new:better\n").expect("written");
+    site.options = format!("-Y {}", site.path("fewer"));
+    for machine in [4, 3, 2] {
+        site.stop(&[machine]);
+        site.boot(&[(machine, "")]);
+        site.has_servers("web2=2 web3=3 web4=4");
+        assert_eq!(hits(&mut client(&site, 2), "1"), KEYS);
+    }
 }
